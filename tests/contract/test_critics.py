@@ -33,9 +33,9 @@ from slipstream.training.replay_buffer.hindsight import Hindsight
 N, SEEN, ACTIONS = 32, 5, 2
 
 
-def network(algorithm: Any, hyper: Any, activation: str = "relu") -> Any:
+def network(algorithm: Any, hyper: Any, activation: str = "relu", hidden: tuple[int, ...] = (16, 16)) -> Any:
     kind = "noisy" if algorithm is td3 else "squashed"
-    net = Net(hidden=(16, 16), activation=activation)  # type: ignore[arg-type]
+    net = Net(hidden=hidden, activation=activation)  # type: ignore[arg-type]
     return ActorCritic((SEEN,), Head(kind, (1,) * ACTIONS), net, algorithm.critics(hyper))
 
 
@@ -82,6 +82,42 @@ def test_without_autograd_the_gradient_is_the_same(algorithm: Any, options: dict
         assert np.abs(wanted).max() > 0.01
         np.testing.assert_allclose(gradient, wanted, atol=1e-5)
         assert found == pytest.approx(terms, abs=1e-4)
+
+
+@pytest.mark.parametrize("algorithm", [sac, td3])
+@pytest.mark.parametrize("hidden", [(224, 200), (16, 200, 224)])
+@pytest.mark.parametrize(("off", "on"), [(0.4, 0.3), (0.5, 0.0), (0.0, 0.5), (1.0, 0.0), (0.0, 1.0), (0.0, 0.0)])
+def test_units_that_are_always_on_or_off_share_their_work(
+    algorithm: Any, hidden: tuple[int, ...], off: float, on: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """And the gradient is autograd's, also where a critic is nowhere the least."""
+    torch.manual_seed(0)
+    hyper = algorithm.Hyperparameters(critics=3)
+    policy, target = (network(algorithm, hyper, hidden=hidden) for _ in range(2))
+    with torch.no_grad():
+        kind = torch.rand_like(policy.biases[-2])
+        policy.biases[-2] += 3.0 * (kind < on) - 3.0 * (kind >= 1 - off)
+        policy.biases[-1][2] += 10
+    _, gradient = flatten(policy)
+    flatten(target)
+    algorithm.loss(hyper, policy, batch(), 0, 1, target)[0].backward()
+    wanted = gradient.copy()
+    gradient.fill(0)
+
+    shared, last_two = [], critics_backprop.Layers._last_two
+
+    def watched(*arguments: Any) -> Any:
+        found = last_two(*arguments)
+        shared.append(found is not None)
+        return found
+
+    monkeypatch.setattr(critics_backprop.Layers, "_last_two", watched)
+    if not off + on:
+        monkeypatch.setattr(critics_backprop, "SAVING", 0.1)
+    net, behind = (critics_backprop.derivative_of(n) for n in (policy, target))
+    algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
+    assert shared == [off + on > 0] * 3
+    np.testing.assert_allclose(gradient, wanted, rtol=1e-5, atol=1e-5)
 
 
 @pytest.mark.parametrize("algorithm", [sac, td3, tqc])

@@ -244,7 +244,8 @@ def differentiate_with(
         slopes[least, np.arange(n, 2 * n)] = share
     # through the tanh; d log pi / d raw = 2 tanh(raw), d log pi / d log_std = -1 besides what goes through raw
     slope = net.learn(slopes, n) * (1 - action * action) + np.float32(2 * alpha / n) * action
-    inside = np.abs(params[n:, action.shape[1] :] - np.mean(LOG_STD)) <= np.ptp(LOG_STD) / 2
+    log_std = params[n:, action.shape[1] :]
+    inside = (log_std >= LOG_STD[0]) & (log_std <= LOG_STD[1])
     spread = (slope * deviation * noise - np.float32(alpha / n)) * inside
     net.improve(np.concatenate([slope, spread], -1), n)
     entropy = -float(log_prob.mean())
@@ -261,11 +262,12 @@ def differentiate_with(
 
 def draw(params: Array, noise: Array) -> tuple[Array, Array, Array]:
     """Actions in (-1, 1), log pi(a|s) and standard deviations, as `nets.actor_critic.draw` makes them."""
-    mean, log_std = np.split(params, 2, -1)
-    log_std = np.clip(log_std, *LOG_STD)
+    components = noise.shape[-1]
+    mean, log_std = params[..., :components], params[..., components:].clip(*LOG_STD)
     deviation = np.exp(log_std)
     raw = mean + deviation * noise
-    correction = 2 * (np.float32(math.log(2)) - raw - np.logaddexp(0, -2 * raw, dtype=np.float32))
+    size = np.abs(raw)  # log(1 - tanh(raw)^2) is the same for -raw
+    correction = 2 * (np.float32(math.log(2)) - size - np.log(1 + np.exp(-2 * size)))
     log_prob = -0.5 * noise * noise - log_std - np.float32(0.5 * math.log(2 * math.pi)) - correction
     return np.tanh(raw), log_prob.sum(-1), deviation
 

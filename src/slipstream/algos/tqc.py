@@ -111,25 +111,35 @@ def differentiate(
     """What `loss` and its backward pass do, without autograd."""
 
     def critics_slope(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
-        n, quantiles = batch.samples, hyper.quantiles
-        pooled = np.sort(later.transpose(1, 0, 2).reshape(n, -1))
+        pooled = np.sort(later.transpose(1, 0, 2).reshape(batch.samples, -1))
         kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics]) - cost[:, None]
         y = batch.reward[:, None] + batch.discount[:, None] * kept
-        level = (np.arange(quantiles, dtype=np.float32) + np.float32(0.5)) / quantiles
-        error = y[:, None] - q[..., None]
-        clipped = np.clip(error, -1, 1)
-        # Huber's loss is c (e - c / 2) and its derivative c, the error within its bounds; those below 0 count 1 - level
-        share, sizes = 2 * batch.weight / (n * quantiles * y.shape[1]), clipped * (error - clipped / 2)
-        above = np.maximum(clipped, 0).sum(-1)
-        below = clipped.sum(-1) - above
-        low = np.where(clipped < 0, sizes, 0).sum(-1)
-        size = level * (sizes.sum(-1) - low) + (1 - level) * low
+        size, slope = quantile_huber(q, y, batch.weight)
         expected, mean = q.mean(-1), y.mean(-1)
         batch.set_errors(np.abs(expected - mean).mean(0))
-        return -share[:, None] * (level * above + (1 - level) * below), {
-            "loss": float((share * size.sum(-1)).sum()),
+        return slope, {
+            "loss": size,
             "q_value": float(expected.mean()),
             "explained_variance": explained_variance(expected[0], mean),
         }
 
     return differentiate_with(hyper, net, batch, target, critics_slope)
+
+
+def quantile_huber(q: Array, y: Array, weight: Array) -> tuple[float, Array]:
+    """The critics' loss, and its derivative by their quantiles `[critics, N, quantiles]`, for targets `[N, M]`.
+
+    Huber's loss is c (e - c / 2) and its derivative c, the error within its bounds; errors above 0 count twice the
+    quantile's level, the others twice the rest to 1. Rows come last in memory, as theirs is the one long axis.
+    """
+    import torch
+
+    quantiles = q.shape[-1]
+    tilt = (2 * torch.arange(quantiles)[:, None] + 1) / quantiles - 1
+    error = torch.from_numpy(y.T.copy())[:, None, None] - torch.from_numpy(q.swapaxes(1, 2).copy())
+    clipped = error.clamp(-1, 1)
+    error.sub_(clipped, alpha=0.5)
+    counted = clipped.addcmul_(clipped.abs(), tilt)
+    share = weight / (quantiles * y.size)
+    size = error.mul_(counted).sum((0, 1, 2)).numpy() @ share
+    return float(size), (counted.sum(0).numpy() * -share).swapaxes(1, 2)

@@ -1,8 +1,8 @@
 """Learning without autograd for a policy with critics of its actions: the derivative of `ActorCritic`, written out.
 
 The time of an update is that of its sixteen products of matrices, if little else is done. So what goes through the same
-layers does so together, and results go into memory that is there already: the pages of new memory cost as much as
-filling them. Gradients agree with autograd's to 1e-5.
+layers does so together, and on the way back rows and units that add nothing are left out.
+Gradients agree with autograd's to 1e-5.
 """
 
 from __future__ import annotations
@@ -21,6 +21,9 @@ from slipstream.nets.torsos import MLP
 Array = NDArray[Any]
 Room = dict[int, list[Tensor]]  # memory for what comes out of the layers but the last, by rows
 Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
+LARGE = 192 * 192  # weights of a layer from which on it pays to look at which of its units are on,
+SAVING = 0.8  # and the share of them that may need a column of their own
+THROUGH_RELU, THROUGH_TANH = torch.ops.aten.threshold_backward.grad_input, torch.ops.aten.tanh_backward.grad_input
 
 
 class Layers:
@@ -31,52 +34,98 @@ class Layers:
         self.turned = [w.t() for w in weights]
         self.widths = [w.shape[0] for w in weights]
         self.results: Room = {}
-        self.slopes: Room = {}
+        self.folds = relu and len(weights) > 2 and weights[-1].shape[1] == 1 and weights[-2].numel() >= LARGE
         self.seen: list[Tensor] = []  # what went into each layer
-
-    def _places(self, room: Room, rows: int) -> list[Tensor]:
-        if rows not in room:
-            room[rows] = [torch.empty(rows, width) for width in self.widths[1:]]
-        return room[rows]
 
     def forward(self, x: Tensor) -> Tensor:
         """`[N, outputs]`."""
-        results = self._places(self.results, x.shape[0])
-        self.seen = [x, *results]
-        for (w, b), out in zip(self.steps, results, strict=False):
+        rows = x.shape[0]
+        if rows not in self.results:
+            self.results[rows] = [torch.empty(rows, width) for width in self.widths[1:]]
+        self.seen = [x, *self.results[rows]]
+        for (w, b), out in zip(self.steps, self.seen[1:], strict=False):
             x = torch.addmm(b, x, w, out=out)
-            x = x.clamp_(min=0) if self.relu else x.tanh_()
+            x = x.relu_() if self.relu else x.tanh_()
         w, b = self.steps[-1]
         return torch.addmm(b, x, w)
 
-    def backward(self, slope: Tensor, first: int, learned: int, inputs: int | None = None) -> Tensor:
-        """Fill the gradients, given the derivative by some of the rows that came out.
+    def backward(self, slope: Array, first: int, learned: int) -> Tensor:
+        """Fill the gradients; returns the derivative by the sums of the first layer, `[M, units]`.
 
         Args:
-            slope: `[M, outputs]`, by M rows.
+            slope: `[M, outputs]`, the derivative by M of the rows that came out.
             first: the first of these.
             learned: of these, how many from the first on the layers learn from.
-            inputs: if given, the derivative by this and the following numbers that went in is returned, for the rows
-                after those.
         """
-        aten, rows = torch.ops.aten, slope.shape[0]
-        slopes = self._places(self.slopes, rows)
-        for i in range(len(self.steps) - 1, -1, -1):
-            seen, own = self.seen[i], slope[:learned]
-            w, b = self.gradients[i]
-            torch.mm(seen[first : first + learned].t(), own, out=w)
-            torch.sum(own, 0, out=b)
-            if not i:
-                break
-            # of one column the product is quicker without the library's
-            product = torch.mul if slope.shape[1] == 1 else torch.mm
-            slope = product(slope, self.turned[i], out=slopes[i - 1])
-            seen = seen[first : first + rows]
+        seen = [x[first : first + len(slope)] for x in self.seen]
+        found, layer = torch.from_numpy(slope), len(seen) - 1
+        while True:
+            self._fill(layer, seen[layer][:learned], found[:learned])
+            if not layer:
+                return found
+            if self.folds and layer == len(seen) - 1 and (two := self._last_two(found, seen, learned)) is not None:
+                found, layer = two, layer - 1
+            else:  # of one column the product is quicker without the library's
+                found = found * self.turned[layer] if found.shape[1] == 1 else found @ self.turned[layer]
             if self.relu:
-                aten.threshold_backward.grad_input(slope, seen, 0, grad_input=slope)
+                THROUGH_RELU(found, seen[layer], 0, grad_input=found)
             else:
-                aten.tanh_backward.grad_input(slope, seen, grad_input=slope)
-        return slope if inputs is None else slope[learned:] @ self.turned[0][:, inputs:]
+                THROUGH_TANH(found, seen[layer], grad_input=found)
+            layer -= 1
+
+    def by_inputs(self, slope: Array, learned: int, first: int) -> Array:
+        """Learn from the first rows; returns for the others the derivative by what went in, from number `first` on.
+
+        Rows without a slope are left out: of several critics only the least tells the policy anything.
+        """
+        found = np.zeros((len(slope) - learned, self.widths[0] - first), np.float32)
+        telling = np.flatnonzero(slope[learned:].any(1))
+        if len(telling) < len(found):
+            rows, end = telling + learned, learned + len(telling)
+            for x in self.seen[1:]:
+                seen = x.numpy()
+                seen[learned:end] = seen.take(rows, 0)
+            slope = np.concatenate([slope[:learned], slope[rows]])
+        sums = self.backward(slope, 0, learned).numpy()
+        found[telling] = sums[learned:] @ self.turned[0].numpy()[:, first:]
+        return found
+
+    def _fill(self, layer: int, seen: Tensor, slope: Tensor) -> None:
+        w, b = self.gradients[layer]
+        if layer or w.is_contiguous():
+            torch.mm(seen.t(), slope, out=w)
+        else:  # straight into a turned view of a few rows takes five times as long
+            w.copy_(seen.t() @ slope)
+        torch.sum(slope, 0, out=b)
+
+    def _last_two(self, slope: Tensor, seen: list[Tensor], learned: int) -> Tensor | None:
+        """Fill the last hidden layer's gradients and return the derivative by its inputs; None if that saves nothing.
+
+        With one output, a unit's slope is the output's times the unit's weight, in the rows where it is on. So units
+        that are on in all rows share one column of the products, as do those that are on in none: half of a critic's
+        units or more, after a few hundred updates.
+        """
+        *_, before, units = seen
+        always = units.amin(0).numpy() > 0
+        (others,) = ((units.amax(0).numpy() > 0) ^ always).nonzero()
+        if len(others) > SAVING * len(always):
+            return None
+        # columns: off, on, the others, and some more for a width that the library is quick with
+        picked, column = np.zeros(-(-(2 + len(others)) // 8) * 8, np.int64), always.astype(np.int64)
+        picked[2 : 2 + len(others)], column[others] = others, np.arange(2, 2 + len(others))
+        pick, spread = torch.from_numpy(picked), torch.from_numpy(column)
+        w, out = self.steps[-2][0], self.turned[-1][0]
+        on = units.index_select(1, pick).sign_()
+        on.numpy()[:, :2] = 0, 1
+        on *= slope
+        dw, db = self.gradients[-2]
+        torch.index_select(before[:learned].t() @ on[:learned], 1, spread, out=dw).mul_(out)
+        np.multiply(on[:learned].sum(0).numpy()[column], out.numpy(), out=db.numpy())
+        weights = out.numpy()[picked]
+        weights[2 + len(others) :] = 0
+        back = w.index_select(1, pick).mul_(torch.from_numpy(weights))
+        back.numpy()[:, 1] = w.numpy() @ (out.numpy() * always)
+        return on @ back.t()
 
 
 class ActorCriticDerivative:
@@ -98,9 +147,8 @@ class ActorCriticDerivative:
             )
             for c in range(policy.critics.count)
         ]  # fmt: skip
-        for critic in self.critics:  # one after the other, in memory that is in the processor's cache then
-            critic.slopes = self.critics[0].slopes
-            if not learns:
+        if not learns:
+            for critic in self.critics:  # one after the other, in memory that is in the processor's cache then
                 critic.results = self.critics[0].results
         self.log_temperature = policy.log_temperature
 
@@ -110,7 +158,7 @@ class ActorCriticDerivative:
 
     def improve(self, slope: Array, first: int) -> None:
         """Fill the policy's gradients, given the derivative by what the network put out last, from row `first` on."""
-        self.actor.backward(torch.from_numpy(slope), first, len(slope))
+        self.actor.backward(slope, first, len(slope))
 
     def judge(self, obs: Array, action: Array) -> Array:
         """Values `[critics, N, quantiles]`."""
@@ -128,8 +176,8 @@ class ActorCriticDerivative:
         """
         at = self.critics[0].widths[0] - self.policy.head.action_shape[0]
         each = reversed(list(zip(self.critics, slopes, strict=True)))
-        found = [critic.backward(torch.from_numpy(slope), 0, learned, at) for critic, slope in each]
-        return np.asarray(sum(f.numpy() for f in found if len(f)))
+        found = [critic.by_inputs(slope, learned, at) for critic, slope in each]
+        return np.asarray(sum(f for f in found if len(f)))
 
 
 def numbers_of(obs: Array) -> Array:
