@@ -136,6 +136,18 @@ def test_the_background_is_taken_from_images(name: str, last: bool, kind: torch.
     torch.testing.assert_close(found, torso(scaled), rtol=1e-9, atol=1e-11)
 
 
+@pytest.mark.parametrize("kind", [torch.uint8, torch.float32])
+def test_images_stay_as_they_are_however_they_lie_in_memory(kind: torch.dtype) -> None:
+    shape = (4, 44, 37)
+    torso, x = IMAGES["nips"](shape), images(shape, kind, 5)
+    keep_background(torso, shape)
+    remember_background(torso, x[:2])
+    plain, turned = x.clone(), x.contiguous(memory_format=torch.channels_last)
+    torch.testing.assert_close(torso(plain), torso(turned))
+    assert torch.equal(plain, x)
+    assert torch.equal(turned, x)
+
+
 @pytest.mark.parametrize("name", IMAGES)
 def test_parameters_and_gradients_stay_in_the_flat_vector(name: str) -> None:
     """Checkpoints name them by shape, in one order: turning is for the computation only."""

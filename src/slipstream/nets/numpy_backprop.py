@@ -55,13 +55,14 @@ class Torso:
         blas.warm_up()
         self.layers, self.relu = [linear(layer) for layer in cast(Any, torso.layers)], torso.activation_name == "relu"
         self.seen: list[Array] = []  # what went into each layer, and the features
+        self.zeros = [np.zeros_like(layer.b) for layer in self.layers]  # `maximum` is slow with a single 0
 
     def forward(self, x: Array) -> Array:
         """Features `[N, F]`."""
         self.seen = [x]
-        for layer in self.layers:
+        for layer, zeros in zip(self.layers, self.zeros, strict=True):
             x = layer.forward(x)
-            x = np.maximum(x, 0, out=x) if self.relu else np.tanh(x, out=x)
+            x = np.maximum(x, zeros, out=x) if self.relu else np.tanh(x, out=x)
             self.seen.append(x)
         return x
 

@@ -15,6 +15,7 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, cast
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
@@ -273,9 +274,11 @@ def _enter(layer: nn.Module, x: Tensor, last: bool, centre: bool, background: Te
         mean = mean - background[:, ::4, ::4].mean((1, 2))
     if mean is not None and x.dtype == torch.uint8:
         mean = mean.round()
-    x = x.contiguous(memory_format=torch.channels_last).to(dtype)  # turned as bytes: a quarter of the work
+    copied = x.dtype != dtype
+    x = _channels_last(x).to(dtype)  # turned as bytes: a quarter of the work
     if background is not None:
-        x = x - background
+        ground = background[None].contiguous(memory_format=torch.channels_last)  # else it takes ten times as long
+        x = x.sub_(ground) if copied else x - ground
     if mean is None:
         return _convolve(layer, x, scale)
     half = x.device.type in ("cpu", "cuda") and torch.is_autocast_enabled(x.device.type)
@@ -283,6 +286,19 @@ def _enter(layer: nn.Module, x: Tensor, last: bool, centre: bool, background: Te
         return _convolve(layer, x - mean[:, :, None, None], scale)
     share = mean @ conv.weight.sum((2, 3)).T * scale
     return _convolve(layer, x, scale) - share[:, :, None, None]
+
+
+def _plain_bytes(x: Tensor) -> bool:
+    """Whether these are bytes that NumPy may work on: in this process's memory, with no graph being taken down."""
+    traced = torch.compiler.is_compiling() or torch.jit.is_tracing()
+    return not traced and type(x) is Tensor and x.dtype == torch.uint8 and x.is_cpu
+
+
+def _channels_last(x: Tensor) -> Tensor:
+    """Images `[N, C, H, W]` with each pixel's channels side by side in memory; NumPy takes half of torch's time."""
+    if not _plain_bytes(x) or x.is_contiguous(memory_format=torch.channels_last):
+        return x.contiguous(memory_format=torch.channels_last)
+    return torch.from_numpy(np.stack(list(x.numpy().swapaxes(0, 1)), -1)).permute(0, 3, 1, 2)
 
 
 def _convolve(layer: nn.Module, x: Tensor, scale: float = 1.0) -> Tensor:

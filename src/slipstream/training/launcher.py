@@ -33,6 +33,7 @@ from typing import Any
 
 from slipstream.config.machine import PATIENT, SINGLE_THREADED
 from slipstream.training import standby
+from slipstream.training.allocator import keep_freed_memory
 from slipstream.training.launcher_channel import LENGTH, framed, receive, say
 
 PR_SET_PDEATHSIG = 1
@@ -322,6 +323,7 @@ def _run(job: dict[str, Any]) -> None:
         faulthandler.enable()
         faulthandler.register(signal.SIGUSR1, all_threads=True)
         sys.path[:] = job["path"]
+        keep_freed_memory()
         import cloudpickle
 
         function, args = cloudpickle.loads(job["call"])

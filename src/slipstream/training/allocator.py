@@ -1,0 +1,25 @@
+"""Has the C library keep memory that a worker frees, which its next update needs again."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import platform
+
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3  # of malloc.h
+LARGEST = 32 * 2**20  # bytes of a block that is kept: the most that glibc takes
+KEPT = 512 * 2**20  # free bytes beyond which they are given back
+
+
+def keep_freed_memory() -> None:
+    """Do so in this process, where the library is glibc and the user has not tuned it.
+
+    Left alone it gives a batch's tensors back to the kernel after each update, and gets them again page by page: a
+    sixth of the time of a learner from pixels.
+    """
+    tuned = {"MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_"} & os.environ.keys()
+    if tuned or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "") or platform.libc_ver()[0] != "glibc":
+        return
+    mallopt = ctypes.CDLL(None).mallopt
+    if mallopt(M_MMAP_THRESHOLD, LARGEST):
+        mallopt(M_TRIM_THRESHOLD, KEPT)
