@@ -38,6 +38,7 @@ from cartpole import logged_span, watched
 
 from slipstream.config.checks import check_run
 from slipstream.config.registry import find_algorithm
+from slipstream.training.allocator import keep_freed_memory
 from slipstream.training.policy_copy import PolicyCopy
 from slipstream.training.seeding import Role, seeds
 from slipstream.training.worker_context import WorkerContext
@@ -288,6 +289,7 @@ class Contest:
     costs: Callable[[str], dict[str, float]]  # of one of ours: environment, acting and learning
     train: Callable[[str, int], dict[str, Any]]  # one of theirs with a seed
     factory: Callable[[str], list[Contestant]] | None = None  # Sample Factory's, where it takes part
+    wanted: float = 4.0  # times the steps a second of Stable-Baselines3
 
 
 def command(contest: Contest) -> int:
@@ -303,6 +305,8 @@ def command(contest: Contest) -> int:
     parser.add_argument("--side", help=argparse.SUPPRESS)
     parser.add_argument("--seed", type=int, default=0, help=argparse.SUPPRESS)
     a = parser.parse_args()
+    if a.side in contest.peers:
+        keep_freed_memory()  # as workers do
     if a.side:
         print(json.dumps(contest.costs(a.side) if a.side in contest.peers else contest.train(a.side, a.seed)))
         return 0
@@ -326,8 +330,8 @@ def command(contest: Contest) -> int:
         f"# {contest.title}, learning on, {turns} runs each", "",
         f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
         "Median (least to greatest).", "",
-        *table(runs, everyone), "", *ratios(runs, ours, contest.peers, 4.0),
-        *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY, 1.5)[2:], "",
+        *table(runs, everyone), "", *ratios(runs, ours, contest.peers, contest.wanted),
+        *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY, 3.0)[2:], "",
         *bounds(runs, costs, cores), "",
     ])  # fmt: skip
     print(text)
@@ -340,7 +344,8 @@ def command(contest: Contest) -> int:
 def main() -> int:
     """Pong."""
     costs = lambda name: parts(OURS[name][1])  # noqa: E731
-    return command(Contest(ME, __doc__ or "", GAME, contestants(), PEERS, costs, stable_baselines, sample_factory))
+    contest = Contest(ME, __doc__ or "", GAME, contestants(), PEERS, costs, stable_baselines, sample_factory, 5.0)
+    return command(contest)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@
     python benchmarks/rules.py --json                  # one JSON object
 
 Every turn trains with each rule for the same time, so a slow minute of the machine hits all of them; a ratio is that of
-one turn. Target: `server` within 15 % of `lock` at 2 workers.
+one turn. Target: `server` within 5 % of `lock` at 2 workers.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ RULES = {
     "server": {"update": "server"},
     "server, waiting for each": {"update": "server", "rule": Rule(pipeline=1)},
 }
-LEAST = 0.85
+LEAST = 0.95
 
 
 def main() -> None:
