@@ -26,7 +26,7 @@ from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import preset_for, preset_under
 from slipstream.config.registry import PACKAGE, find_rule, hyperparameters, names
 from slipstream.config.run import Run
-from slipstream.config.values import nested
+from slipstream.config.values import nested, read_yaml
 from slipstream.envs.board_games import rows as board_games
 from slipstream.envs.gym import find
 from slipstream.envs.multi_agent import pettingzoo_envs
@@ -457,3 +457,21 @@ def test_sequences_that_would_not_do_are_refused(options, said):
     check_run(run_from_dict({"algorithm": "dqn", "workers": 1, "net": {"core": "lstm"}}))
     with pytest.raises(ConfigError, match=said):
         check_run(run_from_dict({"algorithm": "dqn", "workers": 1, **options}))
+
+
+def test_a_mapping_may_take_in_another(tmp_path: Path) -> None:
+    text = "deep: {a: &a {x: 1, y: 2}, b: &b {<<: *a, y: 3}}\nc: {<<: [*b, *a], x: 4}\n"
+    (tmp_path / "run.yaml").write_text(text)
+    found = read_yaml(tmp_path / "run.yaml")
+    assert found == yaml.safe_load(text)
+    assert found["c"] == {"x": 4, "y": 3}
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [("b: {<<: {x: 1}, y: 2, Y: 3}", "twice"), ("b: {<<: 3}", "for merging"), ("seed: {{ seed }}", "unhashable key")],
+)
+def test_keys_that_cannot_be_are_refused_with_their_line(text: str, cause: str, tmp_path: Path) -> None:
+    (tmp_path / "run.yaml").write_text(f"env: CartPole-v1\n{text}\n")
+    with pytest.raises(ConfigError, match=f"line 2.*{cause}"):
+        read_yaml(tmp_path / "run.yaml")

@@ -109,10 +109,14 @@ def flat(values: dict[str, Any], where: str = "") -> dict[str, Any]:
 class _Once(yaml.constructor.SafeConstructor):
     """Refuses a key that stands twice, of which the last would win in silence."""
 
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
-        """A mapping; raises ConstructorError where a key comes again."""
+    def flatten_mapping(self, node: yaml.MappingNode) -> None:
+        """Take in what `<<` names, over which own keys win; raises ConstructorError where one of these comes again."""
+        if getattr(node, "flattened", False):  # its own keys and those taken in are one list by now
+            return
         seen: dict[Any, int] = {}
         for key_node, _ in node.value:
+            if not isinstance(key_node, yaml.ScalarNode) or key_node.tag == "tag:yaml.org,2002:merge":
+                continue
             key = self.construct_object(key_node, deep=True)  # type: ignore[no-untyped-call]
             if isinstance(key, str):
                 key = key.replace("-", "_").lower()
@@ -120,7 +124,8 @@ class _Once(yaml.constructor.SafeConstructor):
                 problem = f"{key_node.value!r} stands there twice, first in line {seen[key]}"
                 raise yaml.constructor.ConstructorError(None, None, problem, key_node.start_mark)
             seen[key] = key_node.start_mark.line + 1
-        return super().construct_mapping(node, deep)
+        vars(node)["flattened"] = True
+        super().flatten_mapping(node)  # type: ignore[no-untyped-call]
 
 
 class _Loader(_Once, yaml.SafeLoader):
