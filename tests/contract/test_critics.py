@@ -112,8 +112,7 @@ def test_units_that_are_always_on_or_off_share_their_work(
         return found
 
     monkeypatch.setattr(critics_backprop.Layers, "_last_two", watched)
-    if not off + on:
-        monkeypatch.setattr(critics_backprop, "SAVING", 0.1)
+    monkeypatch.setattr(critics_backprop, "PICKING", N // 2 if off + on else 2 * N)
     net, behind = (critics_backprop.derivative_of(n) for n in (policy, target))
     algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
     assert shared == [off + on > 0] * 3

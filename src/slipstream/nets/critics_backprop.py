@@ -22,7 +22,7 @@ Array = NDArray[Any]
 Room = dict[int, list[Tensor]]  # memory for what comes out of the layers but the last, by rows
 Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
 LARGE = 192 * 192  # weights of a layer from which on it pays to look at which of its units are on,
-SAVING = 0.8  # and the share of them that may need a column of their own
+PICKING = 180  # and what it costs to pick some of them out: as much as so many rows of its product
 THROUGH_RELU, THROUGH_TANH = torch.ops.aten.threshold_backward.grad_input, torch.ops.aten.tanh_backward.grad_input
 
 
@@ -102,13 +102,16 @@ class Layers:
         """Fill the last hidden layer's gradients and return the derivative by its inputs; None if that saves nothing.
 
         With one output, a unit's slope is the output's times the unit's weight, in the rows where it is on. So units
-        that are on in all rows share one column of the products, as do those that are on in none: half of a critic's
-        units or more, after a few hundred updates.
+        that are on in all rows share one column of the products, as do those that are on in none: often half of a
+        critic's units, after a few hundred updates.
         """
+        rows = len(slope) + learned  # of both products
+        if rows < 2 * PICKING:
+            return None
         *_, before, units = seen
         always = units.amin(0).numpy() > 0
         (others,) = ((units.amax(0).numpy() > 0) ^ always).nonzero()
-        if len(others) > SAVING * len(always):
+        if rows * (1 - len(others) / len(always)) < PICKING:
             return None
         # columns: off, on, the others, and some more for a width that the library is quick with
         picked, column = np.zeros(-(-(2 + len(others)) // 8) * 8, np.int64), always.astype(np.int64)
