@@ -43,7 +43,9 @@ HalfCheetah-v5:
     update: lock
     replay: {batch: 128, start: 10_000}  # batches of 256 take half as long again
     algo: {random_steps: 10_000}
-  sac: *values
+  sac:
+    <<: *values
+    algo: {random_steps: 10_000, gamma: 0.98, tau: 0.02, learning_rate: 1.0e-3}  # a gait needs no far sight
   tqc: *values
 Hopper-v5 Walker2d-v5:
   algorithm: ppo
