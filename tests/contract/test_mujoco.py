@@ -12,11 +12,9 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.config.run import Given
-from slipstream.envs import mujoco_warnings
-from slipstream.envs.gym import Maker
 from slipstream.training import factory
 
-mujoco = pytest.importorskip("mujoco")
+pytest.importorskip("mujoco")
 ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6)}
 
 
@@ -45,20 +43,3 @@ def test_a_run_learns_resumes_and_plays(algorithm: str, tmp_path: Path) -> None:
     more = ss.resume(run, total_steps=1_200, show="none")
     assert more.steps >= 1_200
     assert np.isfinite(ss.evaluate(more, episodes=1).mean)
-
-
-def test_copies_repeat_no_warning_and_leave_no_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    for _ in range(3):
-        env = Maker("HalfCheetah-v5")()  # whose model MuJoCo 4 warns of
-        robot = env.unwrapped
-        robot.data.qpos[0] = np.nan
-        with mujoco_warnings.said_once():
-            mujoco.mj_checkPos(robot.model, robot.data)
-    said = "".join(capfd.readouterr()).splitlines()
-    assert len(said) == len(set(said))
-    assert any("QPOS" in line for line in said)
-    assert not list(tmp_path.iterdir())
-    assert mujoco.get_mju_user_warning() is None

@@ -20,15 +20,7 @@ import slipstream.envs.catch
 import slipstream.envs.deep_sea
 import slipstream.envs.hidden_cartpole
 import slipstream.envs.varied_cartpole  # noqa: F401  (registers our environments)
-from slipstream.envs import (
-    ant_falls,
-    families,
-    minigrid_views,
-    mujoco_warnings,
-    pybullet_output,
-    registrations,
-    robot_joints,
-)
+from slipstream.envs import ant_falls, families, minigrid_views, pybullet_output, registrations, robot_joints
 from slipstream.envs.copies import Copies, old_api
 from slipstream.envs.vector_env import Native
 from slipstream.errors import ConfigError, nearest
@@ -105,9 +97,6 @@ class Maker:
         """One copy."""
         if str(self.spec.entry_point).startswith("panda_gym"):
             with pybullet_output.left_out():
-                return gym.make(self.spec, **kwargs)
-        if str(self.spec.entry_point).startswith("gymnasium.envs.mujoco"):
-            with mujoco_warnings.said_once():
                 return gym.make(self.spec, **kwargs)
         return ant_falls.with_falls(gym.make(self.spec, **kwargs), kwargs)
 
