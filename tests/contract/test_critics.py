@@ -131,6 +131,18 @@ def test_values_keep_to_what_rewards_can_come_to(algorithm: Any) -> None:
         algorithm.Hyperparameters(lowest_reward=0.0, highest_reward=-1.0).check()
 
 
+@pytest.mark.parametrize("cost", [0.0, 0.1])
+def test_an_action_stuck_at_its_bound_is_counted_and_only_a_cost_moves_it(cost: float) -> None:
+    hyper = td3.Hyperparameters(action_cost=cost)
+    policy, target = (network(td3, hyper) for _ in range(2))
+    with torch.no_grad():
+        policy.pi.bias[0] = 14.0
+    total, terms = td3.loss(hyper, policy, batch(), 0, 1, target)
+    total.backward()
+    assert terms["saturation"] == 1 / ACTIONS
+    assert policy.pi.bias.grad[0] == pytest.approx(2 * cost * 14 / ACTIONS, rel=0.1, abs=1e-6)
+
+
 def test_some_actions_stay_random() -> None:
     hyper = td3.Hyperparameters(random_steps=100, random_share=0.3)
     shares = [td3.explore(hyper, steps, 1_000, np.arange(2), 2).tolist() for steps in (99, 100)]

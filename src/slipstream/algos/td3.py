@@ -35,6 +35,7 @@ __all__ = [
     "target_update",
 ]  # fmt: skip
 SEARCH = {**SAC_SEARCH, "noise": [0.05, 0.1, 0.2], "policy_every": [1, 2]}
+FLAT = 4.0  # beyond which the slope of tanh is about a thousandth, or less
 
 
 @dataclass(frozen=True)
@@ -144,8 +145,13 @@ def loss(
         if hyper.action_cost:  # Andrychowicz et al. 2017, appendix A
             actor_loss = actor_loss + hyper.action_cost * outputs.square().mean()
         total = total + actor_loss
-        terms["policy_loss"] = actor_loss.item()
+        terms |= {"policy_loss": actor_loss.item(), "saturation": saturation(outputs.detach().numpy())}
     return total, terms
+
+
+def saturation(outputs: Array) -> float:
+    """Share of the policy's outputs that lie so far out on tanh that the critics can hardly move them."""
+    return int(np.count_nonzero(np.abs(outputs) > FLAT)) / outputs.size
 
 
 def differentiate(
@@ -184,4 +190,4 @@ def differentiate(
         slope += np.float32(2 * hyper.action_cost / outputs.size) * outputs
         policy_loss += hyper.action_cost * float(np.square(outputs).mean())
     net.improve(slope, 0)
-    return {**terms, "policy_loss": policy_loss}
+    return {**terms, "policy_loss": policy_loss, "saturation": saturation(outputs)}
