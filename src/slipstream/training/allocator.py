@@ -14,8 +14,7 @@ KEPT = 512 * 2**20  # free bytes beyond which they are given back
 def keep_freed_memory() -> None:
     """Do so in this process, where the library is glibc and the user has not tuned it.
 
-    Left alone it gives a batch's tensors back to the kernel after each update, and gets them again page by page: a
-    sixth of the time of a learner from pixels.
+    Left alone it gives a batch's tensors back to the kernel after each update, and gets them again page by page.
     """
     tuned = {"MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_"} & os.environ.keys()
     if tuned or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "") or platform.libc_ver()[0] != "glibc":
