@@ -39,14 +39,16 @@ HalfCheetah-v5:
       gae_lambda: 0.92
       learning_rate: 3.0e-4
       entropy: 0.0
-  td3: &values
+  tqc: &values
     update: lock
     replay: {batch: 128, start: 10_000}  # batches of 256 take half as long again
     algo: {random_steps: 10_000}
   sac:
     <<: *values
     algo: {random_steps: 10_000, gamma: 0.98, tau: 0.02, learning_rate: 1.0e-3}  # a gait needs no far sight
-  tqc: *values
+  td3:
+    <<: *values
+    algo: {random_steps: 10_000, action_cost: 0.1}  # else actions may stick to their bounds
 Hopper-v5 Walker2d-v5:
   algorithm: ppo
   update: sync
