@@ -8,6 +8,7 @@ Memory is the proportional set size of the whole process tree.
 The bound: environment, acting and learning alone, each on one core at the batch sizes of the run, in seconds of a core
 for each step. Their sum is what a step must cost; the cores over that sum is what nobody can exceed. The share is a
 run's rate over the bound; the rest went to cores that were idle, and to time of cores that was spent otherwise.
+The last table says on what, by the run's own clocks.
 
     pip install 'slipstream-rl[atari,bench]'
     python benchmarks/atari.py                   # three turns, about 12 minutes on two quiet cores
@@ -70,6 +71,14 @@ THEIRS = {  # name -> (title, steps)
 }
 PEERS = {"impala": "sb3-a2c", "a3c": "sb3-a2c", "appo": "sb3-ppo", "ppo": "sb3-ppo"}
 FACTORY = {"impala": "sample-factory-1", "appo": "sample-factory-4"}  # with as many passes
+SPENT = {  # column of the profile -> times of a run's summary
+    "environment": ("environment",),
+    "acting": ("act",),
+    "learning": ("batch", "gradient"),
+    "optimizer and new version": ("apply",),
+    "pulling and sending": ("pull", "send"),
+    "waiting": ("lock", "wait", "pause"),
+}
 
 
 @dataclass(frozen=True)
@@ -156,7 +165,7 @@ def one_run(who: Contestant, seed: int) -> dict[str, Any]:
             found["cores_busy"] = statistics.mean(busy) if busy else float("nan")
             first, end = logged_span(run)
             said["seconds"] = end - first
-            found |= {k: said.get(k) for k in ("policy_lag_mean", "phases")}
+            found |= {k: said.get(k) for k in ("policy_lag_mean", "phases", "times")}
         return {**found, "steps": said["steps"], "steps_per_second": said["steps"] / said["seconds"]}
 
 
@@ -277,6 +286,16 @@ def bounds(runs: list[dict[str, Any]], costs: dict[str, dict[str, float]], cores
     return lines
 
 
+def profile(runs: list[dict[str, Any]], ours: list[str]) -> list[str]:
+    """Markdown: the time that a run's processes together spent on each part of a step, waiting for a core included."""
+    lines = [f"| ms a step in the run | {' | '.join(SPENT)} |", "| --- " * (1 + len(SPENT)) + "|"]
+    for name in ours:
+        if mine := [r for r in runs if r["who"] == name and r.get("times")]:
+            each = ([sum(t[k] for t in r["times"] for k in keys) / r["steps"] for r in mine] for keys in SPENT.values())
+            lines.append(f"| {name} | {' | '.join(f'{1e3 * statistics.median(s):.2f}' for s in each)} |")
+    return lines
+
+
 @dataclass(frozen=True)
 class Contest:
     """One script's contestants and sides; both scripts are carried out by `command`."""
@@ -323,7 +342,7 @@ def command(contest: Contest) -> int:
             measured.append((name, json.loads(subprocess.run(side, stdout=subprocess.PIPE, check=True).stdout)))
         for who in everyone:
             runs.append(one_run(who, turn))
-            print(json.dumps({k: v for k, v in runs[-1].items() if k != "phases"}), file=sys.stderr, flush=True)
+            print(json.dumps({k: v for k, v in runs[-1].items() if k not in ("phases", "times")}), file=sys.stderr)
     kinds = ("environment", "acting", "learning")
     costs = {n: {k: statistics.median(c[k] for m, c in measured if m == n) for k in kinds} for n in ours}
     text = "\n".join([
@@ -332,7 +351,7 @@ def command(contest: Contest) -> int:
         "Median (least to greatest).", "",
         *table(runs, everyone), "", *ratios(runs, ours, contest.peers, contest.wanted),
         *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY, 3.0)[2:], "",
-        *bounds(runs, costs, cores), "",
+        *bounds(runs, costs, cores), "", *profile(runs, ours), "",
     ])  # fmt: skip
     print(text)
     if a.out:

@@ -8,7 +8,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+import numpy as np
 import pytest
+
+from slipstream.watch.budget import times
 
 FOLDER = str(Path(__file__).parents[2] / "benchmarks")
 
@@ -50,3 +53,11 @@ def test_costs_of_a_step(benchmark: Any, algorithm: str) -> None:
     found = benchmark("atari").parts(("--algo", algorithm), "CartPole-v1", 0.02)
     assert set(found) == {"environment", "acting", "learning"}
     assert min(found.values()) > 0
+
+
+def test_the_profile_has_all_times_of_all_processes_for_each_step(benchmark: Any) -> None:
+    one = dict.fromkeys(times(np.zeros(512), False), 1.0)
+    runs = [{"who": "ppo", "steps": 1_000, "times": [one, one]}, {"who": "appo", "error": "exit 1"}]
+    *_, row = benchmark("atari").profile(runs, ["ppo", "appo"])
+    name, *spent = row.strip("| ").split(" | ")
+    assert (name, sum(map(float, spent))) == ("ppo", 2 * len(one))
