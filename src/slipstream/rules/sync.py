@@ -10,12 +10,11 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import TYPE_CHECKING
 
-import numpy as np
-
 from slipstream.store.contribution import Contribution, count
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Snapshot, Word
+from slipstream.store.layout import Snapshot, Word, as_memoryview
 from slipstream.store.parameters import Store
+from slipstream.store.wakeup import Spinner
 
 if TYPE_CHECKING:
     from slipstream.store.optimizer import Stepper
@@ -30,6 +29,8 @@ class Rule:
     def __init__(self, store: Store, stepper: Stepper, learning_rate: Callable[[int], float]) -> None:
         self.store, self.stepper, self.learning_rate, self.bell = store, stepper, learning_rate, store.bell
         self.places = [store.offer(worker) for worker in range(store.layout.workers)]
+        self.active, self.offered = (as_memoryview(store.rows[:, c]) for c in (Counter.ACTIVE, Counter.OFFERED))
+        self.spinner = Spinner()
         store.lock.acquire()  # a round is either over before this worker joins, or waits for it
         store.row[Counter.OFFERED] = 0
         store.row[Counter.ACTIVE] = 1
@@ -55,6 +56,8 @@ class Rule:
         row[Counter.OFFERED] = c.tick + 1
         row[Counter.PHASE] = Phase.WAIT
         begun = perf_counter()
+        if not self._complete(c.tick):
+            self.spinner.until(lambda: store.tick != c.tick)
         while store.tick == c.tick:
             if self._complete(c.tick):
                 begun = self._apply(c.tick, begun)
@@ -66,8 +69,7 @@ class Rule:
         count(row, c, 0)
 
     def _complete(self, tick: int) -> bool:
-        rows = self.store.rows
-        return bool((rows[rows[:, Counter.ACTIVE] == 1, Counter.OFFERED] == tick + 1).all())
+        return all(offered == tick + 1 for active, offered in zip(self.active, self.offered, strict=True) if active)
 
     def _apply(self, tick: int, waiting: float) -> float:
         """Apply the round, unless another worker has meanwhile or somebody joined; returns since when it waits."""
@@ -81,8 +83,8 @@ class Rule:
             begun = store.spans.add(Counter.T_BLOCKED, waiting)
             offered = [
                 Contribution.unpack(store.memory, at, store.gradients[w], moments)
-                for w in np.flatnonzero(store.rows[:, Counter.ACTIVE] == 1).tolist()
-                for at, moments in [self.places[w]]
+                for w, (at, moments) in enumerate(self.places)
+                if self.active[w]
             ]
             with store.transaction() as slot:
                 self.stepper.apply(slot, offered, self.learning_rate)

@@ -10,11 +10,36 @@ import os
 import select
 import socket
 import struct
+from collections.abc import Callable
 from contextlib import suppress
-from time import sleep
+from time import perf_counter, sleep
 
 LONGEST = 5e-3  # seconds of a wait: for what nobody rings (a stop, a pause, a worker found dead), and for lost rings
 NAP = 50e-6  # without bells
+SPIN = 1e-3  # seconds for which a wait may be busy
+SELDOM = 255  # most waits that are not, after one that was in vain
+
+
+class Spinner:
+    """Waits busily where waits are short: a core that has gone to sleep is slow to wake, a virtual one above all.
+
+    Where they are long, or who is waited for needs this core or this interpreter, it fails, and tries ever more seldom.
+    """
+
+    def __init__(self) -> None:
+        self.pause = self.left = 0  # waits between two tries; before the next
+
+    def until(self, done: Callable[[], bool]) -> None:
+        """Return when `done`, or sooner: then the caller is to sleep."""
+        if self.left:
+            self.left -= 1
+            return
+        end = perf_counter() + SPIN
+        while perf_counter() < end:
+            if done():
+                self.pause //= 2
+                return
+        self.left, self.pause = self.pause, min(2 * self.pause + 1, SELDOM)
 
 
 class Bell:
