@@ -49,7 +49,8 @@ from slipstream.training.gradients import Learning
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"
 OPTIONS: dict[str, Any] = {
-    "algorithm": "dqn", "workers": 1, "copies": COPIES, "net": {"hidden": HIDDEN, "activation": "relu"},
+    "algorithm": "dqn", "workers": 1, "copies": COPIES,
+    "net": {"torso": "mlp", "hidden": HIDDEN, "activation": "relu"},
     "algo": {"rollout_steps": 8, "double": False},
     "replay": {"kind": "uniform", "batch": BATCH, "samples_per_insert": BATCH / EVERY, "start": 1000},
 }  # fmt: skip
@@ -101,7 +102,7 @@ def theirs(seconds: float) -> float:
 
 def acting(seconds: float) -> float:
     """Moves a second of games and network alone."""
-    run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}))
+    run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
     env: Any = factory.environment(run, Given(), COPIES, np.random.SeedSequence(0))
     policy = factory.policy_for(run, Given(), env)
     act, _ = forward_for(policy)
@@ -119,7 +120,7 @@ def acting(seconds: float) -> float:
 
 def gradients(seconds: float) -> float:
     """Gradients a second of the same network and batches alone."""
-    run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}))
+    run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
     env = factory.environment(run, Given(), 1, np.random.SeedSequence(0))
     policy, target = (factory.policy_for(run, Given(), env) for _ in range(2))
     (_, gradient), _ = flatten(policy), flatten(target)

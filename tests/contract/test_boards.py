@@ -14,9 +14,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from helpers import collector
+from slipstream.config.checks import check_run
+from slipstream.config.files import run_from_dict
+from slipstream.config.presets import preset_for
+from slipstream.config.run import Given
 from slipstream.envs.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
+from slipstream.training import factory
 
 TTT, FOUR, DOTS = "openspiel:tic_tac_toe", "openspiel:connect_four", "openspiel:dots_and_boxes"
 ZOO = {"pettingzoo:classic/connect_four_v3": FOUR, "pettingzoo:classic/tictactoe_v3": TTT}
@@ -567,3 +572,11 @@ def test_a_collector_plays(name):
     assert len(results) > 15
     assert {-1, 1} <= set(results)
     assert not r.truncated.any()
+
+
+@pytest.mark.parametrize("algorithm", ["dqn", "a3c"])
+def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
+    """Its board is as large as a small picture, whose convolutions take several times as long."""
+    run = check_run(run_from_dict({"env": FOUR, **preset_for(FOUR, algorithm)}).as_new())
+    policy = factory.policy_for(run, Given(), factory.environment(run, Given(), 1, np.random.SeedSequence(0)))
+    assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)

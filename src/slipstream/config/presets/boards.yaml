@@ -53,6 +53,7 @@ openspiel:connect_four pettingzoo:classic/connect_four_v3:
   copies: 64
   total_steps: 4_000_000
   net:
+    torso: mlp  # auto would take the board for a small picture
     hidden: [256, 256]
     activation: relu
   ppo:
