@@ -214,6 +214,8 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool) -> list[str]:
         "hierarchy.reach": "" if run.hierarchy.every else "hierarchy.every is 0",
         "watch.histograms_every": "" if run.watch.tensorboard else "watch.tensorboard is false",
     }
+    if run.replay.hindsight == "none":
+        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), "replay.hindsight is none")
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")
