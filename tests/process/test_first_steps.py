@@ -88,8 +88,8 @@ def test_an_option_that_changes_nothing_is_said(tmp_path: Path) -> None:
 
 
 def test_options_of_hindsight_without_it_are_said(tmp_path: Path) -> None:
-    ss.train("CartPole-v1", run=tmp_path / "r", algorithm="dqn", replay={"filtered": True}, **TINY)
-    assert "replay.filtered: True changes nothing, as replay.hindsight" in (tmp_path / "r" / "log.jsonl").read_text()
+    ss.train("CartPole-v1", run=tmp_path / "r", algorithm="dqn", replay={"moved": True}, **TINY)
+    assert "replay.moved: True changes nothing, as replay.hindsight" in (tmp_path / "r" / "log.jsonl").read_text()
 
 
 def test_a_long_evaluation_says_why_it_may_last(

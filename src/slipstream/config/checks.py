@@ -215,7 +215,7 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool) -> list[str]:
         "watch.histograms_every": "" if run.watch.tensorboard else "watch.tensorboard is false",
     }
     if run.replay.hindsight == "none":
-        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), "replay.hindsight is none")
+        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved"), "replay.hindsight is none")
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")

@@ -271,9 +271,6 @@ class Replay:
     moved: bool = False
     """`hindsight`: seldom draw from episodes that end with what was reached at first; an arm that never touched what it
     should push has little to tell."""
-    filtered: bool = False
-    """`hindsight`: seldom draw steps that begin at their goal, their own or another; an arm that has learned spends
-    most of an episode there."""
     demonstrations: str = ""
     """Episodes to learn from besides: a file of `slipstream eval --save`, or the name of a Minari data set."""
     demonstrated: float = 0.25

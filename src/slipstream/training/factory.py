@@ -315,11 +315,6 @@ def hindsight(run: Run, env: Environment, memory: ReplayBuffer) -> Hindsight | N
         raise ConfigError(f"{what} does not go with replay.hindsight: {kind}, whose goals are for single steps")
     options = "future" if kind == "auto" else kind, run.replay.relabelled, run.reward_scale, run.algo.gamma
     if levels is not None:
-        if run.replay.filtered:
-            raise ConfigError(
-                f"replay.filtered: true is for agents of one level, not with hierarchy.every {run.hierarchy.every}; "
-                "set it to false"
-            )
         return LevelsHindsight(memory, goals, *options, levels.level)
     return Hindsight(memory, goals, *options)
 
