@@ -13,6 +13,8 @@ from typing import Any
 
 import numpy as np
 
+ACTIVATIONS = {"tanh": np.tanh, "relu": lambda x: np.maximum(x, 0), "silu": lambda x: x / 2 * (1 + np.tanh(x / 2))}
+
 
 def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
     """The best actions `[B, ...]` for raw observations `[B, ...]`; `mask [B, actions]` is True where one is allowed."""
@@ -22,7 +24,7 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
     for i in range(layers):
         x = x @ policy[f"policy.{i}.weight"] + policy[f"policy.{i}.bias"]
         if i < layers - 1:
-            x = np.tanh(x) if policy["activation"] == "tanh" else np.maximum(x, 0)
+            x = ACTIVATIONS[str(policy["activation"])](x)
     if policy["kind"] == "gaussian":
         return np.clip(policy["middle"] + policy["stretch"] * x, policy["low"], policy["high"])
     if mask is not None:

@@ -95,6 +95,7 @@ def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Pat
 CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
     "vector": ("CartPole-v1", None, {}, WITHOUT_EXTRA),
     "value of its own": ("CartPole-v1", None, {"algorithm": "nstep_q", "net": {"activation": "relu"}}, ["numpy"]),
+    "silu": ("CartPole-v1", None, {"net": {"activation": "silu"}}, ["numpy"]),
     "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, ["torchscript", "torch.export"]),
     "masks": ("Choice", Choice, {"algorithm": "dqn", "algo": {"quantiles": 4}}, ["torchscript"]),
     "half bounded": ("Arm", Arm, {"normalize_observations": True}, ["numpy", "torchscript"]),

@@ -263,7 +263,7 @@ def test_the_state_handed_on_has_no_graph_in_acting():
 
 NETS = {
     "tanh": {}, "relu": {"activation": "relu"}, "shared": {"critic": "shared"}, "lstm": {"core": "lstm"},
-    "linear": {"hidden": ()}, "one layer": {"hidden": (7,)},
+    "linear": {"hidden": ()}, "one layer": {"hidden": (7,)}, "silu": {"activation": "silu"},
 }  # fmt: skip
 
 

@@ -180,7 +180,7 @@ def _check_replay(run: Run) -> None:
         )
 
 
-def unused(run: Run, mlp: bool, deviations: bool, images: bool) -> list[str]:
+def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> list[str]:
     """Options that were given and change nothing, each with the reason.
 
     Args:
@@ -188,6 +188,7 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool) -> list[str]:
         mlp: whether the torso is fully connected.
         deviations: whether actions are drawn with standard deviations.
         images: whether there are convolutions.
+        goals: whether the environment has goals.
     """
     algo, net, rule = vars(run.algo), run.net, run.rule
     shapes = {value for name, value in algo.items() if name.endswith("_schedule")}
@@ -214,8 +215,9 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool) -> list[str]:
         "hierarchy.reach": "" if run.hierarchy.every else "hierarchy.every is 0",
         "watch.histograms_every": "" if run.watch.tensorboard else "watch.tensorboard is false",
     }
-    if run.replay.hindsight == "none":
-        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved"), "replay.hindsight is none")
+    if run.replay.hindsight == "none" or not goals:
+        why = "replay.hindsight is none" if run.replay.hindsight == "none" else "the environment has no goals"
+        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), why)
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")

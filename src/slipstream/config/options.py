@@ -28,8 +28,10 @@ class Net:
     that were begun without this option. none: yes, for new runs."""
     hidden: tuple[int, ...] = (64, 64)
     """Widths of the MLP's layers."""
-    activation: Literal["tanh", "relu"] = "tanh"
+    activation: Literal["tanh", "relu", "silu"] = "tanh"
     """Activation of the MLP."""
+    relative_goals: bool = False
+    """With goals: in the place of `achieved_goal` the MLP sees the way from it to `desired_goal`."""
     core: Literal["none", "lstm", "attention"] = "none"
     """Memory between torso and heads; attention: over the LSTM's last outputs."""
     core_size: int = 64
@@ -271,6 +273,9 @@ class Replay:
     moved: bool = False
     """`hindsight`: seldom draw from episodes that end with what was reached at first; an arm that never touched what it
     should push has little to tell."""
+    filtered: bool = False
+    """`hindsight`: seldom draw steps that begin at their goal, their own or another; an arm that has learned spends
+    most of an episode there."""
     demonstrations: str = ""
     """Episodes to learn from besides: a file of `slipstream eval --save`, or the name of a Minari data set."""
     demonstrated: float = 0.25

@@ -89,12 +89,24 @@ def places(encoder: Observations) -> dict[str, slice]:
     return found
 
 
+def has_goals(env: Any) -> bool:
+    """Whether an environment's rows say what is reached and what is wanted."""
+    space = getattr(getattr(env, "encoder", None), "space", None)
+    return isinstance(space, spaces.Dict) and {REACHED, WANTED} <= set(space.spaces)
+
+
+def places_of_goals(env: Any) -> tuple[slice, slice] | None:
+    """Where in an environment's rows is what is reached and what is wanted; None unless both are, of one size."""
+    if not has_goals(env):
+        return None
+    reached, wanted = (places(env.encoder)[name] for name in (REACHED, WANTED))
+    return (reached, wanted) if reached.stop - reached.start == wanted.stop - wanted.start else None
+
+
 def goals_of(env: Any) -> Goals | None:
     """The goals of an environment's rows; None where it has none. Raises as `goals_in`."""
-    space, copies = getattr(getattr(env, "encoder", None), "space", None), getattr(env, "envs", None)
-    if not isinstance(space, spaces.Dict) or not {REACHED, WANTED} <= set(space.spaces) or not copies:
-        return None
-    return goals_in(env.encoder, copies[0])
+    copies = getattr(env, "envs", None)
+    return goals_in(env.encoder, copies[0]) if copies and has_goals(env) else None
 
 
 def goals_in(encoder: Observations, env: Any) -> Goals:

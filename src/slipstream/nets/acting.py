@@ -15,6 +15,7 @@ import torch
 from numpy.typing import NDArray
 
 from slipstream.nets import blas, device
+from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM
 from slipstream.nets.multi_policy import MultiPolicy
@@ -130,17 +131,14 @@ def _view(p: Any) -> Array:
 
 def _numpy_mlp(mlp: MLP) -> Callable[[Array], Array]:
     layers = [(_view(layer.weight).T, _view(layer.bias)) for layer in cast(Any, mlp.layers)]
-    relu = mlp.activation_name == "relu"
+    inputs, activation = mlp.numpy_inputs, IN_NUMPY[mlp.activation_name]
 
     def forward(x: Array) -> Array:
-        if x.ndim > 2:
-            x = x.reshape(len(x), -1)
-        if x.dtype == np.uint8:
-            x = x.astype(np.float32) / np.float32(255)
+        x = inputs(x)
         for w, b in layers:
             x = x @ w
             x += b
-            x = np.maximum(x, 0, out=x) if relu else np.tanh(x, out=x)
+            x = activation(x)
         return x
 
     return forward

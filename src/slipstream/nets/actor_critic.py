@@ -15,6 +15,7 @@ from torch.nn import functional as F
 from slipstream.config.contracts import Critics
 from slipstream.config.run import Net
 from slipstream.errors import ConfigError
+from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.distributions import LOG_STD, Head
 from slipstream.nets.images import Parts
 from slipstream.nets.policy import Policy, make_torso, pieces
@@ -88,25 +89,20 @@ class ActorCritic(Policy):
 
     def _judged(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
         if self.encoder is None:
-            x = numbers(obs)
+            x = self.torso.inputs(obs).float()
         else:
             with torch.set_grad_enabled(torch.is_grad_enabled() and not frozen):
                 x = self.encoder(obs)
         x = torch.cat([x, action], -1).expand(self.critics.count, -1, -1)
-        relu, last = self.net.activation == "relu", len(self.weights) - 1
+        activation, last = IN_TORCH[self.net.activation], len(self.weights) - 1
         for i, (w, b) in enumerate(zip(self.weights, self.biases, strict=True)):
             x = torch.baddbmm(b.detach(), x, w.detach()) if frozen else torch.baddbmm(b, x, w)
             if i == last:
                 break
             if self.critics.layer_norm:
                 x = F.layer_norm(x, x.shape[-1:])
-            x = torch.relu(x) if relu else torch.tanh(x)
+            x = activation(x)
         return x
-
-
-def numbers(obs: Tensor) -> Tensor:
-    """Observations `[N, *shape]` as `[N, width]`, scaled as `MLP` does."""
-    return obs.flatten(1) / 255.0 if obs.dtype == torch.uint8 else obs.flatten(1).float()
 
 
 def draw(params: Tensor, noise: Tensor) -> tuple[Tensor, Tensor]:

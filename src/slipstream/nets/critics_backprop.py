@@ -24,28 +24,35 @@ Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
 LARGE = 192 * 192  # weights of a layer from which on it pays to look at which of its units are on,
 PICKING = 180  # and what it costs to pick some of them out: as much as so many rows of its product
 THROUGH_RELU, THROUGH_TANH = torch.ops.aten.threshold_backward.grad_input, torch.ops.aten.tanh_backward.grad_input
+SILU, THROUGH_SILU = torch.ops.aten.silu.out, torch.ops.aten.silu_backward.grad_input
 
 
 class Layers:
     """Fully connected layers with an activation between them; `weights [inputs, outputs]` may be turned views."""
 
-    def __init__(self, weights: list[Tensor], biases: list[Tensor], gradients: Gradients, relu: bool) -> None:
-        self.steps, self.gradients, self.relu = list(zip(weights, biases, strict=True)), gradients, relu
+    def __init__(self, weights: list[Tensor], biases: list[Tensor], gradients: Gradients, activation: str) -> None:
+        self.steps, self.gradients = list(zip(weights, biases, strict=True)), gradients
+        self.relu, self.silu = activation == "relu", activation == "silu"
         self.turned = [w.t() for w in weights]
         self.widths = [w.shape[0] for w in weights]
         self.results: Room = {}
-        self.folds = relu and len(weights) > 2 and weights[-1].shape[1] == 1 and weights[-2].numel() >= LARGE
+        self.folds = self.relu and len(weights) > 2 and weights[-1].shape[1] == 1 and weights[-2].numel() >= LARGE
         self.seen: list[Tensor] = []  # what went into each layer
+        self.sums: list[Tensor] = []  # and into each SiLU, whose slope cannot be told from what comes out
 
     def forward(self, x: Tensor) -> Tensor:
         """`[N, outputs]`."""
         rows = x.shape[0]
         if rows not in self.results:
             self.results[rows] = [torch.empty(rows, width) for width in self.widths[1:]]
-        self.seen = [x, *self.results[rows]]
+        self.seen, self.sums = [x, *self.results[rows]], []
         for (w, b), out in zip(self.steps, self.seen[1:], strict=False):
-            x = torch.addmm(b, x, w, out=out)
-            x = x.relu_() if self.relu else x.tanh_()
+            if self.silu:
+                self.sums.append(torch.addmm(b, x, w))
+                x = SILU(self.sums[-1], out=out)
+            else:
+                x = torch.addmm(b, x, w, out=out)
+                x = x.relu_() if self.relu else x.tanh_()
         w, b = self.steps[-1]
         return torch.addmm(b, x, w)
 
@@ -69,6 +76,8 @@ class Layers:
                 found = found * self.turned[layer] if found.shape[1] == 1 else found @ self.turned[layer]
             if self.relu:
                 THROUGH_RELU(found, seen[layer], 0, grad_input=found)
+            elif self.silu:
+                THROUGH_SILU(found, self.sums[layer - 1][first : first + len(slope)], grad_input=found)
             else:
                 THROUGH_TANH(found, seen[layer], grad_input=found)
             layer -= 1
@@ -82,7 +91,7 @@ class Layers:
         telling = np.flatnonzero(slope[learned:].any(1))
         if len(telling) < len(found):
             rows, end = telling + learned, learned + len(telling)
-            for x in self.seen[1:]:
+            for x in self.sums or self.seen[1:]:
                 seen = x.numpy()
                 seen[learned:end] = seen.take(rows, 0)
             slope = np.concatenate([slope[:learned], slope[rows]])
@@ -136,17 +145,17 @@ class ActorCriticDerivative:
 
     def __init__(self, policy: ActorCritic, learns: bool = True) -> None:
         """`policy` has been flattened, so that its gradients are there; one that does not learn needs less memory."""
-        self.policy, relu = policy, policy.net.activation == "relu"
+        self.policy, self.inputs, activation = policy, policy.torso.numpy_inputs, policy.net.activation
         linear: list[Any] = [*cast(Any, policy.torso).layers, policy.pi]
         self.actor = Layers(
             [layer.weight.detach().t() for layer in linear], [layer.bias.detach() for layer in linear],
-            [(layer.weight.grad.t(), layer.bias.grad) for layer in linear], relu,
+            [(layer.weight.grad.t(), layer.bias.grad) for layer in linear], activation,
         )  # fmt: skip
         pairs: list[Any] = list(zip(policy.weights, policy.biases, strict=True))
         self.critics = [
             Layers(
                 [w.detach()[c] for w, _ in pairs], [b.detach()[c, 0] for _, b in pairs],
-                [(w.grad[c], b.grad[c, 0]) for w, b in pairs], relu,
+                [(w.grad[c], b.grad[c, 0]) for w, b in pairs], activation,
             )
             for c in range(policy.critics.count)
         ]  # fmt: skip
@@ -157,7 +166,7 @@ class ActorCriticDerivative:
 
     def act(self, obs: Array) -> Array:
         """What the network puts out `[N, outputs]`."""
-        return self.actor.forward(torch.from_numpy(numbers_of(obs))).numpy()
+        return self.actor.forward(torch.from_numpy(self.inputs(obs))).numpy()
 
     def improve(self, slope: Array, first: int) -> None:
         """Fill the policy's gradients, given the derivative by what the network put out last, from row `first` on."""
@@ -169,7 +178,7 @@ class ActorCriticDerivative:
 
     def judge_each(self, obs: Array, action: Array, others: int) -> list[Array]:
         """Values `[N, quantiles]` of the first critic, and `[others, quantiles]`, of the first rows, of the others."""
-        x = torch.from_numpy(np.concatenate([numbers_of(obs), action], -1))
+        x = torch.from_numpy(np.concatenate([self.inputs(obs), action], -1))
         return [critic.forward(x if c == 0 else x[:others]).numpy() for c, critic in enumerate(self.critics)]
 
     def learn(self, slopes: Sequence[Array] | Array, learned: int) -> Array:
@@ -181,12 +190,6 @@ class ActorCriticDerivative:
         each = reversed(list(zip(self.critics, slopes, strict=True)))
         found = [critic.by_inputs(slope, learned, at) for critic, slope in each]
         return np.asarray(sum(f for f in found if len(f)))
-
-
-def numbers_of(obs: Array) -> Array:
-    """Observations `[N, *shape]` as `[N, width]`, scaled as `MLP` does."""
-    flat = obs.reshape(len(obs), -1)
-    return flat / np.float32(255) if flat.dtype == np.uint8 else flat
 
 
 def derivative_of(policy: ActorCritic, learns: bool = True) -> ActorCriticDerivative | None:

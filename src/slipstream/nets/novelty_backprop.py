@@ -6,7 +6,6 @@ from typing import cast
 
 import numpy as np
 
-from slipstream.nets.critics_backprop import numbers_of
 from slipstream.nets.novelty import Array, Novelty
 from slipstream.nets.numpy_backprop import Torso, linear
 from slipstream.nets.torsos import MLP
@@ -18,11 +17,12 @@ class NoveltyDerivative:
     def __init__(self, novelty: Novelty) -> None:
         """`novelty` is part of a policy that has been flattened, so that its gradients are there."""
         self.fixed_torso, self.torso = (Torso(cast(MLP, t)) for t in (novelty.fixed_torso, novelty.torso))
+        self.inputs = cast(MLP, novelty.torso).numpy_inputs
         self.fixed, self.guess, self.value = (linear(layer) for layer in (novelty.fixed, novelty.guess, novelty.value))
 
     def _look(self, seen: Array) -> tuple[Array, Array]:
         """By how much the guess is wrong `[N, outputs]`, and the features `[N, F]` that it is made of."""
-        x = numbers_of(seen)
+        x = self.inputs(seen)
         features = self.torso.forward(x)
         wrong = self.guess.forward(features)
         wrong -= self.fixed.forward(self.fixed_torso.forward(x))

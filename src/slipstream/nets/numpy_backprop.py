@@ -54,11 +54,14 @@ class Torso:
     def __init__(self, torso: MLP) -> None:
         blas.warm_up()
         self.layers, self.relu = [linear(layer) for layer in cast(Any, torso.layers)], torso.activation_name == "relu"
+        self.relative = torso.relative
         self.seen: list[Array] = []  # what went into each layer, and the features
         self.zeros = [np.zeros_like(layer.b) for layer in self.layers]  # `maximum` is slow with a single 0
 
     def forward(self, x: Array) -> Array:
         """Features `[N, F]`."""
+        if self.relative is not None:
+            x = self.relative.of_array(x)
         self.seen = [x]
         for layer, zeros in zip(self.layers, self.zeros, strict=True):
             x = layer.forward(x)
@@ -135,8 +138,8 @@ class Derivative:
 
 
 def derivative_of(policy: Network) -> Derivative | None:
-    """The derivative of a small plain MLP without core, quantiles or members; None for any other, or several."""
-    if type(policy) is not Policy:
+    """The derivative of a small plain MLP without SiLU, core, quantiles or members; None for any other, or several."""
+    if type(policy) is not Policy or policy.net.activation == "silu":
         return None
     plain = all(type(t) is MLP for t in (policy.torso, policy.value_torso or policy.torso))
     small = sum(p.numel() for name, p in policy.named_parameters() if not name.startswith("novelty.")) <= MOST

@@ -17,30 +17,48 @@ from typing import Any, cast
 
 import numpy as np
 import torch
+from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.nn import functional as F
 
 from slipstream.errors import ConfigError
+from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.images import LEAST, MOST_CHANNELS, SMALLEST, Parts, image_like, layout, small_layout
+from slipstream.nets.relative_goals import RelativeGoals
 
 
 class MLP(nn.Module):
     """Fully connected torso; uint8 input is scaled to [0, 1] here."""
 
+    relative: RelativeGoals | None = None
+
     def __init__(self, shape: tuple[int, ...], hidden: tuple[int, ...], activation: str) -> None:
         super().__init__()
         sizes = [math.prod(shape), *hidden]
         self.layers = nn.ModuleList(nn.Linear(a, b) for a, b in pairwise(sizes))
-        self.activation = torch.tanh if activation == "tanh" else torch.relu
+        self.activation = IN_TORCH[activation]
         self.activation_name = activation
         self.out_features = sizes[-1]
 
     def forward(self, x: Tensor) -> Tensor:
         """Features of a batch of observations."""
-        x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
+        x = self.inputs(x)
         for layer in self.layers:
             x = self.activation(layer(x))
         return x
+
+    def inputs(self, x: Tensor) -> Tensor:
+        """Observations `[N, *shape]` as the first layer takes them, `[N, width]`."""
+        x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
+        return x if self.relative is None else self.relative.of_tensor(x)
+
+    def numpy_inputs(self, x: NDArray[Any]) -> NDArray[Any]:
+        """The same in NumPy."""
+        if x.ndim != 2:
+            x = x.reshape(len(x), -1)
+        if x.dtype == np.uint8:
+            x = x.astype(np.float32) / np.float32(255)
+        return x if self.relative is None else self.relative.of_array(x)
 
 
 class Convolutions(nn.Module):

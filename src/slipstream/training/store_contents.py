@@ -17,6 +17,7 @@ from slipstream.config.checks import unused
 from slipstream.config.run import Given, Run
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import program
+from slipstream.envs.goals import has_goals
 from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.spaces import is_image, leaves
 from slipstream.errors import ConfigError
@@ -54,6 +55,7 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
         lower_level.put(level, policy, weights, run.hierarchy.lower)
         if directory is not None:
             lower_level.keep(level, directory)
+    goals = has_goals(env) or bool(run.hierarchy.every)
     parts = {
         "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
         "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
@@ -62,7 +64,7 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
         "moment_sizes": factory.moment_sizes(run, env),
         "said": [
             *scaled(run, env),
-            *unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP)),
+            *unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
         ],
     }
     if isinstance(env, agents.Agents):

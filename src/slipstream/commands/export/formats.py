@@ -20,6 +20,7 @@ from torch import Tensor, nn
 
 from slipstream.commands.export.standalone import Standalone
 from slipstream.errors import ConfigError
+from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.torsos import MLP
@@ -221,7 +222,7 @@ def _read_numpy(path: Path) -> Callable[[Arrays], Arrays]:
     with np.load(path) as opened:
         f = dict(opened)
     kind = str(f["kind"])
-    bend: Callable[[Array], Array] = np.tanh if f["activation"] == "tanh" else lambda x: np.maximum(x, 0)
+    bend = IN_NUMPY[str(f["activation"])]
 
     def network(name: str, x: Array) -> Array:
         depth = sum(k.startswith(f"{name}.") for k in f) // 2

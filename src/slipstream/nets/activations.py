@@ -1,0 +1,30 @@
+"""What comes between the layers of an MLP, in torch and in NumPy, by the names of `net.activation`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+from torch import Tensor
+from torch.nn import functional as F
+
+Array = NDArray[Any]
+
+
+def _silu(x: Array) -> Array:
+    """x sigmoid(x) (Elfwing et al. 2017, arXiv 1702.03118), by tanh, which does not overflow."""
+    x *= 0.5
+    x *= 1 + np.tanh(x)
+    return x
+
+
+IN_TORCH: dict[str, Callable[[Tensor], Tensor]] = {"tanh": torch.tanh, "relu": torch.relu, "silu": F.silu}
+# these write over what they are given
+IN_NUMPY: dict[str, Callable[[Array], Array]] = {
+    "tanh": lambda x: np.tanh(x, out=x),
+    "relu": lambda x: np.maximum(x, 0, out=x),
+    "silu": _silu,
+}
