@@ -108,8 +108,10 @@ class Rollout:
     flip: Array | None = None  # [T, B], the opponent of who acted sees obs[t + 1]
     epsilon: Array | None = None  # [B], share of random actions, where actions are chosen by their values
     log_prob: Array | None = None  # [T, B], of the action under the behaviour policy, where that is wanted
-    again: Array | None = None  # [T, B], what followed had been seen before in the episode
-    bonus: Array | None = None  # [T, B], to be added to advantages: what is new in what followed
+    # [T, B], what followed had been seen before in the episode
+    again: Array | None = field(default=None, kw_only=True)
+    # [T, B], to be added to advantages: what is new in what followed
+    bonus: Array | None = field(default=None, kw_only=True)
     stack: int = 1  # frames in an observation, each of which is stored once
     version: int = 0
     samples: int = 0  # valid rows

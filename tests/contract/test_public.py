@@ -53,6 +53,14 @@ def imported(name: str) -> Any:
     return getattr(importlib.import_module(f"slipstream.{module}"), attribute)
 
 
+def positions() -> dict[str, list[str]]:
+    """Arguments by position of the public dataclasses, and of the sections of a run."""
+    run = ss.Run("CartPole-v1")
+    classes = {n: getattr(ss, n) for n in ss.__all__} | {n: imported(n) for n in DOCUMENTED}
+    classes |= {f"Run.{f.name}": type(getattr(run, f.name)) for f in dataclasses.fields(run)}
+    return {name: list(c.__match_args__) for name, c in classes.items() if hasattr(c, "__match_args__")}
+
+
 def flags(command: str) -> list[str]:
     """All options in the help of a command."""
     said = io.TextIOWrapper(io.BytesIO(), "utf-8")  # the command line sets how it writes
@@ -92,6 +100,13 @@ def test_documented_imports(name: str) -> None:
     assert_kept(name, BEFORE["imports"][name], imported(name))
 
 
+@pytest.mark.parametrize("name", BEFORE["positions"])
+def test_fields_keep_their_positions(name: str) -> None:
+    """A new one comes last, or is `kw_only`."""
+    before = BEFORE["positions"][name]
+    assert positions()[name][: len(before)] == before
+
+
 @pytest.mark.parametrize("command", BEFORE["flags"])
 def test_flags(command: str) -> None:
     """Each field of a configuration is one of `train`."""
@@ -104,5 +119,6 @@ if __name__ == "__main__":
         "api": {n: shape_of(getattr(ss, n)) for n in ss.__all__},
         "imports": {n: shape_of(imported(n)) for n in DOCUMENTED},
         "flags": {c: flags(c) for c in COMMANDS},
+        "positions": positions(),
     }
     print(json.dumps(offered, indent=1))

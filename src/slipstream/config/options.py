@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib.util import find_spec
 from typing import Literal
 
@@ -17,26 +17,26 @@ class Net:
     """`mlp`, `nature`, `nips`, `a3c`, `impala` (convolutions), `small` (for pictures below 36 pixels a side), `codes`
     (for those whose bytes are codes, as MiniGrid's), or `package.module.Torso`: a callable from observation shape to
     nn.Module with `out_features`. auto: nature or small for images, else mlp."""
-    parts: bool | None = None
+    parts: bool | None = field(default=None, kw_only=True)
     """Pictures among the parts of an observation go through convolutions, and the rest through the MLP; small pictures
     go through small ones. no: all are joined as numbers, as in runs that were begun without this option. none: yes,
     for new runs."""
     centre: bool = True
     """Convolutions take images less each channel's own mean, so that what moves is not drowned by a bright ground."""
-    background: bool | None = None
+    background: bool | None = field(default=None, kw_only=True)
     """Convolutions take images less the picture that a run begins with; so they learn from what changes. no: as in runs
     that were begun without this option. none: yes, for new runs."""
     hidden: tuple[int, ...] = (64, 64)
     """Widths of the MLP's layers."""
     activation: Literal["tanh", "relu", "silu"] = "tanh"
     """Activation of the MLP."""
-    relative_goals: bool = False
+    relative_goals: bool = field(default=False, kw_only=True)
     """With goals: in the place of `achieved_goal` the MLP sees the way from it to `desired_goal`."""
     core: Literal["none", "lstm", "attention"] = "none"
     """Memory between torso and heads; attention: over the LSTM's last outputs."""
     core_size: int = 64
     """Units of the core."""
-    fast_lstm: bool | None = None
+    fast_lstm: bool | None = field(default=None, kw_only=True)
     """An LSTM computes in NumPy on the CPU where that is faster; above all where episodes begin within rollouts. no: in
     torch, as in runs that were begun without this option, whose records so replay bit for bit. none: yes, for new
     runs."""
@@ -103,7 +103,7 @@ class Watch:
     """Seconds between checkpoints; 0: only at the end."""
     keep_checkpoints: int = 3
     """Checkpoints kept."""
-    video_every: int = 0
+    video_every: int = field(default=0, kw_only=True)
     """Environment steps between videos of an episode, in videos/; 0: none."""
     max_staleness: float = 0.0
     """Mean staleness above which an alarm is raised; 0: four times the gradients that may be under way."""
@@ -131,9 +131,9 @@ class Rule:
     pipeline: int = 0
     """`server`: gradients a worker may have sent that are not applied; 1: it waits for each; 0: 2 where workers do
     not wait for one another (a quorum of 1, no max_staleness, several workers), else 1."""
-    neighbours: Literal["random", "ring"] = "random"
+    neighbours: Literal["random", "ring"] = field(default="random", kw_only=True)
     """`gossip`: whose weights a worker averages with its own: anybody's, or those beside it by turns."""
-    every: int = 1
+    every: int = field(default=1, kw_only=True)
     """`gossip`: updates of a worker from one average to the next."""
     staleness_scaling: bool = False
     """Divide the step by 1 + staleness (Zhang et al. 2015, arXiv 1511.05950)."""
@@ -259,26 +259,26 @@ class Replay:
     """Environment steps before the first update."""
     samples_per_insert: float = 8.0
     """Times each transition is learned from, on average: the faster of actors and learner waits. 0: nobody waits."""
-    updates_per_step: float = 0.0
+    updates_per_step: float = field(default=0.0, kw_only=True)
     """Updates for each environment step, however many actors there are; 0: as samples_per_insert says."""
     alpha: float = 0.6
     """`prioritized`: exponent of priorities; 0: all are drawn alike."""
     beta: float = 0.4
     """`prioritized`: exponent of importance weights at the start; it grows to 1 over the run."""
-    hindsight: Literal["none", "auto", "future", "final", "episode"] = "none"
+    hindsight: Literal["none", "auto", "future", "final", "episode"] = field(default="none", kw_only=True)
     """Environments with goals: learn as if what was reached had been wanted; later in the episode, at its end, or
     anywhere in it (Andrychowicz et al. 2017). auto: future where there are goals."""
-    relabelled: float = 0.8
+    relabelled: float = field(default=0.8, kw_only=True)
     """`hindsight`: that share; 0.8 are four with another goal for each with its own."""
-    moved: bool = False
+    moved: bool = field(default=False, kw_only=True)
     """`hindsight`: seldom draw from episodes that end with what was reached at first; an arm that never touched what it
     should push has little to tell."""
-    filtered: bool = False
+    filtered: bool = field(default=False, kw_only=True)
     """`hindsight`: seldom draw steps that begin at their goal, their own or another; an arm that has learned spends
     most of an episode there."""
-    demonstrations: str = ""
+    demonstrations: str = field(default="", kw_only=True)
     """Episodes to learn from besides: a file of `slipstream eval --save`, or the name of a Minari data set."""
-    demonstrated: float = 0.25
+    demonstrated: float = field(default=0.25, kw_only=True)
     """`demonstrations`: that share of each batch."""
     learners: int = 1
     """Processes that learn, each from its own draws; 0: two, where there are two cores."""

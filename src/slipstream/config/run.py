@@ -43,7 +43,7 @@ class Run:
     """Environment copies stepped inside each worker."""
     backend: Literal["process", "thread"] = "process"
     """Run workers as processes or as threads of this one."""
-    cluster: str = ""
+    cluster: str = field(default="", kw_only=True)
     """A Ray cluster with more cores for workers: `auto` (the one of this machine), HOST:PORT or ray://HOST:PORT."""
     self_play: Literal["mirror", "latest", "uniform", "pfsp"] = "mirror"
     """Board games: against whom; mirror: itself, both sides are learned from; else versions of a pool: the latest,
@@ -61,32 +61,32 @@ class Run:
     """Stop when the mean return of the last `target_window` episodes reaches this."""
     target_window: int = 100
     """Episodes in that mean."""
-    population: int = 1
+    population: int = field(default=1, kw_only=True)
     """Members that learn side by side with options of their own; the weakest go on from the strongest."""
-    population_every: int = 0
+    population_every: int = field(default=0, kw_only=True)
     """Environment steps of each member from one comparison to the next; 0: a tenth of total_steps."""
-    evaluate_every: int = 0
+    evaluate_every: int = field(default=0, kw_only=True)
     """Environment steps between evaluations of the policy on environments of their own; the best one is kept as
     checkpoints/best. 0: none."""
-    evaluate_episodes: int = 10
+    evaluate_episodes: int = field(default=10, kw_only=True)
     """Whole episodes in each evaluation."""
-    evaluate_target: float | None = None
+    evaluate_target: float | None = field(default=None, kw_only=True)
     """Stop when the mean return of an evaluation reaches this."""
-    evaluate_patience: int = 0
+    evaluate_patience: int = field(default=0, kw_only=True)
     """Stop after so many evaluations without a better one; 0: never."""
     normalize_observations: bool = False
     """Subtract the running mean and divide by the running standard deviation."""
-    normalize_epsilon: float = 0.0
+    normalize_epsilon: float = field(default=0.0, kw_only=True)
     """Added to that deviation, in squares, so that what hardly varies stays small."""
     normalize_rewards: bool = False
     """Divide rewards by the running standard deviation of the discounted return."""
     reward_scale: float = 1.0
     """Rewards are multiplied by this for learning, beside any clipping and normalization; returns are reported as they
     were. Where returns are large, a critic of tanh units saturates on its way to them."""
-    explore: Literal["none", "counts", "rnd", "ucb"] = "none"
+    explore: Literal["none", "counts", "rnd", "ucb"] = field(default="none", kw_only=True)
     """How rare rewards are looked for: by a reward for what is new, told by `counts` of visited states or by what a
     network cannot foretell (`rnd`), or by the actions of which an ensemble hopes for most (`ucb`, for dqn)."""
-    explore_bonus: float = 0.0
+    explore_bonus: float = field(default=0.0, kw_only=True)
     """`explore`: how much it counts; 0: as usual. What a first visit is worth (usually 0.1), weight of errors beside
     rewards (0.5), or the ensemble's deviations that are added to values (1)."""
     record: bool = True
@@ -114,7 +114,7 @@ class Run:
     """Experience that is drawn from again and again: options of the algorithms that learn from replay (`dqn`)."""
     pool: Pool = Pool()  # noqa: RUF009
     """Past versions as opponents: options of `self_play` other than mirror."""
-    hierarchy: Hierarchy = Hierarchy()  # noqa: RUF009
+    hierarchy: Hierarchy = field(default=Hierarchy(), kw_only=True)
     """An agent of two levels."""
     limits: Limits = Limits()  # noqa: RUF009
     """When to give up."""
