@@ -79,6 +79,23 @@ def test_commands_have_launchers_of_one_process(room: Path, tmp_path: Path) -> N
     assert waiting(room) == []
 
 
+def test_a_command_that_has_not_waited_for_its_launcher_hears_nothing_of_it(room: Path, tmp_path: Path) -> None:
+    """It has handed over its output by then, which stays open until that launcher has ended."""
+    assert short("1", tmp_path).returncode == 0
+    [kept], [place] = waiting(room), room.glob("*-*")
+    impatient = f"""
+import os, signal
+from slipstream.training import launcher, standby
+standby.PATIENCE = 0.2
+assert standby.adopt({place.name.partition("-")[0]!r}, launcher.inherited()) is None
+os.kill({kept}, signal.SIGCONT)
+"""
+    os.kill(kept, signal.SIGSTOP)
+    done = subprocess.run([sys.executable, "-c", impatient], capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert waiting(room) == [kept]
+
+
 def test_it_ends_with_its_session(room: Path, tmp_path: Path) -> None:
     """One whose first process had gone before, as under a scheduler, leaves it its time."""
 

@@ -285,5 +285,8 @@ def _follow(channel: socket.socket) -> None:
     for own, theirs in enumerate(descriptors, 1):
         os.dup2(theirs, own)
         os.close(theirs)
-    channel.sendall(NUMBER.pack(os.getpid()))
+    try:
+        channel.sendall(NUMBER.pack(os.getpid()))
+    except ConnectionError:  # the command was stopped or has not waited, and a traceback would go to its terminal
+        os._exit(0)
     channel.settimeout(None)
