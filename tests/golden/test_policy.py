@@ -288,6 +288,12 @@ def test_images_are_scaled_once(path):
     torch.testing.assert_close(forward(policy, image[:1])[0], ones[0])
 
 
+def test_silu_is_left_to_autograd():
+    """The derivative in NumPy would take it for tanh."""
+    assert derivative_of(helpers.network(CATEGORICAL, activation="tanh")[0]) is not None
+    assert derivative_of(helpers.network(CATEGORICAL, activation="silu")[0]) is None
+
+
 def test_large_gates_do_not_overflow_in_numpy():
     policy, weights, _ = helpers.network(CATEGORICAL, core="lstm")
     weights *= 200
