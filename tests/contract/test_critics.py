@@ -298,6 +298,25 @@ def test_they_are_seldom_drawn() -> None:
     assert changed[cells].mean() == pytest.approx(1 - 0.9**4, abs=0.02)
 
 
+@pytest.mark.parametrize("share", [0.0, 0.8, 1.0])
+def test_steps_that_begin_at_their_goal_are_seldom_drawn(share: float) -> None:
+    """Two episodes of 20 steps, each at its own goal from the sixth on: three more draws leave a third of such."""
+    hindsight, memory = remembered("future", (20, 41))
+    seen, rng = memory.flat["obs"], np.random.default_rng(0)
+    for first in (0, 21):
+        seen[first : first + 21, 0], seen[first : first + 21, 1] = first + np.minimum(np.arange(21), 5), first + 5
+        memory.flat["flags"][first + 20] = 0  # what was seen last
+    hindsight.share, steps = share, np.r_[:20, 21:41]
+    hindsight.note(0, 0, 42)
+    cells = rng.choice(steps, 20_000)
+    chosen, goals = hindsight.filter(cells, np.array([42]), rng, lambda at: cells.put(at, rng.choice(steps, len(at))))
+    assert len(chosen) / len(cells) == pytest.approx(share, abs=0.02)
+    for episode in (cells < 21, cells >= 21):
+        assert (cells[episode] % 21 >= 5).mean() == pytest.approx(0.75**4, abs=0.02)
+    assert (seen[cells[chosen] + 1, 0] <= goals[:, 0]).all()  # goals are of the cells drawn last
+    assert (goals[:, 0] <= seen[cells[chosen], 1]).all()
+
+
 SMALL: dict[str, Any] = {
     "workers": 1, "copies": 1, "seed": 3, "show": "none", "net": {"hidden": (32, 32), "activation": "relu"},
 }  # fmt: skip
@@ -318,6 +337,27 @@ def test_a_run_reaches_goals_and_is_executed_again(algorithm: str, tmp_path: Pat
     assert found.success_rate >= 0.8
     last = json.loads((tmp_path / "r" / "metrics.jsonl").read_text().splitlines()[-1])
     assert last["success_rate"] > 0.3
+
+
+@pytest.mark.parametrize("kind", ["uniform", "prioritized"])
+def test_a_run_with_filtered_hindsight_learns_from_fewer_steps_at_goals(kind: str, tmp_path: Path) -> None:
+    """Without a discount values are rewards, which are lower away from the goal."""
+    values = {}
+    for filtered in (False, True):
+        replay = {"kind": kind, "batch": 64, "start": 200, "moved": True, "filtered": filtered, "learners": 1}
+        algo = {"gamma": 0.0, "learning_rate": 1e-2}
+        path = tmp_path / str(filtered)
+        ss.train(ReachRoughly, run=path, algorithm="td3", total_steps=400, replay=replay, algo=algo, **SMALL)
+        lines = map(json.loads, (path / "metrics.jsonl").read_text().splitlines())
+        values[filtered] = np.mean([line["q_value"] for line in lines if "q_value" in line])
+    assert values[True] < values[False] - 0.1
+    assert ss.replay(path, env=ReachRoughly).identical
+
+
+class ReachRoughly(Reach):
+    """Most of what is reached later in an episode is near enough already."""
+
+    near = 0.3
 
 
 class ReachByChoice(Reach):
@@ -366,6 +406,7 @@ class Endless(Choices):
         (Silent, {"replay": {"hindsight": "auto"}}, "no compute_reward"),
         ("Pendulum-v1", {"replay": {"hindsight": "future"}}, "for environments with goals"),
         (Reach, {"replay": {"hindsight": "auto"}, "algo": {"n_step": 3}}, "n_step: 3 does not go with"),
+        (Reach, {"replay": {"filtered": True}, "hierarchy": {"every": 5}}, "filtered: true is for agents of one level"),
         ("Pendulum-v1", {"normalize_epsilon": -1.0}, "normalize_epsilon: -1.0 is negative"),
         ("Pendulum-v1", {"net": {"core": "lstm"}}, "core"),
         ("Pendulum-v1", {"device": "cuda"}, "learns on the processor"),

@@ -255,7 +255,10 @@ FLAGS = (
     "watch.tensorboard", "algo.normalize-advantages", "trace", "net.centre",
 )  # fmt: skip
 # one takes long, the others are for other algorithms or environments: they are only parsed
-PARSED = ("compile", "split.double-buffer", "agent-id", "replay.moved", "hierarchy.frozen")
+PARSED = (
+    "compile", "split.double-buffer", "agent-id", "replay.moved", "replay.filtered", "hierarchy.frozen",
+    "net.relative-goals",
+)  # fmt: skip
 
 
 def test_every_flag_is_tried_here() -> None:

@@ -89,8 +89,8 @@ def test_an_option_that_changes_nothing_is_said(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("kind", "why"), [("none", "replay.hindsight"), ("auto", "the environment has no goals")])
 def test_options_of_hindsight_without_it_are_said(kind: str, why: str, tmp_path: Path) -> None:
-    ss.train("CartPole-v1", run=tmp_path / "r", algorithm="dqn", replay={"moved": True, "hindsight": kind}, **TINY)
-    assert f"replay.moved: True changes nothing, as {why}" in (tmp_path / "r" / "log.jsonl").read_text()
+    ss.train("CartPole-v1", run=tmp_path / "r", algorithm="dqn", replay={"filtered": True, "hindsight": kind}, **TINY)
+    assert f"replay.filtered: True changes nothing, as {why}" in (tmp_path / "r" / "log.jsonl").read_text()
 
 
 def test_a_long_evaluation_says_why_it_may_last(

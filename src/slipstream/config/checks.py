@@ -217,7 +217,7 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
     }
     if run.replay.hindsight == "none" or not goals:
         why = "replay.hindsight is none" if run.replay.hindsight == "none" else "the environment has no goals"
-        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved"), why)
+        reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), why)
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")

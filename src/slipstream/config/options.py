@@ -30,6 +30,8 @@ class Net:
     """Widths of the MLP's layers."""
     activation: Literal["tanh", "relu", "silu"] = "tanh"
     """Activation of the MLP. With silu small networks learn by autograd, which is slower; not so in sac, td3, tqc."""
+    relative_goals: bool = field(default=False, kw_only=True)
+    """With goals: in the place of `achieved_goal` the MLP sees the way from it to `desired_goal`."""
     core: Literal["none", "lstm", "attention"] = "none"
     """Memory between torso and heads; attention: over the LSTM's last outputs."""
     core_size: int = 64
@@ -271,6 +273,9 @@ class Replay:
     moved: bool = field(default=False, kw_only=True)
     """`hindsight`: seldom draw from episodes that end with what was reached at first; an arm that never touched what it
     should push has little to tell."""
+    filtered: bool = field(default=False, kw_only=True)
+    """`hindsight`: seldom draw steps that begin at their goal, their own or another; an arm that has learned spends
+    most of an episode there."""
     demonstrations: str = field(default="", kw_only=True)
     """Episodes to learn from besides: a file of `slipstream eval --save`, or the name of a Minari data set."""
     demonstrated: float = field(default=0.25, kw_only=True)

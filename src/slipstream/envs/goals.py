@@ -95,6 +95,14 @@ def has_goals(env: Any) -> bool:
     return isinstance(space, spaces.Dict) and {REACHED, WANTED} <= set(space.spaces)
 
 
+def places_of_goals(env: Any) -> tuple[slice, slice] | None:
+    """Where in an environment's rows is what is reached and what is wanted; None unless both are, of one size."""
+    if not has_goals(env):
+        return None
+    reached, wanted = (places(env.encoder)[name] for name in (REACHED, WANTED))
+    return (reached, wanted) if reached.stop - reached.start == wanted.stop - wanted.start else None
+
+
 def goals_of(env: Any) -> Goals | None:
     """The goals of an environment's rows; None where it has none. Raises as `goals_in`."""
     copies = getattr(env, "envs", None)

@@ -54,11 +54,14 @@ class Torso:
     def __init__(self, torso: MLP) -> None:
         blas.warm_up()
         self.layers, self.relu = [linear(layer) for layer in cast(Any, torso.layers)], torso.activation_name == "relu"
+        self.relative = torso.relative
         self.seen: list[Array] = []  # what went into each layer, and the features
         self.zeros = [np.zeros_like(layer.b) for layer in self.layers]  # `maximum` is slow with a single 0
 
     def forward(self, x: Array) -> Array:
         """Features `[N, F]`."""
+        if self.relative is not None:
+            x = self.relative.of_array(x)
         self.seen = [x]
         for layer, zeros in zip(self.layers, self.zeros, strict=True):
             x = layer.forward(x)

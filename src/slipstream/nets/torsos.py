@@ -24,10 +24,13 @@ from torch.nn import functional as F
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.images import LEAST, MOST_CHANNELS, SMALLEST, Parts, image_like, layout, small_layout
+from slipstream.nets.relative_goals import RelativeGoals
 
 
 class MLP(nn.Module):
     """Fully connected torso; uint8 input is scaled to [0, 1] here."""
+
+    relative: RelativeGoals | None = None
 
     def __init__(self, shape: tuple[int, ...], hidden: tuple[int, ...], activation: str) -> None:
         super().__init__()
@@ -46,13 +49,16 @@ class MLP(nn.Module):
 
     def inputs(self, x: Tensor) -> Tensor:
         """Observations `[N, *shape]` as the first layer takes them, `[N, width]`."""
-        return x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
+        x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
+        return x if self.relative is None else self.relative.of_tensor(x)
 
     def numpy_inputs(self, x: NDArray[Any]) -> NDArray[Any]:
         """The same in NumPy."""
         if x.ndim != 2:
             x = x.reshape(len(x), -1)
-        return x / np.float32(255) if x.dtype == np.uint8 else x
+        if x.dtype == np.uint8:
+            x = x.astype(np.float32) / np.float32(255)
+        return x if self.relative is None else self.relative.of_array(x)
 
 
 class Convolutions(nn.Module):

@@ -22,7 +22,7 @@ from slipstream.config.registry import find_algorithm, find_sampler
 from slipstream.config.run import Given, Run
 from slipstream.envs import atari, envpool_envs, gym, hierarchy, registrations, traffic
 from slipstream.envs.board_games import rows as boards
-from slipstream.envs.goals import REACHED, WANTED, goals_in, goals_of
+from slipstream.envs.goals import REACHED, WANTED, goals_in, goals_of, places_of_goals
 from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.multi_agent import simple_spread
 from slipstream.envs.multi_agent.policy_mapping import Part, joined
@@ -34,7 +34,8 @@ from slipstream.nets.acting import forward_for, torch_forward
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
-from slipstream.nets.torsos import PICTURES, usual
+from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.nets.torsos import MLP, PICTURES, usual
 from slipstream.rollout import Environment, Shapes, aligned, shapes
 from slipstream.rules import compression
 from slipstream.store.optimizer import Stepper, TargetUpdate
@@ -180,7 +181,25 @@ def policy_for(run: Run, given: Given, env: Environment) -> Network:
     torch.random.set_rng_state(state)
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
+        if net.relative_goals:
+            relate_goals(one, env)
     return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
+
+
+def relate_goals(policy: Policy, env: Environment) -> None:
+    """Have a network see the way to its goal.
+
+    Raises:
+        ConfigError: there is no such way, or no MLP to see it.
+    """
+    places = None if isinstance(env, agents.Agents) else places_of_goals(env)
+    if places is None or not isinstance(policy.torso, MLP):
+        raise ConfigError(
+            f"net.relative_goals: true is for one agent of one level with an MLP, which observes {REACHED} and "
+            f"{WANTED} of one size and no pictures; set it to false"
+        )
+    for torso in (policy.torso, policy.value_torso or policy.torso):
+        torso.relative = RelativeGoals(*places)
 
 
 def by_value(run: Run) -> bool:
@@ -214,6 +233,8 @@ def normalizer_for(run: Run, env: Environment) -> Normalizer | Normalizers:
     goals = goals_of(env) if wants else None
     # what was reached takes the place of what was wanted
     alike = None if goals is None else (goals.parts[REACHED], goals.parts[WANTED])
+    if run.net.relative_goals:  # else the way would not be 0 at the goal
+        alike = places_of_goals(env)
     return Normalizer(*options, alike, novelty_for(run, env))
 
 
@@ -315,6 +336,11 @@ def hindsight(run: Run, env: Environment, memory: ReplayBuffer) -> Hindsight | N
         raise ConfigError(f"{what} does not go with replay.hindsight: {kind}, whose goals are for single steps")
     options = "future" if kind == "auto" else kind, run.replay.relabelled, run.reward_scale, run.algo.gamma
     if levels is not None:
+        if run.replay.filtered:
+            raise ConfigError(
+                f"replay.filtered: true is for agents of one level, not with hierarchy.every {run.hierarchy.every}; "
+                "set it to false"
+            )
         return LevelsHindsight(memory, goals, *options, levels.level)
     return Hindsight(memory, goals, *options)
 

@@ -26,14 +26,13 @@ from slipstream.training.normalizer import Normalizer, Normalizers
 from slipstream.training.replay_buffer.buffer import MOMENTS, STEPS, ReplayBuffer
 from slipstream.training.replay_buffer.demonstrations import Demonstrations
 from slipstream.training.replay_buffer.flags import BEGINS, VALID
-from slipstream.training.replay_buffer.hindsight import Hindsight
+from slipstream.training.replay_buffer.hindsight import AGAIN, Hindsight
 from slipstream.training.replay_buffer.sequences import gather
 from slipstream.training.seeding import Role
 
 WAIT = int(Phase.WAIT)
 NOWHERE = -1  # the row of a transition that is not in memory: its error becomes no priority
 AHEAD = 1 << 19  # bytes of the batches that are drawn at once
-AGAIN = 3  # times that a transition of an episode without a change is drawn again
 LATE = 16  # of them at most, where errors change what is drawn: they do after the last, as where learners prefetch
 
 
@@ -226,13 +225,7 @@ class ReplayBatches:
         beta = o.beta + (1 - o.beta) * done
         before = self.rng.bit_generator.state
         cells, weight = self.sampler.sample(self.each, self.rng, beta, self.together)
-        if self.hindsight is not None:
-            if o.moved:
-                self._prefer_moved(cells, weight, beta)
-            self.hindsight.balance(cells, self.heads, self.rng)
-        drawn = self._gather(cells, weight)
-        if self.hindsight is not None and isinstance(drawn, Batch):
-            self.hindsight.relabel(drawn, cells, self.heads, self.rng)
+        drawn = self._gather(cells, weight) if self.hindsight is None else self._in_hindsight(cells, weight, beta)
         actor, first, _ = m.place(cells, self.heads)
         behind = version + np.arange(len(cells)) // self.each - m.fields["version"][actor, first % m.rows]
         self.store.fence()
@@ -249,10 +242,32 @@ class ReplayBatches:
             first[self.demonstrations.mix(drawn, self.rng)] = NOWHERE
         return True
 
-    def _prefer_moved(self, cells: Array, weight: Array, beta: float) -> None:
+    def _in_hindsight(self, cells: Array, weight: Array, beta: float) -> Drawn:
+        """The transitions that begin at `cells`, some with other goals; cells may be drawn again, in place."""
+        assert self.hindsight is not None
+        o = self.run.replay
+
+        def redraw(at: Array) -> None:
+            cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)
+            if o.moved:
+                self._prefer_moved(cells, weight, beta, at)
+
+        if o.moved:
+            self._prefer_moved(cells, weight, beta)
+        self.hindsight.balance(cells, self.heads, self.rng)
+        picked = self.hindsight.filter(cells, self.heads, self.rng, redraw) if o.filtered else None
+        drawn = self._gather(cells, weight)
+        if isinstance(drawn, Batch):
+            if picked is None:
+                self.hindsight.relabel(drawn, cells, self.heads, self.rng)
+            else:
+                self.hindsight.give(drawn, *picked)
+        return drawn
+
+    def _prefer_moved(self, cells: Array, weight: Array, beta: float, among: Array | None = None) -> None:
         """Draw again what is of episodes in which nothing has changed; what is so each time stays."""
         assert self.hindsight is not None
-        at = np.arange(len(cells))
+        at = np.arange(len(cells)) if among is None else among
         for _ in range(AGAIN):
             at = at[self.hindsight.still(cells[at], self.heads)]
             if not len(at):

@@ -5,6 +5,7 @@ Nothing is stored twice: goals are put in place, and rewards computed, in the ba
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -16,6 +17,7 @@ from slipstream.training.replay_buffer.buffer import ReplayBuffer
 from slipstream.training.replay_buffer.flags import STARTS, VALID
 
 Array = NDArray[Any]
+AGAIN = 3  # times that another is drawn for a transition that has little to tell
 
 
 class Hindsight:
@@ -52,7 +54,7 @@ class Hindsight:
         first, last = self._episode(actor, row, column, cells)
         first = np.maximum(first, np.maximum(heads[actor] - m.rows + m.margin(1), 0))
         before, after = (self.goals.reached(m.observations(actor, at, column)) for at in (first, last + 1))
-        return np.asarray(self.goals.rewards(before, after) >= self.goals.rewards(after, after))
+        return self._there(before, after)
 
     def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
         """Put others in the place of some of the cells drawn, where one kind would hardly be among them."""
@@ -78,12 +80,43 @@ class Hindsight:
 
     def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
         """Give some transitions of a batch, which begin at `cells`, a goal that was reached in their episode."""
-        m = self.memory
         chosen = np.flatnonzero(rng.random(len(cells)) < self.share)
-        actor, row, column = (a[chosen] for a in m.place(cells, heads))
-        first, last = self._episode(actor, row, column, cells[chosen])
+        self.give(batch, chosen, self._other_goals(cells[chosen], heads, rng))
+
+    def filter(
+        self, cells: Array, heads: Array, rng: np.random.Generator, redraw: Callable[[Array], None]
+    ) -> tuple[Array, Array]:
+        """Which transitions get another goal, and these goals; few of all are at their goal before their step.
+
+        Filtered hindsight (Manela & Biess 2021, arXiv 1905.05498), but some stay: they tell what it is worth to be
+        there. `redraw` is to put other cells at the places that it is given.
+        """
+        m, at = self.memory, np.arange(len(cells))
+        chosen, seen = rng.random(len(cells)) < self.share, m.observations(*m.place(cells, heads))
+        goals = self.goals.wanted(seen).copy()
+        for left in range(AGAIN, -1, -1):
+            others = at[chosen[at]]
+            goals[others] = self._other_goals(cells[others], heads, rng)
+            if not left or not len(at := at[self._there(self.goals.reached(seen), goals[at])]):
+                break
+            redraw(at)
+            seen = m.observations(*m.place(cells[at], heads))
+            goals[at] = self.goals.wanted(seen)
+        return np.flatnonzero(chosen), goals[chosen]
+
+    def _there(self, reached: Array, goals: Array) -> Array:
+        """Where what is reached is as good as the goal itself."""
+        return np.asarray(self.goals.rewards(reached, goals) >= self.goals.rewards(goals, goals))
+
+    def _other_goals(self, cells: Array, heads: Array, rng: np.random.Generator) -> Array:
+        """For each transition something that was reached in its episode."""
+        actor, row, column = self.memory.place(cells, heads)
+        first, last = self._episode(actor, row, column, cells)
         drawn = self._drawn(actor, row, first, last, heads, rng)
-        goals = self.goals.reached(m.observations(actor, drawn + 1, column))
+        return self.goals.reached(self.memory.observations(actor, drawn + 1, column))
+
+    def give(self, batch: Batch, chosen: Array, goals: Array) -> None:
+        """Give the `chosen` transitions of a batch these goals, and the rewards and ends that go with them."""
         reached = self.goals.reached(batch.following)[chosen]
         otherwise = self._otherwise(batch, chosen, reached)
         for seen in batch.seen:
