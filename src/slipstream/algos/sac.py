@@ -99,6 +99,8 @@ class Hyperparameters:
     """Decay of RMSProp's statistics."""
     max_gradient_norm: float = 0.0
     """The gradient is clipped to this global norm; 0: never."""
+    weight_decay: float = 0.0
+    """Times the learning rate, the share of themselves that the layers' weights lose at an update (AdamW)."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -107,13 +109,23 @@ class Hyperparameters:
             at_least_one=("rollout_steps", "n_step", "critics"),
             fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
             not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "temperature",
-                "random_steps", "chosen"),
+                "random_steps", "chosen", "weight_decay"),
         )  # fmt: skip
         if self.tau == 0:
             raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
         check_rewards(self.lowest_reward, self.highest_reward)
+        check_decay(self.weight_decay, self.learning_rate)
         if self.chosen > self.critics:
             raise ConfigError(f"algo.chosen: {self.chosen} is more than the {self.critics} critics there are")
+
+
+def check_decay(weight_decay: float, learning_rate: float) -> None:
+    """Raise ConfigError where one update would leave nothing of the weights."""
+    if weight_decay * learning_rate >= 1:
+        raise ConfigError(
+            f"algo.weight_decay: {weight_decay} leaves nothing of the weights with algo.learning_rate {learning_rate}; "
+            f"it must be below {1 / learning_rate:g}, and 0.01 to 0.1 are usual"
+        )
 
 
 def check_rewards(lowest: float | None, highest: float | None) -> None:

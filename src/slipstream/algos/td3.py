@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.algos.sac import PRESETS as SAC
-from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_rewards, explore, normal, possible
+from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, explore, normal, possible
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
 from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
@@ -86,6 +86,8 @@ class Hyperparameters:
     """Decay of RMSProp's statistics."""
     max_gradient_norm: float = 0.0
     """The gradient is clipped to this global norm; 0: never."""
+    weight_decay: float = 0.0
+    """Times the learning rate, the share of themselves that the layers' weights lose at an update (AdamW)."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -94,11 +96,12 @@ class Hyperparameters:
             at_least_one=("rollout_steps", "n_step", "critics", "policy_every"),
             fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
             not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "noise", "target_noise",
-                "target_noise_clip", "random_steps", "action_cost"),
+                "target_noise_clip", "random_steps", "action_cost", "weight_decay"),
         )  # fmt: skip
         if self.tau == 0:
             raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
         check_rewards(self.lowest_reward, self.highest_reward)
+        check_decay(self.weight_decay, self.learning_rate)
 
 
 def critics(hyper: Hyperparameters) -> Critics:

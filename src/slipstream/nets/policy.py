@@ -257,6 +257,16 @@ def pieces(policy: nn.Module) -> tuple[list[Piece], int]:
     return found, offset
 
 
+def decaying(policy: nn.Module) -> tuple[tuple[int, int], ...]:
+    """Spans of the flat vector for weight decay: the layers' weights, but none that are fixed or measure novelty."""
+    spans = []
+    for piece, p in zip(pieces(policy)[0], policy.parameters(), strict=True):
+        path = set(piece.name.split("."))
+        if p.requires_grad and p.dim() > 1 and path & {"weight", "weights"} and "novelty" not in path:
+            spans.append((piece.offset, piece.offset + p.numel()))
+    return tuple(spans)
+
+
 def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
     """Make every parameter and its gradient a view of one vector each; returns (weights, gradient).
 

@@ -75,6 +75,7 @@ class Layout:
         resting: where spans of weights begin and end that an update leaves as they are where its gradient of all of
             one is zero, with what the optimizer remembers of them: those of a policy that follows its critics now and
             then, or of agents of whom nothing was drawn.
+        decaying: likewise those that weight decay shrinks.
     """
 
     weights: int
@@ -94,6 +95,7 @@ class Layout:
     learners: int = 1
     resting: tuple[tuple[int, int], ...] = ()
     replicas: int = 0
+    decaying: tuple[tuple[int, int], ...] = ()
 
     @property
     def learner(self) -> bool:
@@ -152,8 +154,8 @@ def layout_from(fields: dict[str, Any]) -> Layout:
     pairs: dict[str, Any] = {
         name: tuple(fields[name]) for name in ("uplink", "rollouts", "replay", "pieces") if name in fields
     }
-    resting = tuple((first, end) for first, end in fields.get("resting", ()))
-    return Layout(**{**fields, "optimizer": optimizer, "resting": resting, **pairs})
+    spans = {name: tuple((first, end) for first, end in fields.get(name, ())) for name in ("resting", "decaying")}
+    return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
 
 
 def padded(n: int) -> int:

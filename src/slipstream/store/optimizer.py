@@ -55,7 +55,7 @@ class Stepper:
 
     def __init__(
         self, store: Store, kind: Kind, epsilon: float, decay: float, moment_sizes: tuple[int, ...] = (),
-        options: Rule | None = None, target_update: TargetUpdate | None = None,
+        options: Rule | None = None, target_update: TargetUpdate | None = None, weight_decay: float = 0.0,
     ) -> None:  # fmt: skip
         """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
 
@@ -67,7 +67,7 @@ class Stepper:
         self.given: tuple[Any, Any, list[Tensor]] = None, None, []  # the last gradient, its parts, and these as tensors
         self.kind, self.epsilon, self.decay, self.moment_sizes = kind, epsilon, decay, moment_sizes
         self.options = options or Rule()
-        self.resting = store.layout.resting
+        self.resting, self.decaying, self.weight_decay = store.layout.resting, store.layout.decaying, weight_decay
         self.replicas, size = store.layout.replicas, store.layout.weights
         self.everything = [slice(0, size)]
         self.awake: dict[tuple[bool, ...], list[slice]] = {}  # what is not at rest, by which spans are
@@ -104,6 +104,8 @@ class Stepper:
                     self.awake[rest] = self._awake(rest)
                     partial[rest] = self._views(slot, replica, self.awake[rest])
                 parts, views = self.awake[rest], partial[rest]
+        if self.weight_decay:
+            self._shrink(slot.replica(replica) if self.replicas else slot.weights, parts, learning_rate)
         weights, *state, count = views
         if gradient is not self.given[0] or parts is not self.given[1]:  # a worker's is always the same array
             self.given = gradient, parts, [torch.from_numpy(gradient[part]) for part in parts]
@@ -127,6 +129,13 @@ class Stepper:
         else:
             for own, slope in zip(weights, g, strict=True):
                 own.sub_(slope, alpha=learning_rate)
+
+    def _shrink(self, weights: NDArray[np.float32], awake: list[slice], learning_rate: float) -> None:
+        """Weight decay apart from the gradient, as AdamW's (Loshchilov & Hutter 2019, arXiv 1711.05101)."""
+        kept = np.float32(1 - learning_rate * self.weight_decay)
+        for first, end in self.decaying:
+            if any(part.start <= first < part.stop for part in awake):
+                weights[first:end] *= kept
 
     def apply(self, slot: Slot, contributions: list[Contribution], learning_rate: Callable[[int], float]) -> bool:
         """Make a slot the next version: one step with the mean gradient, weighted by rows.

@@ -379,7 +379,14 @@ def compressor(run: Run, worker: int, incarnation: int, size: int) -> compressio
 def stepper(run: Run, store: Store, env: Environment) -> Stepper:
     """The optimizer over the store's slots."""
     a, sizes = run.algo, moment_sizes(run, env)
-    return Stepper(store, a.optimizer, a.epsilon, a.rmsprop_decay, sizes, run.rule_options, target_update(run))
+    return Stepper(
+        store, a.optimizer, a.epsilon, a.rmsprop_decay, sizes, run.rule_options, target_update(run), weight_decay(run)
+    )
+
+
+def weight_decay(run: Run) -> float:
+    """That of algorithms with critics of actions; others that have an option of this name see to it themselves."""
+    return float(getattr(run.algo, "weight_decay", 0.0)) if find_algorithm(run.algorithm).critics else 0.0
 
 
 def rule(run: Run, store: Store, env: Environment) -> Any:

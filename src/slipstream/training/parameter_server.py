@@ -137,8 +137,9 @@ def serve(run: Run, index: int, incarnation: int, store_path: str, directory: Pa
     try:
         a = run.algo
         stepper = Stepper(
-            store, a.optimizer, a.epsilon, a.rmsprop_decay, moments, run.rule_options, factory.target_update(run)
-        )
+            store, a.optimizer, a.epsilon, a.rmsprop_decay, moments, run.rule_options, factory.target_update(run),
+            factory.weight_decay(run),
+        )  # fmt: skip
         rate = partial(find_algorithm(run.algorithm).learning_rate, a, horizon=run.total_steps)
         packing = factory.compressor(run, 0, 0, store.layout.weights)
         server = Server(store, stepper, rate, packing.decode if packing else None, Rings(store))

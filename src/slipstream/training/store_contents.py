@@ -23,7 +23,7 @@ from slipstream.envs.spaces import is_image, leaves
 from slipstream.errors import ConfigError
 from slipstream.nets import device
 from slipstream.nets.multi_policy import MultiPolicy, Network
-from slipstream.nets.policy import flatten, pieces
+from slipstream.nets.policy import decaying, flatten, pieces
 from slipstream.nets.torsos import MLP, Joined, remember_background
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
@@ -111,6 +111,7 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
         learners=run.replay.learners,
         replicas=replicas,
         resting=policy.resting,
+        decaying=decaying(policy) if factory.weight_decay(run) else (),
     )
     return made, weights, parts
 
