@@ -218,6 +218,8 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
     if run.replay.hindsight == "none" or not goals:
         why = "replay.hindsight is none" if run.replay.hindsight == "none" else "the environment has no goals"
         reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), why)
+    if find_algorithm(run.algorithm).critics:
+        reasons["net.log_std"] = "algo.noise is the spread of actions" if "noise" in algo else "each state has its own"
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")
@@ -323,6 +325,7 @@ def check_resumed(old: Run, new: Run) -> None:
                 f"{name}: {now!r} differs from the run's {was!r}, with which its weights were trained; start a new "
                 "run instead"
             )
-    for part in ("optimizer", "quantiles"):
+    of_critics = ("critics", "layer_norm") if find_algorithm(new.algorithm).critics else ()
+    for part in ("optimizer", "quantiles", *of_critics):
         if (was := getattr(old.algo, part, None)) != getattr(new.algo, part, None):
             raise ConfigError(f"algo.{part}: the run's state belongs to {was!r}")

@@ -60,7 +60,7 @@ def numpy_forward(policy: Policy) -> tuple[Forward, Forward]:
     pi_w, pi_b = _view(policy.pi.weight).T, _view(policy.pi.bias)
     judged = isinstance(policy, ActorCritic)
     v_w, v_b = (None, None) if judged else (_view(policy.v.weight).T, _view(policy.v.bias))
-    log_std = _view(policy.log_std) if policy.log_std is not None else None
+    log_std = _view(policy.deviations) if policy.deviations is not None else None
 
     own = policy.own
 

@@ -38,6 +38,7 @@ class ActorCritic(Policy):
         self.novelty = None  # behind the critics, as who acts has no use for it
         del self.v  # the critics tell
         self.critics = critics
+        self.noise = None if self.log_std is None else self.log_std.detach().clone()
         plain = isinstance(self.torso, MLP)
         self.encoder = None if plain else make_torso(shape, net, torso, parts)
         features = math.prod(shape) if self.encoder is None else self.encoder.out_features
@@ -49,6 +50,11 @@ class ActorCritic(Policy):
             self.biases.append(torch.empty(critics.count, 1, after).uniform_(-bound, bound))
         self.log_temperature = nn.Parameter(torch.zeros(())) if head.kind == "squashed" else None
         self.novelty = self._novelty(explore, parts)
+
+    @property
+    def deviations(self) -> Tensor | None:
+        """Those of today's options: `log_std` comes with the weights, and has the noise that their run began with."""
+        return self.noise
 
     @property
     def resting(self) -> tuple[tuple[int, int], ...]:
@@ -75,7 +81,7 @@ class ActorCritic(Policy):
         with self._half(obs):
             x = self._torso("torso", obs)
         params: Tensor = self.pi(x.float())
-        return params if self.log_std is None else torch.cat([params, self.log_std.expand_as(params)], -1)
+        return params if self.noise is None else torch.cat([params, self.noise.expand_as(params)], -1)
 
     def judge(self, obs: Tensor, action: Tensor, frozen: bool = False) -> Tensor:
         """Values `[critics, N, quantiles]` of actions `[N, components]`; `frozen`: not to be learned from."""

@@ -81,6 +81,11 @@ class Policy(nn.Module):
         return Novelty(partial(self._another, parts)) if explore == "rnd" else None
 
     @property
+    def deviations(self) -> Tensor | None:
+        """The log standard deviations that it acts by, where they are the same in all states."""
+        return self.log_std
+
+    @property
     def state_size(self) -> int:
         """Width of the recurrent state of one row."""
         return self.core.state_size if self.core is not None else 0
