@@ -25,7 +25,9 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
         x = x @ policy[f"policy.{i}.weight"] + policy[f"policy.{i}.bias"]
         if i < layers - 1:
             x = ACTIVATIONS[str(policy["activation"])](x)
-    if policy["kind"] == "gaussian":
+    if policy["kind"] in ("squashed", "noisy"):  # sac, tqc and td3
+        x = np.tanh(x[:, : len(policy["sizes"])])
+    if policy["kind"] in ("gaussian", "squashed", "noisy"):
         return np.clip(policy["middle"] + policy["stretch"] * x, policy["low"], policy["high"])
     if mask is not None:
         x = np.where(mask, x, -np.inf)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -92,10 +93,13 @@ def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Pat
     return directory
 
 
+CRITICS = {"env_kwargs": {"max_episode_steps": 20}, "net": {"activation": "silu"}, "replay": {"capacity": 10_000}}
 CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
     "vector": ("CartPole-v1", None, {}, WITHOUT_EXTRA),
     "value of its own": ("CartPole-v1", None, {"algorithm": "nstep_q", "net": {"activation": "relu"}}, ["numpy"]),
     "silu": ("CartPole-v1", None, {"net": {"activation": "silu"}}, ["numpy"]),
+    "td3": ("Pendulum-v1", None, {**CRITICS, "algorithm": "td3"}, WITHOUT_EXTRA),
+    "tqc": ("Pendulum-v1", None, {**CRITICS, "algorithm": "tqc", "algo": {"layer_norm": True}}, ["numpy"]),
     "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, ["torchscript", "torch.export"]),
     "masks": ("Choice", Choice, {"algorithm": "dqn", "algo": {"quantiles": 4}}, ["torchscript"]),
     "half bounded": ("Arm", Arm, {"normalize_observations": True}, ["numpy", "torchscript"]),
@@ -189,3 +193,13 @@ def test_examples_run_a_policy_without_slipstream(kind: str, script: str, tmp_pa
     command = [sys.executable, "-c", code, str(EXAMPLES / script), made.file]
     done = subprocess.run(command, capture_output=True, text=True, timeout=200)
     assert done.stdout.startswith("CartPole-v1, trained for 7 steps: return "), done.stderr
+
+
+@pytest.mark.parametrize("case", ["silu", "td3", "tqc"])
+def test_the_example_in_numpy_acts_as_the_policy_does(case: str, tmp_path: Path) -> None:
+    env, _, settings, _ = CASES[case]
+    run = run_of(tmp_path / "run", env, **settings)
+    act, policy = runpy.run_path(str(EXAMPLES / "run_numpy.py"))["act"], ss.load(run)
+    with np.load(ss.export(run, "numpy").file) as file:
+        seen = np.random.default_rng(0).normal(size=(50, len(file["mean"]))).astype(np.float32)
+        np.testing.assert_allclose(act(dict(file), seen), [policy.act(one) for one in seen], atol=1e-4)

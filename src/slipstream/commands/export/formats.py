@@ -166,11 +166,10 @@ def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> N
     """Layers `policy.N.weight [in, out]` and `policy.N.bias`, the same of `value`, and what comes before and after.
 
     Observations: clip((x - mean) * scale). Between layers `activation`. Then `log_std` or `start`; see `_read_numpy`.
+    Critics of actions are `critics.N.weight [critics, in, out]` and `critics.N.bias`, in the place of `value`.
     """
     net = standalone.network
     other = "; the formats onnx, torch.export and torchscript do"
-    if isinstance(net, ActorCritic):
-        raise ConfigError(f"format: numpy takes no policies with critics of actions (sac, td3, tqc){other}")
     for torso in (net.torso, net.value_torso or net.torso):
         if not isinstance(torso, MLP):
             raise ConfigError(f"format: numpy takes fully connected networks only (net.torso: mlp){other}")
@@ -193,10 +192,14 @@ def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> N
     }
     last = _dueling(net) if standalone.dueling else net.pi
     made |= _layers("policy", [*torso.layers, last])
-    if not standalone.by_value:
+    if isinstance(net, ActorCritic):
+        made["layer_norm"] = net.critics.layer_norm
+        for i, (w, b) in enumerate(zip(net.weights, net.biases, strict=True)):
+            made[f"critics.{i}.weight"], made[f"critics.{i}.bias"] = w.numpy(), b.numpy()
+    elif not standalone.by_value:
         made |= _layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
-    if net.log_std is not None:
-        made["log_std"] = net.log_std.numpy()
+    if net.deviations is not None:
+        made["log_std"] = net.deviations.numpy()
     made |= {k: v.numpy() for k, v in standalone.named_buffers() if k not in ("mean", "scale")}
     with path.open("wb") as file:
         np.savez(file, metadata=json.dumps(about), **made)
@@ -224,26 +227,34 @@ def _read_numpy(path: Path) -> Callable[[Arrays], Arrays]:
     kind = str(f["kind"])
     bend = IN_NUMPY[str(f["activation"])]
 
-    def network(name: str, x: Array) -> Array:
+    def network(name: str, x: Array, layer_norm: bool = False) -> Array:
         depth = sum(k.startswith(f"{name}.") for k in f) // 2
         for i in range(depth):
             x = x @ f[f"{name}.{i}.weight"] + f[f"{name}.{i}.bias"]
-            x = bend(x) if i < depth - 1 else x
+            if i < depth - 1:
+                if layer_norm:
+                    x = (x - x.mean(-1, keepdims=True)) / np.sqrt(x.var(-1, keepdims=True) + 1e-5)
+                x = bend(x)
         return x
 
     def run(arrays: Arrays) -> Arrays:
         seen = np.asarray(arrays[0], np.float32).reshape(len(arrays[0]), -1)
         seen = np.clip((seen - f["mean"]) * f["scale"], -f["clip"], f["clip"])
         params = network("policy", seen)
-        if kind == "gaussian":
-            action = np.clip(f["middle"] + f["stretch"] * params, f["low"], f["high"])
-            params = np.concatenate([params, np.broadcast_to(f["log_std"], params.shape)], -1)
+        if kind in ("gaussian", "squashed", "noisy"):
+            mean = params if kind == "gaussian" else np.tanh(params[:, : len(f["sizes"])])
+            action = np.clip(f["middle"] + f["stretch"] * mean, f["low"], f["high"])
+            if "log_std" in f:
+                params = np.concatenate([params, np.broadcast_to(f["log_std"], params.shape)], -1)
         else:
             params = np.where(arrays[1], params, MASKED) if len(arrays) > 1 else params
             parts = np.split(params, np.cumsum(f["sizes"])[:-1], -1)
             action = np.stack([p.argmax(-1) for p in parts], -1) + f["start"]
             action = action[:, 0] if kind == "categorical" else action
-        value = network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
+        if "critics.0.weight" in f:
+            value = network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"])).mean(-1).min(0)
+        else:
+            value = network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
         return [params, value, action]
 
     return run
