@@ -256,6 +256,8 @@ def check_run(run: Run) -> Run:
         raise ConfigError(f"population: {run.population} does not go with cluster: {run.cluster}; use one of them")
     if not 0 < run.reward_scale < float("inf"):
         raise ConfigError(f"reward_scale: {run.reward_scale} is not a positive number")
+    if run.time_limit < 0:
+        raise ConfigError(f"time_limit: {run.time_limit} is negative; 0 leaves episodes as they are")
     if not 0 <= run.normalize_epsilon < float("inf"):
         raise ConfigError(f"normalize_epsilon: {run.normalize_epsilon} is negative or no number")
     if not re.fullmatch(r"cpu|cuda(:\d+)?", run.device):

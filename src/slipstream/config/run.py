@@ -57,6 +57,8 @@ class Run:
     """Seed from which every other seed is derived."""
     total_steps: int = 1_000_000
     """Environment steps, all workers together."""
+    time_limit: int = field(default=0, kw_only=True)
+    """Steps after which an episode of training is cut off; those of evaluations stay whole. 0: none but its own."""
     target_return: float | None = None
     """Stop when the mean return of the last `target_window` episodes reaches this."""
     target_window: int = 100

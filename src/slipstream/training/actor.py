@@ -36,7 +36,8 @@ class Actor:
         """`learns`: its policy is learned with too, by the same worker."""
         run, given, index, incarnation = context.run, context.given, context.index, context.incarnation
         self.context = context
-        self.env = factory.environment(run, given, run.columns, seeds(run, Role.ENVIRONMENT, index, incarnation))
+        seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
+        self.env = factory.environment(run, given, run.columns, seed, training=True)
         self.policy = PolicyCopy(run, given, self.env, learns)
         self.opponents = join(run, given, self.env, context.pool, index, incarnation)
         envs = [self.env]
@@ -47,7 +48,7 @@ class Actor:
                     "Atari's vector form"
                 )
             seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
-            envs.append(factory.environment(run, given, run.columns, seed))
+            envs.append(factory.environment(run, given, run.columns, seed, training=True))
         self.collectors = [factory.collector(context, self.policy, env, i) for i, env in enumerate(envs)]
 
     @property

@@ -28,6 +28,7 @@ from slipstream.envs.multi_agent import simple_spread
 from slipstream.envs.multi_agent.policy_mapping import Part, joined
 from slipstream.envs.spaces import leaves
 from slipstream.envs.traffic import scenes
+from slipstream.envs.time_limit import Shortened
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for, torch_forward
@@ -62,8 +63,10 @@ if TYPE_CHECKING:
     from slipstream.training.worker_context import WorkerContext
 
 
-def environment(run: Run, given: Given, copies: int, sequence: np.random.SeedSequence) -> Environment:
-    """`copies` of the run's environment.
+def environment(
+    run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, training: bool = False
+) -> Environment:
+    """`copies` of the run's environment; `training`: with the run's `time_limit`.
 
     Raises:
         ConfigError: as its family does, or options that are for many agents where there is one.
@@ -72,6 +75,14 @@ def environment(run: Run, given: Given, copies: int, sequence: np.random.SeedSeq
     env, several = given.env or run.env, False
     if given.env is not None:
         env, several = agents.first(given.env, run.env_kwargs)
+    if training and run.time_limit:
+        families = (scenes, atari, boards, envpool_envs, agents)
+        if several or (isinstance(env, str) and any(family.owns(env) for family in families)):
+            raise ConfigError(
+                f"time_limit: {run.time_limit} is for Gymnasium environments of one agent, other than Atari's; for "
+                f"{run.env} set it to 0, and give its own limit in env_kwargs"
+            )
+        env = Shortened(env, run.time_limit)
     if run.hierarchy.every:
         sizes = run.hierarchy.every, run.hierarchy.reach
         levels = hierarchy.make(env, copies, sequence, run.env_kwargs, run.limits.max_env_failures, *sizes)

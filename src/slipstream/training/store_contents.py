@@ -42,7 +42,7 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
     `directory` is the run's, where it keeps its demonstrations.
     """
     device.there(run.device)
-    env = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
+    env = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)
     check_opponents(run, env)
     factory.hindsight_rollouts(run, env)
     policy = factory.policy_for(run, given, env)
@@ -64,6 +64,7 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
         "moment_sizes": factory.moment_sizes(run, env),
         "said": [
             *scaled(run, env),
+            *shortened(run),
             *unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
         ],
     }
@@ -145,6 +146,12 @@ def scaled(run: Run, env: Environment) -> list[str]:
     if run.normalize_observations:
         return ["observations are normalized by their running mean and deviation"]
     return []
+
+
+def shortened(run: Run) -> list[str]:
+    """That the returns of training are not those of whole episodes, where it is so."""
+    said = f"returns and successes are of episodes cut off after {run.time_limit} steps; evaluations play whole ones"
+    return [said] if run.time_limit else []
 
 
 def check_opponents(run: Run, env: Environment) -> None:

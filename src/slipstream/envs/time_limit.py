@@ -1,0 +1,24 @@
+"""Shorter episodes to learn from: an agent that soon is at its goal sees little new in the rest of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import gymnasium as gym
+
+from slipstream.envs.gym import Maker
+
+
+class Shortened:
+    """Makes single copies whose episodes are truncated after `steps`, unless they end before. Raises as `Maker`."""
+
+    def __init__(self, env: str | Callable[..., Any], steps: int) -> None:
+        self.make, self.steps = env if callable(env) else Maker(env), steps
+
+    def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
+        """One copy."""
+        return gym.wrappers.TimeLimit(self.make(**kwargs), self.steps)
+
+    def __str__(self) -> str:
+        return str(self.make)

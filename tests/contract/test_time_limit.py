@@ -1,0 +1,57 @@
+"""`time_limit` shortens the episodes of training, and no others."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from goal_envs import Reach
+
+import slipstream as ss
+from slipstream.config.checks import check_run
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import Given
+from slipstream.envs.time_limit import Shortened
+from slipstream.training import store_contents
+
+
+@pytest.mark.parametrize(("limit", "steps"), [(5, 5), (50, Reach.most)])
+def test_episodes_are_truncated_and_never_get_longer(limit: int, steps: int) -> None:
+    with closing(Shortened(Reach, limit)()) as env:
+        env.reset(seed=0)
+        ends = [env.step(np.zeros(1))[2:4] for _ in range(steps)]
+    assert ends == [(False, False)] * (steps - 1) + [(False, True)]
+
+
+@pytest.mark.parametrize(
+    ("env", "options"),
+    [
+        ("CartPole-v1", {"algorithm": "impala"}),  # which has a vector form, and lasts eight steps at least
+        (Reach, {"algorithm": "td3", "net": {"hidden": (8,)}, "replay": {"batch": 8, "start": 100, "learners": 1}}),
+    ],
+)
+def test_training_has_short_episodes_and_evaluation_whole(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
+    run, maker = tmp_path / "run", env if callable(env) else None
+    ss.train(env, run=run, workers=1, copies=2, total_steps=200, time_limit=5, show="none", **options)
+    assert json.loads((run / "metrics.jsonl").read_text().splitlines()[-1])["length"] == 5
+    assert "cut off after 5 steps" in (run / "log.jsonl").read_text()
+    assert ss.evaluate(run, episodes=2, env=maker).length >= 8
+    assert ss.replay(run, env=maker).identical
+
+
+@pytest.mark.parametrize(
+    ("env", "limit", "words"),
+    [
+        ("CartPole-v1", -1, "is negative"),
+        ("ALE/Pong-v5", 5, "is for Gymnasium"),
+        ("openspiel:tic_tac_toe", 5, "is for Gymnasium"),
+        ("pettingzoo:mpe2.simple_spread_v3", 5, "is for Gymnasium"),
+    ],
+)
+def test_refusals(env: str, limit: int, words: str) -> None:
+    with pytest.raises(ss.ConfigError, match=f"time_limit: {limit} {words}"):
+        store_contents.layout(check_run(run_from_dict({"env": env, "time_limit": limit})), Given())
