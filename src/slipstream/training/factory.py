@@ -27,8 +27,8 @@ from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.multi_agent import simple_spread
 from slipstream.envs.multi_agent.policy_mapping import Part, joined
 from slipstream.envs.spaces import leaves
-from slipstream.envs.traffic import scenes
 from slipstream.envs.time_limit import Shortened
+from slipstream.envs.traffic import scenes
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for, torch_forward
