@@ -18,7 +18,8 @@ class Shortened:
 
     def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
         """One copy."""
-        return gym.wrappers.TimeLimit(self.make(**kwargs), self.steps)
+        made: gym.Env[Any, Any] = gym.wrappers.TimeLimit(self.make(**kwargs), self.steps)
+        return made
 
     def __str__(self) -> str:
         return str(self.make)

@@ -19,6 +19,38 @@ FetchReach-v* PandaReach-v*:
     algo: {rollout_steps: 50, gamma: 0.95, learning_rate: 1.0e-3, entropy: 0.0, hindsight: 4}
   impala: *rollouts
 
+# As the other arms, below, but its block tumbles and takes finer networks. Of ReLUs half of the critic's last layer would
+# end up hardly ever on. A push takes ten of an episode's 50 steps, so shorter episodes hold more pushes.
+FetchPush-v*:
+  algorithm: td3
+  workers: 1
+  total_steps: 700_000
+  time_limit: 20
+  normalize_observations: true
+  normalize_epsilon: 0.01
+  net: {hidden: [256, 256], activation: relu}
+  td3:
+    copies: 4
+    net: {hidden: [128, 128, 128], activation: silu, relative_goals: true}
+    replay: {updates_per_step: 0.4, moved: true, filtered: true, learners: 1}
+    algo:
+      critics: 1
+      gamma: 0.95
+      tau: 0.05
+      learning_rate: 1.5e-3
+      learning_rate_schedule: linear
+      schedule_steps: 700_000
+      noise: 0.2
+      target_noise: 0.1
+      action_cost: 0.01
+      weight_decay: 0.03
+      random_share: 0.2
+      lowest_reward: -1.0
+      highest_reward: 0.0
+  sac: &arm
+    algo: {gamma: 0.95, tau: 0.05, learning_rate: 1.0e-3, lowest_reward: -1.0, highest_reward: 0.0}
+  tqc: *arm
+
 # A deterministic policy with one critic, a third of the actions drawn at random, and values that keep to what rewards of
 # -1 and 0 can come to (Andrychowicz et al. 2017): it learns to push in a few hundred thousand steps, on two cores.
 Fetch* Panda*:
@@ -41,8 +73,7 @@ Fetch* Panda*:
       random_share: 0.3
       lowest_reward: -1.0
       highest_reward: 0.0
-  sac: &arm
-    algo: {gamma: 0.95, tau: 0.05, learning_rate: 1.0e-3, lowest_reward: -1.0, highest_reward: 0.0}
+  sac: *arm
   tqc: *arm
 
 # Two levels: gamma is the discount of a turn of the upper one. An episode ends at the goal. The learning rate falls to 0,
