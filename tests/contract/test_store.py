@@ -455,6 +455,19 @@ def test_no_room_anywhere(small_disk):
     assert len(os.listdir("/proc/self/fd")) == descriptors
 
 
+def test_a_store_holds_the_networks_of_very_many_agents(tmp_path):
+    """Its description names each of their layers, and must not reach into the control words behind it."""
+    spans = tuple((at, at + 16) for at in range(0, 80_000, 16))
+    layout = Layout(80_000, (), 0, 2, pieces=tuple(at for at, _ in spans), resting=spans, decaying=spans)
+    (segment,) = stores.create(layout, np.ones(80_000, np.float32), tmp_path, "")
+    store = Store(segment.path)
+    assert store.layout == layout
+    assert not store.control.any()
+    assert (store.current.weights == 1).all()
+    store.close()
+    segment.close()
+
+
 @linux
 def test_replay_may_have_a_file_of_its_own(tmp_path):
     """All of it is reserved there, none of it in the store, and every handle sees the same."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import json
+from dataclasses import asdict, dataclass
 from enum import IntEnum
 from hashlib import blake2b
 from typing import Any, cast
@@ -15,7 +16,7 @@ from slipstream.store.counters import RING, ROW
 STORE_MAGIC = b"SLIPSTO1"
 
 
-PREFACE = 16384  # bytes: magic, length, layout as JSON
+PREFACE = 16384  # bytes for magic, length and the layout as JSON; a multiple where there are very many networks
 
 
 LINE = 64  # bytes: everything begins on a cache line
@@ -117,6 +118,11 @@ class Layout:
         """Bytes of one message of an uplink."""
         return padded(MESSAGE_HEAD + 8 * self.moments) + padded(self.uplink[1]) + padded(4 * self.uplink[2])
 
+    def encoded(self) -> bytes:
+        """What follows the magic at the beginning of a store: a length, and so many bytes of JSON."""
+        text = json.dumps(asdict(self)).encode()
+        return len(text).to_bytes(8, "little") + text
+
     def regions(self) -> tuple[dict[str, int], int]:
         """Byte offset of each region, and the size of the whole segment."""
         sizes = {
@@ -133,7 +139,7 @@ class Layout:
             "slots": self.slot_bytes * self.slots,
             "replay": 0 if self.apart else self.replay[1],
         }
-        offset, at = PREFACE, {}
+        offset, at = -(-len(STORE_MAGIC + self.encoded()) // PREFACE) * PREFACE, {}
         for name, bytes_ in sizes.items():
             at[name] = offset
             offset = padded(offset + bytes_)

@@ -21,7 +21,7 @@ import threading
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from time import perf_counter, sleep
@@ -38,7 +38,6 @@ from slipstream.store.layout import (
     LINE,
     MESSAGE_HEAD,
     NAMES,
-    PREFACE,
     STORE_MAGIC,
     Header,
     Layout,
@@ -147,9 +146,7 @@ def initialize(
 ) -> None:
     """Write the layout and version 0 into a fresh segment; the optimizer's state begins at 0, and moments not given."""
     at, size = layout.regions()
-    text = json.dumps(asdict(layout)).encode()
-    if len(text) > PREFACE - 16:
-        raise ConfigError("the optimizer has too many pieces of state for the store's preface")
+    encoded = layout.encoded()
     with open(path, "r+b") as file:
         os.ftruncate(file.fileno(), size)
         with mmap.mmap(file.fileno(), size) as memory:
@@ -164,7 +161,7 @@ def initialize(
             if layout.checksums:
                 slot.header[Header.CHECKSUM] = checksum(slot.weights)
             del slot
-            memory[8 : 16 + len(text)] = len(text).to_bytes(8, "little") + text
+            memory[8 : 8 + len(encoded)] = encoded
             memory[:8] = STORE_MAGIC
 
 
