@@ -10,6 +10,7 @@ from typing import Any, TextIO
 
 BARS = "▁▂▃▄▅▆▇█"
 TERMS = 6  # of the loss that fit a line
+WINDOW = 5.0  # seconds over which a speed is measured, or more
 
 
 def spark(values: list[float]) -> str:
@@ -37,15 +38,37 @@ def age(m: dict[str, Any]) -> str:
     return f"lag {m['policy_lag_mean']:.2f}" if "policy_lag_mean" in m else f"staleness {m['staleness_mean']:.2f}"
 
 
+class Speed:
+    """How fast a count grows, from one of its changes to another: long rollouts arrive less often than looks."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.changes: deque[tuple[float, float]] = deque()  # wall time, count
+
+    def after(self, m: dict[str, Any]) -> float:
+        """The speed, with the metrics of one more look."""
+        changes, now, count = self.changes, m["wall"], m[self.name]
+        if not changes or count != changes[-1][1]:
+            changes.append((now, count))
+        while len(changes) > 2 and changes[-1][0] - changes[1][0] >= WINDOW:
+            changes.popleft()
+        (first, before), (newest, _) = changes[0], changes[-1]
+        if newest == first:
+            return float(m[f"{self.name}_per_second"])
+        stands_still = now - newest > max(WINDOW, 2 * (newest - first) / (len(changes) - 1))
+        return 0.0 if stands_still else (count - before) / (newest - first)
+
+
 class Plain:
     """One line every few seconds, without control characters: for pipes and log files."""
 
     def __init__(self, stream: TextIO, total_steps: int, every: float = 2.0) -> None:
         self.stream, self.total, self.every, self.last = stream, total_steps, every, 0.0
+        self.steps = Speed("steps")
 
     def show(self, m: dict[str, Any], last: bool = False) -> None:
         """Print the metrics of a look, if it is time."""
-        now = time.monotonic()
+        now, rate = time.monotonic(), self.steps.after(m)
         if now - self.last < self.every and not last:
             return
         self.last = now
@@ -53,7 +76,7 @@ class Plain:
         if "success_rate" in m:
             mean += f"  success {100 * m['success_rate']:.0f} %"
         print(
-            f"steps {number(m['steps'])}/{number(self.total)}  {number(m['steps_per_second'])}/s  return {mean}  "
+            f"steps {number(m['steps'])}/{number(self.total)}  {number(rate)}/s  return {mean}  "
             f"updates {number(m['updates'])}  {age(m)}  "
             f"wait {100 * m['wait_share']:.1f} %",
             file=self.stream, flush=True,
@@ -77,7 +100,7 @@ class Live:
         self.console = Console(file=stream)
         self.title, self.total = title, total_steps
         self.returns: deque[float] = deque(maxlen=40)
-        self.rates: deque[float] = deque(maxlen=10)
+        self.steps, self.updates = Speed("steps"), Speed("updates")
         self.live = RichLive(console=self.console, auto_refresh=False)
         self.live.start()
 
@@ -87,16 +110,12 @@ class Live:
 
         if m["return_episodes"]:
             self.returns.append(m["return"])
-        self.rates.append(m["steps_per_second"])
-        rate = max(1e-9, sum(self.rates) / len(self.rates))
+        rate = self.steps.after(m)
         table = Table(show_header=False, box=None, padding=(0, 2), title=self.title, title_justify="left")
         done = min(1.0, m["steps"] / max(1, self.total))
         rows = [
             ("steps", f"{number(m['steps'])} of {number(self.total)}  ({100 * done:.0f} %)"),
-            (
-                "speed",
-                f"{number(m['steps_per_second'])} steps/s   {number(m['updates_per_second'])} updates/s",
-            ),
+            ("speed", f"{number(rate)} steps/s   {number(self.updates.after(m))} updates/s"),
             (
                 "return",
                 f"{m['return']:.1f}  {spark(list(self.returns))}  mean of {m['return_episodes']} episodes"
@@ -109,7 +128,7 @@ class Live:
                 else ("staleness", f"mean {m['staleness_mean']:.2f}   99 %: {m['staleness_p99']:.0f}")
             ),
             ("waiting", f"{100 * m['wait_share']:.1f} % of the workers' time"),
-            ("time left", f"at most {duration(max(0, self.total - m['steps']) / rate)}"),
+            ("time left", f"at most {duration(max(0, self.total - m['steps']) / rate)}" if rate > 0 else "not known"),
         ]
         if "success_rate" in m:
             rows.insert(3, ("success", f"{100 * m['success_rate']:.1f} % of episodes"))

@@ -1,0 +1,53 @@
+"""The speed that a person is shown while a run goes on."""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from slipstream.watch.terminal import Live, Plain
+
+
+def look(steps: Callable[[int], int], second: int) -> dict[str, Any]:
+    """The metrics after so many seconds, of a run that is looked at once in each."""
+    return {
+        "wall": float(second), "steps": steps(second), "steps_per_second": steps(second) - steps(second - 1),
+        "updates": 0, "updates_per_second": 0, "return_episodes": 0, "staleness_mean": 0, "staleness_p99": 0,
+        "wait_share": 0,
+    }  # fmt: skip
+
+
+def speeds(steps: Callable[[int], int]) -> list[int]:
+    """What the plain lines say in a minute."""
+    stream = io.StringIO()
+    view = Plain(stream, 10**6, every=0)
+    for second in range(60):
+        view.show(look(steps, second))
+    return [int(n.replace(",", "")) for n in re.findall(r"([\d,]+)/s", stream.getvalue())]
+
+
+@pytest.mark.parametrize("seconds", [1, 3, 20])
+def test_rollouts_of_any_length_show_a_steady_speed(seconds: int) -> None:
+    """Steps from before a resume do not count."""
+    assert set(speeds(lambda t: 50_000 + 100 * (t - t % seconds))[seconds:]) == {100}
+
+
+@pytest.mark.parametrize("later", [0, 300])
+def test_a_change_of_speed_shows_within_seconds(later: int) -> None:
+    """Also that to a standstill."""
+    shown = speeds(lambda t: 100 * min(t, 30) + later * max(0, t - 30))
+    assert (set(shown[:31]), set(shown[36:])) == ({100}, {later})
+
+
+@pytest.mark.parametrize(("speed", "left"), [(0, "not known"), (100, "at most 1:00")])
+def test_the_time_left_is_said_once_there_is_a_speed(speed: int, left: str) -> None:
+    """Before the first rollout it would be millions of years."""
+    stream = io.StringIO()
+    view = Live(stream, "", 6_100)
+    view.show(look(lambda t: speed * t, 1))
+    view.close()
+    assert left in stream.getvalue()
