@@ -17,13 +17,14 @@ from slipstream.algos import sac, td3, tqc
 from slipstream.config.options import Net
 from slipstream.envs.robot_joints import positions_and_velocities
 from slipstream.errors import ConfigError
-from slipstream.nets import critics_backprop
+from slipstream.nets import critics_backprop, sparse_backprop
 from slipstream.nets.actor_critic import ActorCritic, draw
 from slipstream.nets.distributions import Head, mode, sample
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
 
 N, SEEN, ACTIONS = 32, 5, 2
+compiled = pytest.mark.skipif(bool(sparse_backprop.MISSING), reason=sparse_backprop.MISSING)
 
 
 def network(algorithm: Any, hyper: Any, activation: str = "relu", hidden: tuple[int, ...] = (16, 16)) -> Any:
@@ -48,7 +49,13 @@ def batch(version: int = 0) -> Batch:
 # -- losses --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("activation", ["relu", "tanh", "silu"])
+@pytest.mark.parametrize(
+    ("activation", "layers"),
+    [
+        *((activation, critics_backprop.Layers) for activation in ("relu", "tanh", "silu")),
+        pytest.param("relu", sparse_backprop.SparseLayers, marks=compiled),
+    ],
+)
 @pytest.mark.parametrize(
     ("algorithm", "options"),
     [
@@ -58,13 +65,15 @@ def batch(version: int = 0) -> Batch:
         (tqc, {"quantiles": 5}), (tqc, {"quantiles": 3, "dropped": 0, "critics": 3}),
     ],
 )  # fmt: skip
-def test_without_autograd_the_gradient_is_the_same(algorithm: Any, options: dict[str, Any], activation: str) -> None:
+def test_without_autograd_the_gradient_is_the_same(
+    algorithm: Any, options: dict[str, Any], activation: str, layers: Any
+) -> None:
     torch.manual_seed(0)
     hyper = algorithm.Hyperparameters(**options)
     policy, target = (network(algorithm, hyper, activation) for _ in range(2))
     _, gradient = flatten(policy)
     flatten(target)
-    net, behind = (critics_backprop.derivative_of(n) for n in (policy, target))
+    net, behind = (critics_backprop.derivative_of(n, layers=layers) for n in (policy, target))
     for version in (0, 1):  # TD3's policy learns at every second one only
         gradient.fill(0)
         total, terms = algorithm.loss(hyper, policy, batch(version), 0, 1, target)
@@ -77,13 +86,14 @@ def test_without_autograd_the_gradient_is_the_same(algorithm: Any, options: dict
         assert found == pytest.approx(terms, abs=1e-4)
 
 
-@pytest.mark.parametrize("algorithm", [sac, td3])
-@pytest.mark.parametrize("hidden", [(224, 200), (16, 200, 224)])
-@pytest.mark.parametrize(("off", "on"), [(0.4, 0.3), (0.5, 0.0), (0.0, 0.5), (1.0, 0.0), (0.0, 1.0), (0.0, 0.0)])
-def test_units_that_are_always_on_or_off_share_their_work(
-    algorithm: Any, hidden: tuple[int, ...], off: float, on: float, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """And the gradient is autograd's, also where a critic is nowhere the least."""
+SETTLED = [(0.4, 0.3), (0.5, 0.0), (0.0, 0.5), (1.0, 0.0), (0.0, 1.0), (0.0, 0.0)]
+
+
+def settled(algorithm: Any, hidden: tuple[int, ...], off: float, on: float) -> tuple[Any, ...]:
+    """Three critics with such shares of their last units always off and on; the last is nowhere the least.
+
+    Returns options, network and target network, the network's gradient, and what autograd makes that.
+    """
     torch.manual_seed(0)
     hyper = algorithm.Hyperparameters(critics=3)
     policy, target = (network(algorithm, hyper, hidden=hidden) for _ in range(2))
@@ -96,7 +106,32 @@ def test_units_that_are_always_on_or_off_share_their_work(
     algorithm.loss(hyper, policy, batch(), 0, 1, target)[0].backward()
     wanted = gradient.copy()
     gradient.fill(0)
+    return hyper, policy, target, gradient, wanted
 
+
+@compiled
+@pytest.mark.parametrize("algorithm", [sac, td3, tqc])
+@pytest.mark.parametrize("hidden", [(128, 160), (16, 200, 224), (70,)])
+@pytest.mark.parametrize(("off", "on"), SETTLED)
+def test_sparse_layers_have_the_gradient_of_autograd(
+    algorithm: Any, hidden: tuple[int, ...], off: float, on: float
+) -> None:
+    hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
+    net, behind = (
+        critics_backprop.derivative_of(n, n is policy, sparse_backprop.SparseLayers) for n in (policy, target)
+    )
+    algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
+    np.testing.assert_allclose(gradient, wanted, rtol=1e-5, atol=1e-5)
+
+
+@pytest.mark.parametrize("algorithm", [sac, td3])
+@pytest.mark.parametrize("hidden", [(224, 200), (16, 200, 224)])
+@pytest.mark.parametrize(("off", "on"), SETTLED)
+def test_units_that_are_always_on_or_off_share_their_work(
+    algorithm: Any, hidden: tuple[int, ...], off: float, on: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """And the gradient is autograd's."""
+    hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
     shared, last_two = [], critics_backprop.Layers._last_two
 
     def watched(*arguments: Any) -> Any:

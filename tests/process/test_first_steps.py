@@ -80,11 +80,12 @@ def test_old_ids_are_told_those_of_today(old: str, today: str, capsys: pytest.Ca
 
 
 def test_an_option_that_changes_nothing_is_said(tmp_path: Path) -> None:
-    ss.train("CartPole-v1", run=tmp_path / "r", net={"window": 9, "fast_lstm": False}, **TINY)
+    ss.train("CartPole-v1", run=tmp_path / "r", net={"window": 9, "fast_lstm": False, "sparse": False}, **TINY)
     log = (tmp_path / "r" / "log.jsonl").read_text()
     assert "net.window: 9 changes nothing, as net.core is not attention" in log
     assert "net.fast_lstm: False changes nothing, as net.core is none" in log
-    assert log.count("changes nothing") == 2
+    assert "net.sparse: False changes nothing, as a3c has no critics of actions" in log
+    assert log.count("changes nothing") == 3
 
 
 @pytest.mark.parametrize(("kind", "why"), [("none", "replay.hindsight"), ("auto", "the environment has no goals")])

@@ -15,7 +15,7 @@ from slipstream.store import parameters
 
 def examine() -> list[dict[str, Any]]:
     """One check a line: name, ok, text, and whether training needs it."""
-    checks = [_versions(), _cores(), _bfloat16(), _gpu(), _memory(), _store()]
+    checks = [_versions(), _cores(), _bfloat16(), _sparse(), _gpu(), _memory(), _store()]
     for extra, package, what in (
         ("box2d", "Box2D", "LunarLander, BipedalWalker, CarRacing"),
         ("classic", "pygame", "rendering of classic control"),
@@ -81,6 +81,13 @@ def _bfloat16() -> dict[str, Any]:
     else:
         text = "not computed by the processor (neither amx_bf16 nor avx512_bf16): --precision float32 is faster"
     return {"name": "bfloat16", "ok": bool(native), "text": text, "needed": False}
+
+
+def _sparse() -> dict[str, Any]:
+    from slipstream.nets.sparse_backprop import MISSING
+
+    text = f"none, so sac, td3 and tqc are slower: {MISSING}" if MISSING else "sac, td3 and tqc skip ReLUs that are off"
+    return {"name": "sparse products", "ok": not MISSING, "text": text, "needed": False}
 
 
 def _gpu() -> dict[str, Any]:

@@ -220,6 +220,12 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), why)
     if find_algorithm(run.algorithm).critics:
         reasons["net.log_std"] = "algo.noise is the spread of actions" if "noise" in algo else "each state has its own"
+        if not mlp or net.activation != "relu":
+            reasons["net.sparse"] = "the torso is not an MLP of relu units"
+        elif run.split.threads > 1:
+            reasons["net.sparse"] = "several split.threads make dense products"
+    else:
+        reasons["net.sparse"] = f"{run.algorithm} has no critics of actions"
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")

@@ -189,9 +189,9 @@ class Run:
 
     def as_new(self) -> Run:
         """The same for a run that begins now: what older runs do without is on, unless this one says no."""
-        net = self.net
-        parts, background, fast = (given is not False for given in (net.parts, net.background, net.fast_lstm))
-        return replace(self, net=replace(net, parts=parts, background=background, fast_lstm=fast))
+        given = vars(self.net)
+        on: dict[str, Any] = {name: given[name] is not False for name in ("parts", "background", "fast_lstm", "sparse")}
+        return replace(self, net=replace(self.net, **on))
 
     def with_learners(self, cores: int) -> Run:
         """The same with as many learners as pay on so many cores, where `replay.learners` leaves that open."""

@@ -19,7 +19,7 @@ from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.torsos import MLP
 
 Array = NDArray[Any]
-Room = dict[int, list[Tensor]]  # memory for what comes out of the layers but the last, by rows
+Room = dict[int, list[Array]]  # memory for what comes out of the layers but the last, by rows
 Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
 LARGE = 192 * 192  # weights of a layer from which on it pays to look at which of its units are on,
 PICKING = 180  # and what it costs to pick some of them out: as much as so many rows of its product
@@ -37,16 +37,20 @@ class Layers:
         self.widths = [w.shape[0] for w in weights]
         self.results: Room = {}
         self.folds = self.relu and len(weights) > 2 and weights[-1].shape[1] == 1 and weights[-2].numel() >= LARGE
-        self.seen: list[Tensor] = []  # what went into each layer
+        self.seen: list[Array] = []  # what went into each layer
         self.sums: list[Tensor] = []  # and into each SiLU, whose slope cannot be told from what comes out
 
-    def forward(self, x: Tensor) -> Tensor:
-        """`[N, outputs]`."""
-        rows = x.shape[0]
+    def _begin(self, inputs: Array) -> None:
+        rows = len(inputs)
         if rows not in self.results:
-            self.results[rows] = [torch.empty(rows, width) for width in self.widths[1:]]
-        self.seen, self.sums = [x, *self.results[rows]], []
-        for (w, b), out in zip(self.steps, self.seen[1:], strict=False):
+            self.results[rows] = [torch.empty(rows, width).numpy() for width in self.widths[1:]]
+        self.seen, self.sums = [inputs, *self.results[rows]], []
+
+    def forward(self, inputs: Array) -> Array:
+        """`[N, outputs]`."""
+        self._begin(inputs)
+        x, *results = map(torch.from_numpy, self.seen)
+        for (w, b), out in zip(self.steps, results, strict=False):
             if self.silu:
                 self.sums.append(torch.addmm(b, x, w))
                 x = SILU(self.sums[-1], out=out)
@@ -54,9 +58,9 @@ class Layers:
                 x = torch.addmm(b, x, w, out=out)
                 x = x.relu_() if self.relu else x.tanh_()
         w, b = self.steps[-1]
-        return torch.addmm(b, x, w)
+        return torch.addmm(b, x, w).numpy()
 
-    def backward(self, slope: Array, first: int, learned: int) -> Tensor:
+    def backward(self, slope: Array, first: int, learned: int) -> Array:
         """Fill the gradients; returns the derivative by the sums of the first layer, `[M, units]`.
 
         Args:
@@ -64,12 +68,12 @@ class Layers:
             first: the first of these.
             learned: of these, how many from the first on the layers learn from.
         """
-        seen = [x[first : first + len(slope)] for x in self.seen]
+        seen = [torch.from_numpy(x[first : first + len(slope)]) for x in self.seen]
         found, layer = torch.from_numpy(slope), len(seen) - 1
         while True:
             self._fill(layer, seen[layer][:learned], found[:learned])
             if not layer:
-                return found
+                return found.numpy()
             if self.folds and layer == len(seen) - 1 and (two := self._last_two(found, seen, learned)) is not None:
                 found, layer = two, layer - 1
             else:  # of one column the product is quicker without the library's
@@ -91,11 +95,10 @@ class Layers:
         telling = np.flatnonzero(slope[learned:].any(1))
         if len(telling) < len(found):
             rows, end = telling + learned, learned + len(telling)
-            for x in self.sums or self.seen[1:]:
-                seen = x.numpy()
+            for seen in [x.numpy() for x in self.sums] or self.seen[1:]:
                 seen[learned:end] = seen.take(rows, 0)
             slope = np.concatenate([slope[:learned], slope[rows]])
-        sums = self.backward(slope, 0, learned).numpy()
+        sums = self.backward(slope, 0, learned)
         found[telling] = sums[learned:] @ self.turned[0].numpy()[:, first:]
         return found
 
@@ -143,17 +146,17 @@ class Layers:
 class ActorCriticDerivative:
     """What `ActorCritic` says, and its gradient; arrays in and out, as NumPy is sooner done with the small ones."""
 
-    def __init__(self, policy: ActorCritic, learns: bool = True) -> None:
+    def __init__(self, policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers) -> None:
         """`policy` has been flattened, so that its gradients are there; one that does not learn needs less memory."""
         self.policy, self.inputs, activation = policy, policy.torso.numpy_inputs, policy.net.activation
         linear: list[Any] = [*cast(Any, policy.torso).layers, policy.pi]
-        self.actor = Layers(
+        self.actor = layers(
             [layer.weight.detach().t() for layer in linear], [layer.bias.detach() for layer in linear],
             [(layer.weight.grad.t(), layer.bias.grad) for layer in linear], activation,
         )  # fmt: skip
         pairs: list[Any] = list(zip(policy.weights, policy.biases, strict=True))
         self.critics = [
-            Layers(
+            layers(
                 [w.detach()[c] for w, _ in pairs], [b.detach()[c, 0] for _, b in pairs],
                 [(w.grad[c], b.grad[c, 0]) for w, b in pairs], activation,
             )
@@ -166,7 +169,7 @@ class ActorCriticDerivative:
 
     def act(self, obs: Array) -> Array:
         """What the network puts out `[N, outputs]`."""
-        return self.actor.forward(torch.from_numpy(self.inputs(obs))).numpy()
+        return self.actor.forward(self.inputs(obs))
 
     def improve(self, slope: Array, first: int) -> None:
         """Fill the policy's gradients, given the derivative by what the network put out last, from row `first` on."""
@@ -178,8 +181,8 @@ class ActorCriticDerivative:
 
     def judge_each(self, obs: Array, action: Array, others: int) -> list[Array]:
         """Values `[N, quantiles]` of the first critic, and `[others, quantiles]`, of the first rows, of the others."""
-        x = torch.from_numpy(np.concatenate([self.inputs(obs), action], -1))
-        return [critic.forward(x if c == 0 else x[:others]).numpy() for c, critic in enumerate(self.critics)]
+        x = np.concatenate([self.inputs(obs), action], -1)
+        return [critic.forward(x if c == 0 else x[:others]) for c, critic in enumerate(self.critics)]
 
     def learn(self, slopes: Sequence[Array] | Array, learned: int) -> Array:
         """Fill the critics' gradients, given the derivative by the values said last, from their first rows.
@@ -192,7 +195,9 @@ class ActorCriticDerivative:
         return np.asarray(sum(f for f in found if len(f)))
 
 
-def derivative_of(policy: ActorCritic, learns: bool = True) -> ActorCriticDerivative | None:
+def derivative_of(
+    policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers
+) -> ActorCriticDerivative | None:
     """The derivative where torso and critics are plain layers; None for any other."""
     plain = type(policy.torso) is MLP and policy.encoder is None and not policy.critics.layer_norm
-    return ActorCriticDerivative(policy, learns) if plain else None
+    return ActorCriticDerivative(policy, learns, layers) if plain else None

@@ -12,7 +12,7 @@ import torch
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.nets import critics_backprop, device, novelty_backprop
+from slipstream.nets import critics_backprop, device, novelty_backprop, sparse_backprop
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.numpy_backprop import derivative_of
@@ -202,10 +202,20 @@ class Learning:
         if plain and self.algorithm.differentiate is not None:
             found = [[self._derivative(n, i == 0) for i, n in enumerate(own)] for own in self.each]
             self.derivatives = [[] if None in own else own for own in found]
+        if self.sparse and sparse_backprop.MISSING and any(self.derivatives):
+            log("info", f"no sparse products, which only costs time: {sparse_backprop.MISSING}")
+
+    @property
+    def sparse(self) -> bool:
+        """Whether products are to skip units that are off; only the libraries' dense ones use several threads."""
+        net, threads = self.run.net, self.run.split.threads
+        return bool(self.algorithm.critics and net.sparse) and net.activation == "relu" and threads == 1
 
     def _derivative(self, network: Network, learns: bool) -> Any:
         """What takes the place of autograd for a network, if anything does."""
         if isinstance(network, ActorCritic):
+            if self.sparse and not sparse_backprop.MISSING:
+                return critics_backprop.derivative_of(network, learns, sparse_backprop.SparseLayers)
             return critics_backprop.derivative_of(network, learns)
         return None if self.run.split.threads > 1 else derivative_of(network)  # NumPy has one thread
 

@@ -41,7 +41,10 @@ from slipstream.training.seeding import Role, seeds
 
 EVERY = 100  # versions between checksums in the record (`Store.note`)
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
-ARITHMETIC = "other versions of torch or NumPy, another kind of CPU, or changed code of the network or the loss"
+ARITHMETIC = (
+    "other versions of torch or NumPy, another kind of CPU, sparse products on one side only (slipstream doctor), "
+    "or changed code of the network or the loss"
+)
 
 
 @dataclass(frozen=True)

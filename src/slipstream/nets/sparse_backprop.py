@@ -1,0 +1,79 @@
+"""Layers of ReLU units whose products skip the units that are off, forth and back, by the compiled `_sparse.c`."""
+
+from __future__ import annotations
+
+import numpy as np
+from torch import Tensor
+
+from slipstream.nets import blas
+from slipstream.nets.critics_backprop import Array, Gradients, Layers
+
+MISSING = ""  # why these layers cannot be used here
+try:
+    from slipstream.nets._sparse import product
+except ModuleNotFoundError:
+    MISSING = "their module was not built at installation (it takes x86-64, GCC or Clang, and Python's headers)"
+except ImportError as e:
+    MISSING = str(e)
+
+SAMPLE = 32  # rows that tell whether a unit is mostly on; a wrong guess costs time only
+MEAN = np.full(SAMPLE, 1 / SAMPLE, np.float32)
+
+
+class SparseLayers(Layers):
+    """Computes what `Layers` does. Products with the first layer's few inputs or the last's few outputs stay dense."""
+
+    def __init__(self, weights: list[Tensor], biases: list[Tensor], gradients: Gradients, activation: str) -> None:
+        super().__init__(weights, biases, gradients, activation)
+        assert self.relu
+        blas.warm_up()
+        self.arrays = [(w.numpy(), b.numpy()) for w, b in self.steps]
+        self.slopes = [(w.numpy(), b.numpy()) for w, b in gradients]
+
+    def forward(self, inputs: Array) -> Array:
+        """`[N, outputs]`."""
+        self._begin(inputs)
+        for (w, b), x, out in zip(self.arrays, self.seen, self.seen[1:], strict=False):
+            product(x, w, out, bias=b, relu=True)
+        w, b = self.arrays[-1]
+        return np.asarray(self.seen[-1] @ w + b)
+
+    def backward(self, slope: Array, first: int, learned: int) -> Array:
+        """See `Layers.backward`."""
+        seen, ones = [x[first : first + len(slope)] for x in self.seen], np.ones(learned, np.float32)
+        layer = last = len(seen) - 1
+        while True:
+            dw, db = self.slopes[layer]
+            if 0 < layer < last:
+                product(slope[:learned].T, seen[layer][:learned], dw.T)
+            else:
+                np.matmul(seen[layer][:learned].T, slope[:learned], out=dw)
+            np.matmul(ones, slope[:learned], out=db)
+            if not layer:
+                return slope
+            if layer == last > 1 and slope.shape[1] == 1:
+                slope, layer = self._from_one_output(slope, seen[-2], seen[-1], ones), layer - 2
+            else:
+                x = seen[layer]
+                slope, layer = product(slope, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
+
+    def by_inputs(self, slope: Array, learned: int, first: int) -> Array:
+        """See `Layers.by_inputs`; rows without a slope are zeros, and so cost little."""
+        return np.asarray(self.backward(slope, 0, learned)[learned:] @ self.arrays[0][0][first:].T)
+
+    def _from_one_output(self, slope: Array, before: Array, units: Array, ones: Array) -> Array:
+        """Fill the last hidden layer's gradients and return the derivative by the sums of the layer before it.
+
+        A unit's slope is the output's times the unit's weight, where the unit is on. In a critic most are nearly always
+        on or nearly always off, so what is usual is computed once for all rows, and the products are of what differs.
+        """
+        (w, _), (out, _), (dw, db) = self.arrays[-2], self.arrays[-1], self.slopes[-2]
+        scale, weight, learned = slope[:, 0], out[:, 0], len(ones)
+        mostly_on = np.rint(MEAN[: len(units)] @ np.sign(units[:SAMPLE]))
+        usual = weight * mostly_on
+        # minus its weight where a unit that is mostly on is off, its weight where another is on
+        differs = product(slope, (weight - 2 * usual)[None], np.empty_like(units), gate=units, flip=mostly_on)
+        product(differs[:learned].T, before[:learned], dw.T, bias=scale[:learned] @ before[:learned], times=usual)
+        np.matmul(ones, differs[:learned], out=db)
+        db += scale[:learned].sum() * usual
+        return product(differs, w.T, np.empty_like(before), bias=w @ usual, times=scale, gate=before)
