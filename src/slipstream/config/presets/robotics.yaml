@@ -24,8 +24,8 @@ FetchReach-v* PandaReach-v*:
 FetchPush-v*:
   algorithm: td3
   workers: 1
-  total_steps: 700_000
-  time_limit: 20
+  total_steps: 1_000_000
+  time_limit: 25
   normalize_observations: true
   normalize_epsilon: 0.01
   net: {hidden: [256, 256], activation: relu}
@@ -39,7 +39,7 @@ FetchPush-v*:
       tau: 0.05
       learning_rate: 1.5e-3
       learning_rate_schedule: linear
-      schedule_steps: 700_000
+      schedule_steps: 1_000_000
       noise: 0.2
       target_noise: 0.1
       action_cost: 0.01
