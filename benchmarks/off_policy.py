@@ -25,7 +25,12 @@ from typing import Any
 
 START = 1_000  # steps before the first update
 WANTED = {"Stable-Baselines3": 4.0, "sbx": 2.0}
-OURS = ("Slipstream, 1 learner", "Slipstream, 2 learners")
+JUDGED = "Slipstream, 2 learners"  # as it is by default
+OURS = {
+    "Slipstream, 1 learner": ["--replay.learners", "1"],
+    "Slipstream, 2 learners, dense products": ["--replay.learners", "2", "--net.sparse", "False"],
+    JUDGED: ["--replay.learners", "2"],
+}
 THEIRS = {  # name -> library, and its threads (0: as it likes)
     "Stable-Baselines3, 1 thread": ("stable_baselines3", 1),
     "Stable-Baselines3, 2 threads": ("stable_baselines3", 2),
@@ -77,7 +82,7 @@ def theirs(name: str, algorithm: str, env: str, steps: int) -> float:
 
 
 def bound(seconds: float = 2.0) -> float:
-    """Updates a second of one core that does nothing but SAC's 16 products of 256 x 256 x 256 an update."""
+    """Updates a second of one core that does nothing but SAC's 16 dense products of 256 x 256 x 256 an update."""
     import torch
 
     torch.set_num_threads(1)
@@ -111,9 +116,8 @@ def main() -> int:
         bounds = []
         for _ in range(a.turns):
             bounds.append(bound())
-            for learners, name in enumerate(OURS, 1):
-                more = ["--replay.learners", str(learners), *options]
-                rates[name].append(ours(algorithm, a.env, a.steps, more))
+            for name, own in OURS.items():
+                rates[name].append(ours(algorithm, a.env, a.steps, [*own, *options]))
             for name in others:
                 side = ["--env", a.env, "--algos", algorithm, "--steps", str(a.steps), "--side", name]
                 alone = [sys.executable, "-P", __file__, *side]  # mujoco.py, which is beside this file, is no package
@@ -122,13 +126,14 @@ def main() -> int:
         print(f"\n{algorithm} on {a.env} | steps/s, median (least to most)\n--- | ---")
         for name, found_rates in rates.items():
             print(f"{name} | {statistics.median(found_rates):.0f} ({min(found_rates):.0f} to {max(found_rates):.0f})")
-        print(f"one core that multiplies matrices only | {statistics.median(bounds):.0f}")
+        print(f"one core that multiplies dense matrices only | {statistics.median(bounds):.0f}")
         for library, wanted in WANTED.items():
             turns = list(zip(*(rates[name] for name in others if name.startswith(library)), strict=True))
             for name in OURS if turns else ():
-                ratio = statistics.median([x / max(y) for x, y in zip(rates[name], turns, strict=True)])
-                print(f"{name} / {library} at its best: {ratio:.2f} (wanted {wanted:.0f})")
-            met = met and (not turns or ratio >= wanted)
+                ratios = [x / max(y) for x, y in zip(rates[name], turns, strict=True)]
+                ratio, spread = statistics.median(ratios), f"{min(ratios):.2f} to {max(ratios):.2f}"
+                print(f"{name} / {library} at its best: {ratio:.2f} ({spread}; wanted {wanted:.0f})")
+                met = met and (name != JUDGED or ratio >= wanted)
     return 0 if met else 1
 
 

@@ -21,7 +21,7 @@ MEAN = np.full(SAMPLE, 1 / SAMPLE, np.float32)
 
 
 class SparseLayers(Layers):
-    """Computes what `Layers` does. Products with the first layer's few inputs or the last's few outputs stay dense."""
+    """Computes what `Layers` does. NumPy makes the outputs, and the gradients of the first and the last layer."""
 
     def __init__(self, weights: list[Tensor], biases: list[Tensor], gradients: Gradients, activation: str) -> None:
         super().__init__(weights, biases, gradients, activation)
