@@ -110,6 +110,7 @@ INLINE void add_block(const Product *p, const Strip *strip, Index column, const 
         _mm256_store_ps(f, _mm256_cmp_ps(_mm256_load_ps(f), zero, _CMP_NEQ_UQ));
     for (Index i = 0; i < rows; i++, out += down) {
         for (int line = 0; line < width; line += 16) __builtin_prefetch(out + 2 * down + line);
+        if (!strip->bits[i] && !first && !last) continue;
         __m256 sums[WIDE / LANES];
         EACH(v, width) sums[v] = _mm256_loadu_ps((first ? bias : out) + v * LANES);
         if (first && p->times.at) {
