@@ -18,7 +18,12 @@
 #define AVX2 __attribute__((target("avx2,fma,bmi")))
 #define INLINE AVX2 static inline __attribute__((always_inline)) /* then widths are constants, and sums registers */
 #define ALIGNED __attribute__((aligned(64)))
-#define EACH(v, floats) _Pragma("GCC unroll 12") for (int v = 0; v < (floats) / LANES; v++)
+#ifdef __clang__
+#define UNROLLED /* it does so by itself; told to, it keeps the sums in memory */
+#else
+#define UNROLLED _Pragma("GCC unroll 12")
+#endif
+#define EACH(v, floats) UNROLLED for (int v = 0; v < (floats) / LANES; v++)
 
 enum {
     LANES = 8,   /* floats of a register */
