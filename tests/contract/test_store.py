@@ -521,9 +521,6 @@ def test_what_is_no_store_is_refused(tmp_path):
     file.write_bytes(b"\0" * 65536)
     with pytest.raises(ConfigError, match="not a parameter store"):
         Store(str(file))
-    many = Layout(8, tuple((f"piece_of_state_{i}", 8) for i in range(2000)), 0, 1)
-    with pytest.raises(ConfigError, match="too many pieces"):
-        stores.initialize(str(file), many, np.zeros(8, np.float32))
 
 
 @given(

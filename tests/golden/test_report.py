@@ -209,7 +209,7 @@ def test_the_command_trains_the_same(tmp_path: Path, options: dict[str, Any]) ->
 
 
 def test_what_every_new_run_has_was_not_chosen_for_it(tmp_path: Path) -> None:
-    run = make(tmp_path / "run", {"net": {"parts": True, "background": True, "fast_lstm": False}})
+    run = make(tmp_path / "run", {"net": {"parts": True, "background": True, "sparse": True, "fast_lstm": False}})
     words = shlex.split(dict(commands(look(run)))["Train the same again"])
     assert [word for word in words if word.startswith("--net")] == ["--net.fast-lstm"]
 

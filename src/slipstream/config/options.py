@@ -31,8 +31,8 @@ class Net:
     activation: Literal["tanh", "relu", "silu"] = "tanh"
     """Activation of the MLP. With silu small networks learn by autograd, which is slower; not so in sac, td3, tqc."""
     sparse: bool | None = field(default=None, kw_only=True)
-    """In sac, td3 and tqc the products of an MLP skip ReLUs that are off, where the compiled module is there. no: dense
-    products, as in runs that were begun without this option. none: yes, for new runs."""
+    """In sac, td3 and tqc the products of an MLP skip ReLUs that are off; `slipstream doctor` says whether they can.
+    no: dense products, as in runs that were begun without this option. none: yes, for new runs."""
     relative_goals: bool = field(default=False, kw_only=True)
     """With goals: in the place of `achieved_goal` the MLP sees the way from it to `desired_goal`."""
     core: Literal["none", "lstm", "attention"] = "none"
