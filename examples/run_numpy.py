@@ -18,7 +18,7 @@ ACTIVATIONS = {"tanh": np.tanh, "relu": lambda x: np.maximum(x, 0), "silu": lamb
 
 def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
     """The best actions `[B, ...]` for raw observations `[B, ...]`; `mask [B, actions]` is True where one is allowed."""
-    x = np.asarray(observation, np.float32).reshape(len(observation), -1)
+    x = np.asarray(observation, policy["mean"].dtype).reshape(len(observation), -1)
     x = np.clip((x - policy["mean"]) * policy["scale"], -policy["clip"], policy["clip"])
     layers = sum(name.startswith("policy.") for name in policy) // 2
     for i in range(layers):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 __version__ = "0.1.0"
 
 if TYPE_CHECKING:
+    from slipstream.commands.check import EnvCheck, check_env
     from slipstream.commands.export.export import Export, export
     from slipstream.commands.federate.client import client_app as client_app
     from slipstream.commands.federate.server import server_app as server_app
@@ -22,9 +23,10 @@ if TYPE_CHECKING:
     from slipstream.commands.video.record import Video, record_video
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
-    from slipstream.training.evaluation import Evaluation, Policy, evaluate, load
+    from slipstream.training.evaluation import Evaluation, evaluate
     from slipstream.training.hooks import Episode, Progress
     from slipstream.training.live_run import LiveRun, start
+    from slipstream.training.policy import Policy, load
     from slipstream.training.session import Result
     from slipstream.training.train import resume, train
 
@@ -32,8 +34,9 @@ _PLACES = {
     "train": "training.train", "resume": "training.train", "Result": "training.session",
     "start": "training.live_run", "LiveRun": "training.live_run",
     "Progress": "training.hooks", "Episode": "training.hooks",
-    "load": "training.evaluation", "evaluate": "training.evaluation", "Policy": "training.evaluation",
-    "Evaluation": "training.evaluation",
+    "load": "training.policy", "Policy": "training.policy",
+    "evaluate": "training.evaluation", "Evaluation": "training.evaluation",
+    "check_env": "commands.check", "EnvCheck": "commands.check",
     "export": "commands.export.export", "Export": "commands.export.export",
     "replay": "commands.replay.execute", "Replay": "commands.replay.execute",
     "federate": "commands.federate.simulation", "Federated": "commands.federate.simulation",
@@ -47,6 +50,7 @@ _PLACES = {
 __all__ = [  # not client_app and server_app, which need Flower
     "ConfigError",
     "Diff",
+    "EnvCheck",
     "Episode",
     "Evaluation",
     "Export",
@@ -61,6 +65,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "RunFailed",
     "SlipstreamError",
     "Video",
+    "check_env",
     "diff",
     "evaluate",
     "export",

@@ -42,6 +42,7 @@ class Step(NamedTuple):
             to, as (return, steps, who, success): of all agents together (who 0), then of each (from 1 on).
         success: float32 `[B]`, 1 where what was to be done is done now, NaN where the environment does not say.
         info: numbers that the environments said of themselves, each with its sum over rows and how many they were.
+        kept_info: float32 `[B, width]`, the entries of each environment's `info` that `compute_reward` may read.
     """
 
     obs: Array
@@ -58,6 +59,7 @@ class Step(NamedTuple):
     over: tuple[tuple[float, int, int, float], ...] = ()
     success: Array | None = None
     info: dict[str, tuple[float, float]] | None = None
+    kept_info: Array | None = None
 
 
 class Environment(Protocol):
@@ -112,6 +114,8 @@ class Rollout:
     again: Array | None = field(default=None, kw_only=True)
     # [T, B], to be added to advantages: what is new in what followed
     bonus: Array | None = field(default=None, kw_only=True)
+    # [T, B, width], see `Step.kept_info`
+    kept_info: Array | None = field(default=None, kw_only=True)
     stack: int = 1  # frames in an observation, each of which is stored once
     version: int = 0
     samples: int = 0  # valid rows
@@ -184,8 +188,21 @@ def stacked(frames: Array, places: Array, out: Array | None = None) -> Array:
     return out
 
 
+class Form(Protocol):
+    """What the arrays of a rollout depend on; an environment's `Description` has it."""
+
+    @property
+    def shape(self) -> tuple[int, ...]: ...
+    @property
+    def head(self) -> Any: ...
+    @property
+    def two_players(self) -> bool: ...
+    @property
+    def info_width(self) -> int: ...
+
+
 def shapes(
-    env: Environment, steps: int, copies: int, state: int, stack: int, dtype: Any, behaviour: bool, again: bool = False
+    env: Form, steps: int, copies: int, state: int, stack: int, dtype: Any, behaviour: bool, again: bool = False
 ) -> Shapes:
     """Shape and type of every array of a rollout; a mask and log-probabilities where they can come up."""
     T, B, f = steps, copies, np.dtype(np.float32)
@@ -198,7 +215,9 @@ def shapes(
         "starts": ((T + 1, B), flag), "bootstrap": ((T, B), f), "has_bootstrap": ((T, B), flag),
         "state": ((B, state), f),
     }  # fmt: skip
-    if hasattr(env, "player"):
+    if env.info_width:
+        made |= {"kept_info": ((T, B, env.info_width), f)}
+    if env.two_players:
         made |= {"flip": ((T, B), flag)}
     if behaviour:
         made |= {"log_prob": ((T, B), f)}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
@@ -75,6 +75,8 @@ class Hyperparameters:
     """Normalize the features of the critics' layers: steadier with many updates a step (DroQ, Hiraoka et al. 2022)."""
     temperature: float = 0.0
     """Weight of the entropy in the return; 0: found by itself, so that the entropy is that of `target_entropy`."""
+    initial_temperature: float = field(default=1.0, kw_only=True)
+    """Where the learned temperature starts; it should be about the size of a reward."""
     target_entropy: float | None = None
     """What the entropy is led to; none: less one for each component of an action."""
     random_steps: int = 1_000
@@ -113,6 +115,8 @@ class Hyperparameters:
         )  # fmt: skip
         if self.tau == 0:
             raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
+        if not self.initial_temperature > 0:
+            raise ConfigError(f"algo.initial_temperature: {self.initial_temperature} is not a positive number")
         check_rewards(self.lowest_reward, self.highest_reward)
         check_decay(self.weight_decay, self.learning_rate)
         if self.chosen > self.critics:
@@ -315,7 +319,7 @@ def temperature(hyper: Hyperparameters, policy: ActorCritic | ActorCriticDerivat
     """alpha, the weight of the entropy."""
     if hyper.temperature or policy.log_temperature is None:
         return hyper.temperature
-    return float(np.exp(policy.log_temperature.item()))
+    return hyper.initial_temperature * float(np.exp(policy.log_temperature.item()))
 
 
 def normal(rng: np.random.Generator, shape: tuple[int, ...]) -> Tensor:

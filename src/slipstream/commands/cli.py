@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import errno
 import os
 import signal
 import sys
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -18,16 +17,25 @@ import tyro
 from slipstream import __version__
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
-from slipstream.commands.train_options import first_named, parse, rule_option, train_options
+from slipstream.commands.train_options import (
+    Mapping,
+    asked_for,
+    first_named,
+    named,
+    parse,
+    rule_option,
+    train_options,
+    without_env,
+)
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config
-from slipstream.config.run import Run
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, shell_word
 from slipstream.training.launcher import Launcher
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
-  slipstream train ENV [options]    train a policy (ENV: a Gymnasium id, module:Id, openspiel:NAME, ...)
+  slipstream check ENV              problems of an environment, and the configuration it would be trained with
+  slipstream train ENV [options]    train a policy (ENV: a Gymnasium id, file.py:Class, openspiel:NAME, ...)
   slipstream resume RUN [options]   go on with a run from its newest checkpoint
   slipstream eval RUN               measure a trained policy
   slipstream watch RUN              a video of a trained policy at play, or a window
@@ -56,9 +64,10 @@ Go on with a run from its newest whole checkpoint, with its own options. Those g
 
   slipstream resume RUN --total-steps 2_000_000    further than it was to go
   slipstream resume RUN --workers 4                with other workers
+  slipstream resume RUN --env-kwargs '{level: 2}'  in a changed environment; --env FILE.py:NAME names another
 
 All options are those of `slipstream train`; `slipstream resume RUN --help` lists them with the run's values.
-The environment, the algorithm, the network and whatever else the weights were trained with stay as they are.
+The spaces, the algorithm, the network and whatever else the weights were trained with stay as they are.
 """
 
 
@@ -123,9 +132,12 @@ def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
 def _train(arguments: list[str], launcher: Launcher | None) -> int:
     from slipstream.training.train import train
 
-    options, parsed = train_options(arguments)
-    show = "json" if parsed.json else parsed.show
-    result = train(options=options, run=parsed.run, show=show, launcher=launcher, notify=parsed.notify)
+    asked = asked_for(arguments)
+    parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
+    result = train(
+        asked.env, preset=asked.preset, options=asked.base, run=parsed.run, show=show, launcher=launcher,
+        notify=parsed.notify, **asked.settings,
+    )  # fmt: skip
     return _finished(result, parsed.json)
 
 
@@ -136,16 +148,14 @@ def _resume(arguments: list[str], launcher: Launcher | None) -> int:
     if {"-h", "--help"} & set(arguments) and arguments[0].startswith("-"):
         print(RESUME, end="")
         return 0
+    env, arguments = without_env([rule_option(argument) for argument in arguments])
     arguments = first_named(arguments, "resume: which run? Such as: slipstream resume runs/CartPole-v1-a3c-…")
     directory = Path(arguments[0])
     if not is_run(directory):
         raise ConfigError(f"{directory}: no run there{near(directory)}")
     old = load_config(directory / "config.yaml")
-    parsed = parse(old, [old.env, *map(rule_option, arguments[1:])], "slipstream resume RUN")
-    changed: dict[str, Any] = {
-        f.name: dataclasses.asdict(v) if dataclasses.is_dataclass(v := getattr(parsed, f.name)) else v  # type: ignore[arg-type]
-        for f in dataclasses.fields(Run)
-    }
+    parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
+    changed = {"env": env, **named(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
     return _finished(resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed), parsed.json)
 
@@ -212,7 +222,9 @@ class Eval:
     seed: int | None = None
     """Seed of the episodes; default: the run's."""
     env: str | None = None
-    """The environment's maker, `module:name` or `file.py:name`, for a run trained with a callable."""
+    """Takes the place of the run's environment: an id, `file.py:Name` or `module:Name`."""
+    env_kwargs: Mapping = field(default_factory=dict)
+    """Arguments that go over the run's, such as test data."""
     save: str | None = None
     """File (.npz) for the episodes, from which another run may learn: `--replay.demonstrations FILE`."""
     json: bool = False
@@ -236,11 +248,13 @@ def _eval(arguments: list[str]) -> int:
         hint.start()
     try:
         e = evaluate(
-            a.run, a.episodes, deterministic=not a.sample, copies=a.copies, seed=a.seed, env=a.env, save=a.save
-        )
+            a.run, a.episodes, deterministic=not a.sample, copies=a.copies, seed=a.seed, env=a.env, save=a.save,
+            env_kwargs=a.env_kwargs,
+        )  # fmt: skip
     finally:
         hint.cancel()
-    keep(a.run, e)
+    if not a.env_kwargs:  # the report shows it as the run's own
+        keep(a.run, e)
     if a.json:
         put(e.to_dict())
         return 0
@@ -279,7 +293,9 @@ class Watch:
     live: bool = False
     """Show a window instead of writing a file."""
     env: str | None = None
-    """The environment's maker, `module:name` or `file.py:name`, for a run trained with a callable."""
+    """Takes the place of the run's environment: an id, `file.py:Name` or `module:Name`."""
+    env_kwargs: Mapping = field(default_factory=dict)
+    """Arguments that go over the run's."""
     json: bool = False
     """Print one JSON object."""
 
@@ -290,7 +306,7 @@ def _watch(arguments: list[str]) -> int:
 
     v = record_video(
         a.run, a.episodes, out=a.out, fps=a.fps, deterministic=not a.stochastic, seed=a.seed,
-        max_steps=a.max_steps, live=a.live, env=a.env,
+        max_steps=a.max_steps, live=a.live, env=a.env, env_kwargs=a.env_kwargs,
     )  # fmt: skip
     if a.json:
         put(v.to_dict())
@@ -304,6 +320,12 @@ def _watch(arguments: list[str]) -> int:
     if v.file:
         print(f"{v.frames:,} frames, {v.fps:g} a second: {v.file}")
     return 0
+
+
+def _check(arguments: list[str]) -> int:
+    from slipstream.commands.check import command
+
+    return command(arguments)
 
 
 def _replay(arguments: list[str]) -> int:
@@ -424,6 +446,7 @@ def _federate(arguments: list[str]) -> int:
 
 
 COMMANDS: dict[str, Callable[[list[str]], int]] = {
+    "check": _check,
     "eval": _eval,
     "watch": _watch,
     "export": _export,

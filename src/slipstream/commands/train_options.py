@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
 import re
 import typing
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated, Any
 
 import tyro
 import yaml
 
 from slipstream.commands.arguments import OptionalEnvName
+from slipstream.config import defaults
+from slipstream.config.arguments import External, read, stored_form
 from slipstream.config.files import read_config, run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import has_preset, preset_for
 from slipstream.config.registry import hyperparameters, names, spelled_out
 from slipstream.config.run import Run
+from slipstream.config.values import KWARGS, OTHER_NAMES, flat
 from slipstream.errors import ConfigError, nearest
 
+OF_THE_COMMAND = {"preset": True, "run": None, "config": None, "show": "auto", "notify": "", "json": False}
+MARK = "# Found by `slipstream search"  # how a file begins that a search has written
 ENV_WANTED = "train: which environment? Such as: slipstream train CartPole-v1"
 
 
@@ -26,14 +33,17 @@ def yaml_option(kind: type, asked: str) -> Any:
     """An option written in YAML as a value of this kind; `asked` says what is needed."""
 
     def parse(texts: list[str]) -> Any:
-        value = yaml.safe_load(texts[0])
+        try:
+            value = yaml.safe_load(texts[0])
+        except yaml.YAMLError:
+            raise ValueError(asked) from None
         if not isinstance(value, kind):
             raise ValueError(asked)
         return value
 
     return tyro.constructors.PrimitiveConstructorSpec(
         nargs=1, metavar="YAML", instance_from_str=parse, is_instance=lambda x: isinstance(x, kind),
-        str_from_instance=lambda x: [json.dumps(x)],
+        str_from_instance=lambda x: [json.dumps(stored_form(x) if isinstance(x, dict) else x)],
     )  # fmt: skip
 
 
@@ -45,8 +55,8 @@ def parse(options: Run, arguments: list[str], prog: str) -> Any:
     hyper = type(options.algo)
     cls = _options_class(hyper)
     _check_names(arguments, cls, prog)
-    defaults = {f.name: getattr(options, f.name) for f in dataclasses.fields(Run)}
-    default = cls(**defaults, run=None, config=None, show="auto", notify="", json=False)
+    values = {f.name: getattr(options, f.name) for f in dataclasses.fields(Run)}
+    default = cls(**values, **OF_THE_COMMAND)
     return tyro.cli(cls, default=default, args=_plain_flags(_plain_values(arguments)), prog=prog)
 
 
@@ -54,14 +64,15 @@ def _options_class(hyper: type) -> type:
     """The command line of a run whose algorithm has the hyper-parameters `hyper`."""
 
     class Options(Run):  # the strings under Run's fields are found through it
-        """Train a policy. Defaults are those of the environment's preset, or of the run that goes on.
+        """Train a policy. Defaults are those of the environment's preset; without one they are derived from it.
 
         Nested options are written with a dot, as in --algo.learning-rate 1e-3.
         """
 
     hints = typing.get_type_hints(Run)
     Options.__annotations__ = {
-        **hints, "env": OptionalEnvName, "env_kwargs": Mapping, "algo": hyper,
+        **hints, "env": OptionalEnvName, "env_kwargs": Mapping, "evaluate_env_kwargs": Mapping, "algo": hyper,
+        "preset": Annotated[bool, tyro.conf.arg(help="Use the environment's preset; else derive the configuration.")],
         "run": Annotated[str | None, tyro.conf.arg(help="Its directory; default runs/<env>-<algorithm>-<time>.")],
         "config": Annotated[str | None, tyro.conf.arg(help="YAML file of options; options given here go over it.")],
         "show": Annotated[
@@ -75,21 +86,9 @@ def _options_class(hyper: type) -> type:
     for f in dataclasses.fields(Run):
         missing = f.default is dataclasses.MISSING
         setattr(Options, f.name, dataclasses.field(default_factory=f.default_factory) if missing else f.default)  # type: ignore[arg-type]
-    for name, value in (("run", None), ("config", None), ("show", "auto"), ("notify", ""), ("json", False)):
+    for name, value in OF_THE_COMMAND.items():
         setattr(Options, name, value)
     return dataclass(frozen=True)(Options)
-
-
-OTHER_NAMES = {  # what other tools call an option -> what it is here
-    "steps": "total-steps", "timesteps": "total-steps", "total-timesteps": "total-steps", "num-steps": "total-steps",
-    "max-steps": "total-steps", "lr": "algo.learning-rate", "run-dir": "run", "log-dir": "run", "logdir": "run",
-    "output": "run", "output-dir": "run", "save-dir": "run", "num-envs": "copies", "n-envs": "copies",
-    "num-workers": "workers", "n-workers": "workers", "n-steps": "algo.rollout-steps", "horizon": "algo.rollout-steps",
-    "ent-coef": "algo.entropy", "vf-coef": "algo.value-coefficient", "max-grad-norm": "algo.max-gradient-norm",
-    "batch-size": "replay.batch", "buffer-size": "replay.capacity", "net-arch": "net.hidden", "rule": "update",
-    "hidden-sizes": "net.hidden", "track": "watch.wandb", "cuda": "device", "checkpoint-freq": "watch.checkpoint-every",
-    "verbose": "show", "reward-threshold": "target-return",
-}  # fmt: skip
 
 
 def options_of(cls: type, where: str = "") -> dict[str, Any]:
@@ -123,7 +122,8 @@ def _check_names(arguments: list[str], cls: type, prog: str) -> None:
             continue
         last = name.rpartition(".")[2]
         same = [k for k in known if k.rpartition(".")[2] == last]
-        other = OTHER_NAMES.get(name) or OTHER_NAMES.get(last)
+        others = (OTHER_NAMES.get(word.replace("-", "_"), "").replace("_", "-") for word in (name, last))
+        other = next((word for word in others if word not in ("", "hooks", "net", name)), None)
         near = (
             [other] if other else same or nearest(name, known) or nearest(last, [k.rpartition(".")[2] for k in known])
         )
@@ -133,7 +133,7 @@ def _check_names(arguments: list[str], cls: type, prog: str) -> None:
 
 def flags(cls: type) -> set[str]:
     """Every boolean option, by its name on the command line, also those of all algorithms."""
-    found = options_of(cls) | {"json": bool}
+    found = options_of(cls) | {"json": bool, "preset": bool}
     for algorithm in names("algorithm"):
         found |= {n: kind for n, kind in options_of(hyperparameters(algorithm), "algo.").items() if kind is bool}
     return {f"--{name}" for name, kind in found.items() if kind is bool}
@@ -187,44 +187,102 @@ def _value_of(arguments: list[str], *names: str) -> str | None:
     return None
 
 
-def _base(arguments: list[str]) -> Run:
-    """What options are laid over: the file named by --config, else the preset of the environment."""
-    values: dict[str, Any] = {}
-    file = _value_of(arguments, "--config")
-    if file is not None:
-        values = read_config(file)
-    env = next((a for a in arguments[:1] if not a.startswith("-")), None) or values.get("env")
-    if file is None and env is None:
-        env = next((a for a in arguments if preset_for(a)), None)
-    algorithm = _value_of(arguments, "--algorithm", "--algo")
-    if file is None and env is not None:
+@dataclass(frozen=True)
+class Asked:
+    """A training as the command line asks for it, in the terms of `slipstream.train`.
+
+    Attributes:
+        settings: only the options that were given.
+        base: the whole configuration of --config.
+        parsed: all options, also where and how to show the run.
+    """
+
+    env: str
+    settings: dict[str, Any]
+    base: Run | None
+    preset: bool
+    parsed: Any
+
+
+def option_names(arguments: list[str]) -> list[str]:
+    """The options of a run that a command line gives, by their dotted names."""
+    words = (a[2:].partition("=")[0].replace("_", "-") for a in arguments if a.startswith("--"))
+    found = (re.sub(r"(^|\.)no-", r"\1", word).replace("-", "_") for word in words)
+    return [name for name in found if name not in (*OF_THE_COMMAND, "help")]
+
+
+def named(arguments: list[str], parsed: Any) -> dict[str, Any]:
+    """These options with their values."""
+    return {name: functools.reduce(getattr, name.split("."), parsed) for name in option_names(arguments)}
+
+
+def _is_whole(file: str, values: dict[str, Any]) -> bool:
+    """Whether a file is a configuration that a run or a search has written: nothing lies under it."""
+    with Path(file).open("rb") as opened:
+        return {"algorithm", "limits", "check_reads"} <= set(values) or opened.readline().startswith(MARK.encode())
+
+
+def _shown(arguments: list[str], env: str | None, values: dict[str, Any], preset: bool) -> Run:
+    """What the options are parsed over, which gives their types and the defaults in --help."""
+    algorithm = _value_of(arguments, "--algorithm") or values.get("algorithm")
+    if preset and not values and env is not None and has_preset(env, algorithm):
         text = _value_of(arguments, "--hierarchy.every") or ""
         every = int(text) if text.isdecimal() else None  # what is no number is refused with the other options
         values = preset_for(env, algorithm, _value_of(arguments, "--explore"), every)
-        if _value_of(arguments, "--cluster"):
-            values.pop("workers", None)  # that are best on one machine
-    elif algorithm is not None:
-        values["algorithm"] = algorithm
-    if env is not None:
-        values["env"] = env
-    return run_from_dict(values)
+    else:
+        given = {**flat(values), **dict.fromkeys(option_names(arguments)), "algorithm": algorithm}
+        values = {**values, "algorithm": defaults.implied(given)[0] or ("ppo" if env else Run.algorithm)}
+    return run_from_dict({**values, **({} if env is None else {"env": env})})
 
 
-def train_options(arguments: list[str]) -> tuple[Run, Any]:
-    """The run that `slipstream train` is asked for, and all options: also where and how to show it."""
+def asked_for(arguments: list[str], prog: str = "slipstream train") -> Asked:
+    """What the options of `slipstream train` ask for."""
     arguments = _spelled_out([re.sub(r"^--algo(?==|$)", "--algorithm", rule_option(a)) for a in arguments])
-    named = _value_of(arguments, "--env", "--env-id")
-    if named is not None:  # as other tools have it
-        at = next(
-            i for i, a in enumerate(arguments) if a.startswith("--env") and a.partition("=")[0] in ("--env", "--env-id")
-        )
-        arguments = [named, *arguments[:at], *arguments[at + (1 if "=" in arguments[at] else 2) :]]
+    env, arguments = without_env(arguments)  # as other tools have it
+    if env is not None:
+        arguments = [env, *arguments]
     if arguments and arguments[0].startswith("-") and not {"-h", "--help", "--config"} & set(arguments):
         arguments = first_named(arguments, ENV_WANTED)
     elif not arguments:
         raise ConfigError(ENV_WANTED)
-    parsed = parse(_base(arguments), arguments, "slipstream train")
-    return Run(**{f.name: getattr(parsed, f.name) for f in dataclasses.fields(Run)}), parsed
+    file = _value_of(arguments, "--config")
+    values = {} if file is None else spelled_out(read_config(file))
+    env = next((a for a in arguments[:1] if not a.startswith("-")), None) or values.get("env")
+    if file is None and env is None:
+        env = next((a for a in arguments if has_preset(a)), None)
+    whole = file is not None and (_is_whole(file, values) or has_preset(env or Run.env, values.get("algorithm")))
+    if whole:
+        values.setdefault("algorithm", Run.algorithm)
+    parsed = parse(_shown(arguments, env, values, "--no-preset" not in arguments), arguments, prog)
+    settings = named(arguments, parsed)
+    if whole:
+        assert file is not None
+        base = Run(**{f.name: getattr(parsed, f.name) for f in dataclasses.fields(Run)})
+        for name in KWARGS:  # large arguments are in files beside a run's configuration
+            stored = read(Path(file).parent, kwargs := getattr(base, name))
+            values = {k: stored.get(v.key, v) if isinstance(v, External) else v for k, v in kwargs.items()}
+            base = dataclasses.replace(base, **{name: values})  # type: ignore[arg-type]
+        return Asked(parsed.env, settings, base, parsed.preset, parsed)
+    of_file = {name: value for name, value in flat(values).items() if name != "env"}
+    return Asked(parsed.env, of_file | settings, None, parsed.preset, parsed)
+
+
+def train_options(arguments: list[str]) -> tuple[Run, Any]:
+    """The run that `slipstream train` would make of its options, and all options: also where and how to show it."""
+    from slipstream.training.configure import configure, request_of
+
+    asked = asked_for(arguments)
+    name, given = request_of(asked.env, None, asked.settings, asked.base)
+    return configure(name, given, asked.settings, preset=asked.preset, base=asked.base).run, asked.parsed
+
+
+def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:
+    """The value of `--env`, and the other arguments."""
+    env = _value_of(arguments, "--env", "--env-id")
+    if env is None:
+        return None, arguments
+    at = next(i for i, a in enumerate(arguments) if a.partition("=")[0] in ("--env", "--env-id"))
+    return env, [*arguments[:at], *arguments[at + (1 if "=" in arguments[at] else 2) :]]
 
 
 def _spelled_out(arguments: list[str]) -> list[str]:

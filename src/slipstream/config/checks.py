@@ -112,7 +112,7 @@ def _check_evaluation(run: Run) -> None:
     for name, low in (("every", 0), ("episodes", 1), ("patience", 0)):
         if (value := getattr(run, f"evaluate_{name}")) < low:
             raise ConfigError(f"evaluate_{name}: {value} is too small, the least is {low}")
-    for name, none in () if run.evaluate_every else (("target", None), ("patience", 0)):
+    for name, none in () if run.evaluate_every else (("target", None), ("patience", 0), ("env_kwargs", {})):
         if (value := getattr(run, f"evaluate_{name}")) != none:
             raise ConfigError(f"evaluate_{name}: {value} needs evaluations: say how often with evaluate_every")
 
@@ -262,6 +262,11 @@ def check_run(run: Run) -> Run:
         raise ConfigError(f"population: {run.population} does not go with cluster: {run.cluster}; use one of them")
     if not 0 < run.reward_scale < float("inf"):
         raise ConfigError(f"reward_scale: {run.reward_scale} is not a positive number")
+    if run.observation_scale and len(run.observation_scale) != len(run.observation_offset):
+        raise ConfigError("observation_scale: needs as many numbers as observation_offset has")
+    for name in ("workers", "copies", "population") if run.exclusive else ():
+        if getattr(run, name) != 1:
+            raise ConfigError(f"{name}: {getattr(run, name)} contradicts exclusive: true, which allows one environment")
     if run.time_limit < 0:
         raise ConfigError(f"time_limit: {run.time_limit} is negative; 0 leaves episodes as they are")
     if not 0 <= run.normalize_epsilon < float("inf"):
@@ -321,7 +326,7 @@ def check_resumed(old: Run, new: Run) -> None:
     same = dataclasses.replace(old, replay=dataclasses.replace(old.replay, **may_change))
     for fixed in (
         "env", "algorithm", "net", "normalize_observations", "normalize_rewards", "reward_scale", "seed", "replay",
-        "policies", "agent_id", "explore", "hierarchy",
+        "policies", "agent_id", "explore", "hierarchy", "unit_invariant", "observation_offset", "observation_scale",
     ):  # fmt: skip
         now, was = getattr(new, fixed), getattr(same, fixed)
         if now != was:

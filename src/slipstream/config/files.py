@@ -9,15 +9,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from slipstream.config import arguments
 from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
-from slipstream.config.values import coerce, flat, overlay, read_yaml, to_yaml
+from slipstream.config.values import KWARGS, coerce, flat, overlay, read_yaml, to_yaml
 from slipstream.errors import ConfigError
 
-FORMAT = 2
+FORMAT = 3
 """Of run directories; all up to it are read.
 
 1: commit b0a9f86. 2: says so in config.yaml, has given.json and environments.json, and metrics name terms of the loss.
+3: typed `env_kwargs`, and parts.json describes the environment and the machine.
 """
 
 
@@ -30,6 +32,7 @@ def run_from_dict(values: dict[str, Any], base: Run | None = None) -> Run:
     base, values = base or Run(), spelled_out(values)
     algorithm = coerce(values.get("algorithm", base.algorithm), str, "algorithm")
     values = {**values, "algorithm": whole_name(algorithm)}
+    values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
     hyper = hyperparameters(algorithm)
     algo = base.algo if isinstance(base.algo, hyper) else hyper()
     return typing.cast(Run, overlay(dataclasses.replace(base, algo=algo), values, ""))
@@ -43,7 +46,8 @@ def run_to_dict(run: Run) -> dict[str, Any]:
             return {k: plain(v) for k, v in value.items()}
         return [plain(v) for v in value] if isinstance(value, list | tuple) else value
 
-    return typing.cast(dict[str, Any], plain(dataclasses.asdict(run)))
+    options = plain(dataclasses.asdict(dataclasses.replace(run, env_kwargs={}, evaluate_env_kwargs={})))
+    return {**options, **{name: arguments.stored_form(getattr(run, name)) for name in KWARGS}}
 
 
 def write_file(path: Path, data: bytes) -> None:

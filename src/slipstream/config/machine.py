@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import os
+import platform
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -32,6 +35,8 @@ SINGLE_THREADED = {
 PATIENT = {"OMP_WAIT_POLICY": "PASSIVE"}
 
 CPUINFO = Path("/proc/cpuinfo")
+VECTORS = ("avx2", "avx512f", "amx_tile", "asimd", "sve")
+LIBRARIES = ("slipstream-rl", "torch", "numpy", "gymnasium", "ale-py", "mujoco", "pettingzoo", "open_spiel")
 BFLOAT16 = ("amx_bf16", "avx512_bf16", "bf16")  # the last: Arm
 
 
@@ -122,6 +127,27 @@ def one_thread() -> Iterator[None]:
             yield
     finally:
         torch.set_num_threads(before)
+
+
+def this_machine() -> dict[str, str]:
+    """What the last digits of arithmetic and the behaviour of environments depend on: CPU and library versions."""
+    text = _read(str(CPUINFO)) or ""
+    said = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in text.splitlines())}
+    cpu = said.get("model name") or platform.processor() or platform.machine()
+    if "cpu family" in said:  # virtual machines have one name for several generations
+        cpu += f", family {said['cpu family']} model {said.get('model')}"
+    vectors = [flag for flag in VECTORS if flag in said.get("flags", said.get("Features", "")).split()]
+    found = {"CPU": f"{cpu} ({' '.join(vectors)})" if vectors else cpu, "Python": platform.python_version()}
+    return found | _versions()
+
+
+@functools.cache
+def _versions() -> dict[str, str]:
+    found = {}
+    for package in LIBRARIES:
+        with suppress(metadata.PackageNotFoundError):
+            found[package] = metadata.version(package)
+    return found
 
 
 def native_bfloat16() -> tuple[str, ...] | None:

@@ -28,11 +28,11 @@ class Run:
     """Everything that determines a run."""
 
     env: str = "CartPole-v1"
-    """Gymnasium id, or `module:Id` to import the module that registers it."""
+    """Gymnasium id; `file.py:Name` or `module:Name` of a class or function; `module:Id` where that registers it."""
     env_kwargs: dict[str, Any] = field(default_factory=dict)
     """Arguments of the environment's constructor."""
     algorithm: str = "a3c"
-    """Name of a file in algos/."""
+    """Name of a file in algos/. Without a preset it is chosen for the environment, usually ppo."""
     update: str = "lock"
     """How gradients become a new version: a file in rules/ (`lock`, `hogwild`, `sync`, `server`, `gossip`)."""
     compress: str = "none"
@@ -41,6 +41,9 @@ class Run:
     """Worker processes; 0: one for each usable core; auto: measure for a few seconds and pick."""
     copies: int = 8
     """Environment copies stepped inside each worker."""
+    exclusive: bool | None = field(default=None, kw_only=True)
+    """The environment can be open only once, as a robot can: evaluations and videos take turns with training. none:
+    yes, where workers and copies are both given as 1."""
     backend: Literal["process", "thread"] = "process"
     """Run workers as processes or as threads of this one."""
     cluster: str = field(default="", kw_only=True)
@@ -72,6 +75,8 @@ class Run:
     checkpoints/best. 0: none."""
     evaluate_episodes: int = field(default=10, kw_only=True)
     """Whole episodes in each evaluation."""
+    evaluate_env_kwargs: dict[str, Any] = field(default_factory=dict, kw_only=True)
+    """Arguments that go over env_kwargs in these evaluations, such as test data."""
     evaluate_target: float | None = field(default=None, kw_only=True)
     """Stop when the mean return of an evaluation reaches this."""
     evaluate_patience: int = field(default=0, kw_only=True)
@@ -80,8 +85,16 @@ class Run:
     """Subtract the running mean and divide by the running standard deviation."""
     normalize_epsilon: float = field(default=0.0, kw_only=True)
     """Added to that deviation, in squares, so that what hardly varies stays small."""
+    observation_offset: tuple[float, ...] = field(default=(), kw_only=True)
+    """Subtracted from each feature in float64, before observations become float32. It is derived for features that
+    float32 would round, and for features beside images."""
+    observation_scale: tuple[float, ...] = field(default=(), kw_only=True)
+    """Multiplies each feature after observation_offset is subtracted."""
     normalize_rewards: bool = False
     """Divide rewards by the running standard deviation of the discounted return."""
+    unit_invariant: bool = field(default=False, kw_only=True)
+    """Normalization has no threshold with a unit, and the first rollout and the first reward are normalized too: the
+    same run results from observations and rewards of any scale."""
     reward_scale: float = 1.0
     """Rewards are multiplied by this for learning, beside any clipping and normalization; returns are reported as they
     were. Where returns are large, a critic of tanh units saturates on its way to them."""
@@ -91,6 +104,9 @@ class Run:
     explore_bonus: float = field(default=0.0, kw_only=True)
     """`explore`: how much it counts; 0: as usual. What a first visit is worth (usually 0.1), weight of errors beside
     rewards (0.5), or the ensemble's deviations that are added to values (1)."""
+    hindsight_info: bool | None = field(default=None, kw_only=True)
+    """HER passes each step's info to compute_reward. no: an empty one, as in runs that were begun without this option.
+    none: yes, for new runs."""
     record: bool = True
     """Write schedule.bin, from which the run can be executed again bit for bit."""
     trace: bool = False
@@ -191,7 +207,7 @@ class Run:
         """The same for a run that begins now: what older runs do without is on, unless this one says no."""
         given = vars(self.net)
         on: dict[str, Any] = {name: given[name] is not False for name in ("parts", "background", "fast_lstm", "sparse")}
-        return replace(self, net=replace(self.net, **on))
+        return replace(self, net=replace(self.net, **on), hindsight_info=self.hindsight_info is not False)
 
     def with_learners(self, cores: int) -> Run:
         """The same with as many learners as pay on so many cores, where `replay.learners` leaves that open."""
@@ -290,8 +306,21 @@ def _rebuilt(values: dict[str, Any]) -> Run:
 
 @dataclass
 class Given:
-    """Things that cannot be written in YAML, given in Python: they override the run's names."""
+    """Things that cannot be written in YAML, given in Python: they override the run's names.
 
-    env: Callable[..., Any] | None = None
+    Attributes:
+        env: a factory of environments, or the name of another environment.
+        registered: environments that the calling process has registered.
+        arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
+        description: of the environment, once it is known.
+        reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
+        first_index: `env_index` of the run's first environment.
+    """
+
+    env: str | Callable[..., Any] | None = None
     torso: Callable[..., Any] | None = None
-    registered: dict[str, Any] = field(default_factory=dict)  # environments that the calling process has registered
+    registered: dict[str, Any] = field(default_factory=dict)
+    arguments: dict[str, Any] = field(default_factory=dict)
+    description: Any = None
+    reward_model: bytes = b""
+    first_index: int = 0

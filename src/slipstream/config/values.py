@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import dataclasses
+import numbers
 import types
 import typing
 from pathlib import Path
@@ -12,6 +13,22 @@ from typing import Any, Literal
 import yaml
 
 from slipstream.errors import ConfigError, unknown
+
+KWARGS = ("env_kwargs", "evaluate_env_kwargs")  # mappings of the user's, not groups of options
+OTHER_NAMES = {  # what other libraries call an option -> what it is here
+    "steps": "total_steps", "timesteps": "total_steps", "total_timesteps": "total_steps", "num_steps": "total_steps",
+    "max_steps": "total_steps", "lr": "algo.learning_rate", "run_dir": "run", "log_dir": "run", "logdir": "run",
+    "output": "run", "output_dir": "run", "save_dir": "run", "num_envs": "copies", "n_envs": "copies",
+    "num_workers": "workers", "n_workers": "workers", "n_steps": "algo.rollout_steps", "horizon": "algo.rollout_steps",
+    "ent_coef": "algo.entropy", "vf_coef": "algo.value_coefficient", "max_grad_norm": "algo.max_gradient_norm",
+    "batch_size": "replay.batch", "buffer_size": "replay.capacity", "net_arch": "net.hidden", "rule": "update",
+    "hidden_sizes": "net.hidden", "track": "watch.wandb", "cuda": "device", "checkpoint_freq": "watch.checkpoint_every",
+    "verbose": "show", "reward_threshold": "target_return", "callback": "hooks", "callbacks": "hooks",
+    "policy_kwargs": "net", "policy": "net", "n_epochs": "algo.epochs", "learning_starts": "replay.start",
+    "tensorboard_log": "run", "progress_bar": "show", "eval_freq": "evaluate_every", "discount": "algo.gamma",
+    "n_eval_episodes": "evaluate_episodes", "eval_env": "evaluate_env_kwargs", "max_episode_steps": "time_limit",
+    "epochs": "algo.epochs", "clip_range": "algo.clip_range", "tau": "algo.tau", "target_kl": "algo.target_kl",
+}  # fmt: skip
 
 
 def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
@@ -26,7 +43,7 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
         key = str(raw_key).replace("-", "_")
         key = key if key in hints else key.lower()
         if key not in hints:
-            raise unknown(f"option of {where.rstrip('.') or 'the run'}", f"{where}{raw_key}", _paths(base, where))
+            raise _no_option(base, where, str(raw_key))
         current = getattr(base, key)
         if dataclasses.is_dataclass(current):
             if not isinstance(value, dict):
@@ -35,6 +52,19 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
         else:
             changes[key] = coerce(value, hints[key], f"{where}{key}")
     return dataclasses.replace(base, **changes)
+
+
+def _no_option(base: Any, where: str, key: str) -> ConfigError:
+    """The error for an unknown option: it names the one in a group, or of another name, that is meant."""
+    what, name = f"option of {where.rstrip('.') or 'the run'}", key.replace("-", "_").lower()
+    groups = {f.name: v for f in dataclasses.fields(base) if dataclasses.is_dataclass(v := getattr(base, f.name))}
+    meant = [f"{where}{group}.{name}" for group, options in groups.items() if name in vars(options)]
+    meant = meant or [other for other in [OTHER_NAMES.get(name)] if other and other != where + name]
+    if not meant:
+        return unknown(what, where + key, _paths(base, where))
+    group, _, leaf = meant[0].rpartition(".")
+    form = f" In Python: {group}={{{leaf!r}: ...}}" if group and not where else ""
+    return ConfigError(f"{what}: no such value {where + key!r}. Did you mean {' or '.join(map(repr, meant))}?{form}")
 
 
 def _paths(base: Any, where: str) -> list[str]:
@@ -46,6 +76,8 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
     origin, args = typing.get_origin(hint), typing.get_args(hint)
     if hint is Any:
         return value
+    if type(value).__module__ == "numpy":  # a scalar, or an array of widths
+        value = value.tolist()
     if origin is Literal:
         if value not in args:
             raise unknown(where, str(value), [str(a) for a in args])
@@ -66,13 +98,15 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
         return dict(value)
     if hint is bool and isinstance(value, bool):
         return value
-    if hint is int and isinstance(value, int | float) and not isinstance(value, bool) and value % 1 == 0:
-        return int(value)
+    if hint is int and isinstance(value, numbers.Real) and not isinstance(value, bool) and value % 1 == 0:
+        return int(value)  # type: ignore[call-overload]
     if hint is float and not isinstance(value, bool):
         try:  # YAML reads 1e-3 as text
             return float(value)
         except (TypeError, ValueError):
             pass
+    if hint is str and isinstance(value, Path):
+        return str(value)
     if hint is str and isinstance(value, str):
         return value
     raise ConfigError(f"{where}: {value!r} is not {getattr(hint, '__name__', hint)}")
@@ -82,16 +116,18 @@ def nested(flat: dict[str, Any]) -> dict[str, Any]:
     """`{"algo.gamma": 0.9}` or `{"algo": {"gamma": 0.9}}` -> the latter."""
     out: dict[str, Any] = {}
     for key, value in flat.items():
-        *parents, leaf = key.split(".")
+        *parents, leaf = str(key).split(".")
         place = out
         for parent in parents:
             place = place.setdefault(parent, {})
             if not isinstance(place, dict):
                 raise ConfigError(f"{key}: {parent} is given as {place!r} too; it is a group of options")
+        if isinstance(value, dict) and not (parents and parents[0] in KWARGS):
+            value = dict(value) if leaf in KWARGS else nested(value)
         if isinstance(value, dict) and isinstance(place.get(leaf), dict):
-            place[leaf].update(nested(value))
+            place[leaf].update(value)
         else:
-            place[leaf] = nested(value) if isinstance(value, dict) and leaf != "env_kwargs" else value
+            place[leaf] = value
     return out
 
 
@@ -99,7 +135,7 @@ def flat(values: dict[str, Any], where: str = "") -> dict[str, Any]:
     """Nested values by their dotted names."""
     out: dict[str, Any] = {}
     for key, value in values.items():
-        if isinstance(value, dict) and key != "env_kwargs":
+        if isinstance(value, dict) and key not in KWARGS:
             out.update(flat(value, f"{where}{key}."))
         else:
             out[where + key] = value

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.envs import infos, snapshot
+from slipstream.envs import factories, infos, snapshot
 from slipstream.envs.spaces import actions, observations
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Step
@@ -50,9 +50,22 @@ def close(env: Any) -> None:
     """Release what one environment holds; never raises."""
     try:
         with ALONE:
-            env.close()
+            if factories.release(getattr(env, "wrapped", env)):
+                env.close()
     except Exception as e:
         warnings.warn(f"closing the environment: {e}", stacklevel=1)
+
+
+def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
+    """The environments of a batch; if one cannot be made, those before it are closed."""
+    made: list[Any] = []
+    try:
+        made.extend(factories.for_row(build, row) for row in range(copies))
+    except BaseException:
+        for env in made:
+            close(env)
+        raise
+    return made
 
 
 class Kept(Protocol):
@@ -87,7 +100,7 @@ def mend(rows: Kept, b: int, error: Exception) -> None:
     close(rows.envs[b])
     rows.failures.append(f"{where}, copy made anew: {trace}")
     try:
-        rows.envs[b] = rows.build()
+        rows.envs[b] = factories.for_row(rows.build, b)
         rows._begin(b)
     except Exception as e:
         mend(rows, b, e)
@@ -135,9 +148,17 @@ class Copies:
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
     ) -> None:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
-        self.envs = [build() for _ in range(copies)]
+        self.envs = build_all(build, copies)
         first = self.envs[0]
-        self.encoder, self.decoder = observations(first.observation_space, parts), actions(first.action_space)
+        try:
+            for name in ("observation_space", "action_space"):
+                if getattr(first, name, None) is None:
+                    raise ConfigError(f"env: {type(first).__name__} has no {name}; set it in its __init__")
+            self.encoder, self.decoder = observations(first.observation_space, parts), actions(first.action_space)
+        except ConfigError:
+            self.close()
+            raise
+        self.kept_info: infos.KeptInfo | None = None
         self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
         self.rngs = [np.random.Generator(np.random.PCG64(s)) for s in seeds.spawn(copies)]
         self.seeds, self.histories = [0] * copies, [[] for _ in range(copies)]  # type: ignore[var-annotated]
@@ -168,8 +189,12 @@ class Copies:
         self._see(b, *result)
         self.ended[b] = False
 
-    def _see(self, b: int, obs: Any, info: dict[str, Any], ended: bool = False) -> None:
-        self.obs[b] = self.encoder.encode(obs)  # copies: environments reuse their arrays
+    def _see(self, b: int, obs: Any, info: dict[str, Any], ended: bool = False, terminated: bool = False) -> None:
+        try:
+            self.obs[b] = self.encoder.encode(obs)  # copies: environments reuse their arrays
+        except ConfigError:
+            if not terminated:  # a terminal observation, often one step off the grid, has no value to learn
+                raise
         if not self.head.choices or not (self.masked or self.asks or self.mask is not None or "action_mask" in info):
             return
         if self.mask is None:
@@ -182,7 +207,7 @@ class Copies:
             allowed = obs[infos.MASK]
         if allowed is None and self.asks and (method := infos.asks(self.envs[b])) is not None:
             allowed = method()
-        self.mask[b] = True if allowed is None else infos.whole(allowed, self.head)
+        self.mask[b] = True if allowed is None else infos.whole(allowed, self.head, self.decoder.space)
         if infos.stuck(self.mask[b : b + 1], self.head)[0]:
             raise RunFailed(f"copy {b}: the environment's action mask allows no action")
 
@@ -207,19 +232,25 @@ class Copies:
         mask = None if self.mask is None else self.mask.copy()
         failures, self.failures = tuple(self.failures), []
         said = self.infos.take()
+        if self.kept_info is not None:
+            said["kept_info"] = self.kept_info.rows
         return Step(self.obs.copy(), reward, terminated, truncated, valid, starts, None, mask, failures, **said)
 
     def _step(self, b: int, action: Any) -> tuple[float, bool, bool]:
         if len(self.histories[b]) < HISTORY:
             self.histories[b].append(action)
         result = self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
-        if len(result) != 5:
-            raise ConfigError(f"env: {OLD_API.format(f'step returned {len(result)} values')}")
+        if not isinstance(result, tuple | list) or len(result) != 5:
+            returned = f"{len(result)} values" if isinstance(result, tuple | list) else type(result).__name__
+            raise ConfigError(f"env: {OLD_API.format(f'step returned {returned}')}")
         obs, reward, terminated, truncated, info = result
-        self._see(b, obs, info, bool(terminated or truncated))
+        paid = infos.paid(reward)
+        self._see(b, obs, info, bool(terminated or truncated), bool(terminated))
+        if self.kept_info is not None:
+            self.kept_info.put(b, info)
         if info:
             self.infos.add(b, info)
-        return infos.paid(reward), bool(terminated), bool(truncated)
+        return paid, bool(terminated), bool(truncated)
 
     def close(self) -> None:
         """Release what the copies hold."""

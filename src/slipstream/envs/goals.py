@@ -1,82 +1,142 @@
-"""Environments with goals: what is reached, what is wanted, and the reward that the two make."""
+"""Goal-conditioned environments: the achieved and the desired goal in an observation, and the reward for a pair."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, cast
 
 import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.envs.spaces import Observations, is_picture, leaves, width
+from slipstream.envs.infos import KeptInfo, numeric
+from slipstream.envs.spaces import Observations, decoded, is_picture, leaves, nested, width
 from slipstream.errors import ConfigError
 
 Array = NDArray[Any]
+GoalFunction = Callable[[Any, Any, Any], Any]
 REACHED, WANTED = "achieved_goal", "desired_goal"
 IN_MAZES = 0.45  # distance at which a goal of gymnasium-robotics' mazes is reached
+CHECKED_CALLS, CHECKED_ROWS = 4, 8  # of a function on batches that are compared with single calls
+INFO_STEPS = 20  # in which the entries of `info` are collected
+
+
+class Batched:
+    """`compute_reward` or `compute_terminated` for a batch: in one call where that gives what single calls give."""
+
+    def __init__(self, function: GoalFunction) -> None:
+        self.function, self.vectorized, self.checks = function, True, CHECKED_CALLS
+
+    def __call__(self, n: int, *batch: Any) -> Array:
+        """The `n` results; raises what the function raises for a single step."""
+        if self.vectorized:
+            with suppress(Exception):  # whatever it makes of arrays with one dimension more
+                found = np.asarray(self.function(*batch), np.float32)
+                if found.shape == (n,) and self._agrees(found, batch):
+                    return found
+            self.vectorized = False
+        return self._singly(n, batch)
+
+    def _singly(self, n: int, batch: Any) -> Array:
+        return np.array([np.asarray(self.function(*_row(batch, i))).item() for i in range(n)], np.float32)
+
+    def _agrees(self, found: Array, batch: Any) -> bool:
+        """A norm over the whole batch plus a cost for each step has the right shape too."""
+        if not self.checks or len(found) < 2:
+            return True
+        self.checks -= 1
+        try:
+            single = self._singly(min(len(found), CHECKED_ROWS), batch)
+        except Exception:  # it takes batches only
+            return True
+        return bool(np.allclose(found[: len(single)], single, rtol=1e-4, atol=1e-6))
+
+
+def _row(batch: Any, i: Any) -> Any:
+    if isinstance(batch, dict):
+        return {key: _row(value, i) for key, value in batch.items()}
+    return tuple(_row(value, i) for value in batch) if isinstance(batch, tuple) else batch[i]
 
 
 class Goals:
-    """Where the goals are in encoded observations `[..., width]`, and what a step is worth that led to one."""
+    """Reads and replaces the goals in encoded observations `[..., width]`, and asks the environment for rewards.
+
+    A goal is a row of floats; where it has images that stay apart, a row of bytes: its floats, then its images.
+    """
 
     def __init__(
-        self, encoder: Observations, reward: Callable[[Any, Any, Any], Any],
-        terminated: Callable[[Any, Any, Any], Any] | None = None,
+        self, encoder: Observations, reward: GoalFunction, terminated: GoalFunction | None = None,
+        kept: KeptInfo | None = None,
     ) -> None:  # fmt: skip
-        """`encoder`: of a Dict."""
-        self.encoder, self.reward, self.terminated, self.parts = encoder, reward, terminated, places(encoder)
-        space: Any = encoder.space
-        self.forms = {name: space.spaces[name].shape or () for name in (REACHED, WANTED)}
-        self.together = True  # whether the environment computes the rewards of many steps at once
+        """`encoder`: of a Dict. `kept`: the entries of `info` that are stored with each step."""
+        self.encoder, self.parts, self.kept = encoder, places(encoder), kept
+        self.reward, self.terminated = Batched(reward), None if terminated is None else Batched(terminated)
+        self.spaces = cast(spaces.Dict, encoder.space).spaces
+        self.images = encoder.parts is not None and any(map(is_picture, leaves(self.spaces[REACHED])))
+        self.columns: dict[str, Any] = self.parts
+        if self.images:
+            self.columns = {name: encoder.bytes_of(name) for name in (REACHED, WANTED)}
+
+    def _view(self, seen: Array) -> Array:
+        return seen if self.images else self.encoder.numbers(seen)
 
     def reached(self, seen: Array) -> Array:
-        """What had been reached in observations `[N, width]`."""
-        return np.asarray(self.encoder.numbers(seen)[..., self.parts[REACHED]])
+        """The achieved goals of observations `[N, width]`."""
+        return np.asarray(self._view(seen)[..., self.columns[REACHED]])
 
     def wanted(self, seen: Array) -> Array:
-        """What is wanted in observations `[N, width]`."""
-        return np.asarray(self.encoder.numbers(seen)[..., self.parts[WANTED]])
+        """The desired goals of observations `[N, width]`."""
+        return np.asarray(self._view(seen)[..., self.columns[WANTED]])
 
     def want(self, seen: Array, rows: Array, goals: Array) -> None:
-        """Put other goals into some rows of observations."""
-        self.encoder.numbers(seen)[rows, self.parts[WANTED]] = goals
+        """Put other desired goals into some rows of observations."""
+        self._view(seen)[rows[:, None] if self.images else rows, self.columns[WANTED]] = goals
 
-    def rewards(self, reached: Array, wanted: Array) -> Array:
-        """Rewards `[N]` of steps that led to what was reached, for those who wanted something.
+    def _as_observed(self, name: str, goals: Array) -> Any:
+        """Goals `[N, *]` as the environment gives them: a Discrete one as its number, an image as an image."""
+        space, each = self.spaces[name], leaves(self.spaces[name])
+        apart = [self.images and is_picture(leaf) for leaf in each]
+        byte = 4 * sum(width(leaf) for leaf, image in zip(each, apart, strict=True) if not image)
+        numbers = np.ascontiguousarray(goals[:, :byte]).view(np.float32) if self.images else goals
+        number, values = 0, []
+        for leaf, image in zip(each, apart, strict=True):
+            size = width(leaf)
+            if image:
+                values.append(goals[:, byte : byte + size].reshape(-1, *(leaf.shape or ())))
+                byte += size
+            else:
+                value = next(decoded(leaf, numbers[:, number : number + size]))
+                values.append(value if np.dtype(leaf.dtype).kind == "f" else value.astype(leaf.dtype))
+                number += size
+        return nested(space, iter(values))
+
+    def _ask(self, function: Batched, reached: Array, wanted: Array, info: Array | None) -> Array:
+        goals = self._as_observed(REACHED, reached), self._as_observed(WANTED, wanted)
+        if self.kept is None:
+            return function(len(reached), *goals, {})
+        found = np.zeros(len(reached), np.float32)
+        for rows, entries in self.kept.batches(np.zeros((len(reached), self.kept.width)) if info is None else info):
+            found[rows] = function(len(rows), *_row(goals, rows), entries)
+        return found
+
+    def rewards(self, reached: Array, wanted: Array, info: Array | None = None) -> Array:
+        """Rewards `[N]` of steps with these achieved and desired goals, and their kept `info` (default: zeros).
 
         Raises:
-            ConfigError: the environment cannot say.
+            ConfigError: the environment's `compute_reward` raised.
         """
-        a, b = reached.reshape(-1, *self.forms[REACHED]), wanted.reshape(-1, *self.forms[WANTED])
-        if self.together:
-            try:
-                found = np.asarray(self.reward(a, b, {}), np.float32)
-                if found.shape == (len(a),):
-                    return found
-            except Exception:  # whatever it makes of arrays with one dimension more
-                pass
-            self.together = False
         try:
-            return np.array([float(self.reward(x, y, {})) for x, y in zip(a, b, strict=True)], np.float32)
+            return self._ask(self.reward, reached, wanted, info)
         except Exception as e:
             raise ConfigError(
                 f"hindsight: compute_reward(achieved_goal, desired_goal, info) of the environment does not say "
                 f"what another goal would have been worth: {type(e).__name__}: {e}. Without hindsight it is not asked"
             ) from e
 
-    def ends(self, reached: Array, wanted: Array) -> Array | None:
-        """Whether the episode ends `[N]` with what was reached, for those who wanted something; None if not known."""
-        if self.terminated is None:
-            return None
-        a, b = reached.reshape(-1, *self.forms[REACHED]), wanted.reshape(-1, *self.forms[WANTED])
-        try:
-            found = np.asarray(self.terminated(a, b, {}))
-            if found.shape == (len(a),):
-                return found.astype(bool)
-        except Exception:  # it takes one at a time
-            pass
-        return np.array([bool(self.terminated(x, y, {})) for x, y in zip(a, b, strict=True)], bool)
+    def ends(self, reached: Array, wanted: Array, info: Array | None = None) -> Array | None:
+        """Whether these steps `[N]` terminate their episodes; None where the environment does not say."""
+        return None if self.terminated is None else self._ask(self.terminated, reached, wanted, info).astype(bool)
 
 
 def places(encoder: Observations) -> dict[str, slice]:
@@ -90,13 +150,13 @@ def places(encoder: Observations) -> dict[str, slice]:
 
 
 def has_goals(env: Any) -> bool:
-    """Whether an environment's rows say what is reached and what is wanted."""
+    """Whether the observations of a batch of environments, or of a description, have both goals."""
     space = getattr(getattr(env, "encoder", None), "space", None)
     return isinstance(space, spaces.Dict) and {REACHED, WANTED} <= set(space.spaces)
 
 
 def places_of_goals(env: Any) -> tuple[slice, slice] | None:
-    """Where in an environment's rows is what is reached and what is wanted; None unless both are, of one size."""
+    """Where the achieved and the desired goal are in an observation; None unless both are there, of one size."""
     if not has_goals(env):
         return None
     reached, wanted = (places(env.encoder)[name] for name in (REACHED, WANTED))
@@ -104,35 +164,119 @@ def places_of_goals(env: Any) -> tuple[slice, slice] | None:
 
 
 def goals_of(env: Any) -> Goals | None:
-    """The goals of an environment's rows; None where it has none. Raises as `goals_in`."""
+    """The goals of a batch of environments; None where it has none. Raises as `goals_in`."""
     copies = getattr(env, "envs", None)
-    return goals_in(env.encoder, copies[0]) if copies and has_goals(env) else None
+    return goals_in(env.encoder, copies[0], env.kept_info) if copies and has_goals(env) else None
 
 
-def goals_in(encoder: Observations, env: Any) -> Goals:
-    """The goals in observations encoded so, with the rewards of a copy of the environment.
+def outermost(env: Any, name: str) -> GoalFunction | None:
+    """The method of the outermost wrapper that has it, or of the environment itself."""
+    while env is not None:
+        if callable(found := getattr(env, name, None)):
+            return cast(GoalFunction, found)
+        env = vars(env).get("env")
+    return None
+
+
+def goals_in(encoder: Observations, env: Any, kept: KeptInfo | None = None) -> Goals:
+    """The goals in observations encoded so, with the rewards of one environment.
 
     Raises:
-        ConfigError: it has no `compute_reward`.
+        ConfigError: it has no `compute_reward`, or its two goals are of different sizes.
     """
-    reward = getattr(env.unwrapped, "compute_reward", None)
+    reward = outermost(env, "compute_reward")
     if reward is None:
         raise ConfigError(
             "hindsight: the environment has goals but no compute_reward(achieved_goal, desired_goal, info), "
             "which says what other goals would have been worth; go without hindsight"
         )
-    return Goals(encoder, reward, terminated_of(env.unwrapped))
+    reached, wanted = (cast(spaces.Dict, encoder.space)[name] for name in (REACHED, WANTED))
+    if width(reached) != width(wanted):
+        raise ConfigError(f"hindsight: {REACHED} is {reached}, so it cannot replace {WANTED}, which is {wanted}")
+    return Goals(encoder, reward, terminated_of(env), kept)
 
 
-def terminated_of(env: Any) -> Callable[[Any, Any, Any], Any] | None:
+def terminated_of(env: Any) -> GoalFunction | None:
     """The environment's `compute_terminated`, if it has one.
 
     That of gymnasium-robotics' mazes takes one place at a time, which is most of a learner's time where two levels
     learn with hindsight; so here is the same for many.
     """
-    theirs: Callable[[Any, Any, Any], Any] | None = getattr(env, "compute_terminated", None)
+    theirs = outermost(env, "compute_terminated")
     if getattr(theirs, "__module__", "").startswith("gymnasium_robotics.envs.maze."):
+        maze = env.unwrapped
         return lambda reached, wanted, info: (
-            (np.linalg.norm(reached - wanted, axis=-1) <= IN_MAZES) & (not env.continuing_task)
+            (np.linalg.norm(reached - wanted, axis=-1) <= IN_MAZES) & (not maze.continuing_task)
         )
     return theirs
+
+
+class _Watched(dict[str, Any]):
+    """An `info` that notes whether it is looked at, and which entries."""
+
+    def __init__(self, info: dict[str, Any], read: set[Any]) -> None:
+        super().__init__(info)
+        self.read = read
+
+    def __getitem__(self, key: str) -> Any:
+        self.read.add(key)
+        return super().__getitem__(key)
+
+    def get(self, key: str, default: Any = None) -> Any:
+        return self[key] if key in self else default  # noqa: SIM401
+
+    def __contains__(self, key: object) -> bool:
+        self.read.add(key)
+        return super().__contains__(key)
+
+    def __len__(self) -> int:
+        self.read.add(None)
+        return super().__len__()
+
+    def __iter__(self) -> Any:
+        self.read.add(None)
+        return super().__iter__()
+
+    def items(self) -> Any:
+        self.read.add(None)
+        return super().items()
+
+    def values(self) -> Any:
+        self.read.add(None)
+        return super().values()
+
+
+def info_needed(env: Any) -> dict[str, tuple[int, ...]]:
+    """The shapes of the numeric entries of `info`, if `compute_reward` or `compute_terminated` looks at it.
+
+    The environment is reset, and stepped only if one does.
+
+    Raises:
+        ConfigError: one reads an entry that is not numeric.
+    """
+    read: set[Any] = set()
+
+    def ask(obs: Any, info: dict[str, Any]) -> None:
+        for function in filter(None, (outermost(env, "compute_reward"), outermost(env, "compute_terminated"))):
+            for goal in (obs[WANTED], obs[REACHED]):
+                with suppress(Exception):  # an entry that is missing has been noted
+                    function(obs[REACHED], goal, _Watched(info, read))
+
+    ask(env.reset(seed=0)[0], {})
+    seen: dict[str, Any] = {}
+    env.action_space.seed(0)
+    for _ in range(INFO_STEPS if read else 0):
+        obs, _, terminated, truncated, info = env.step(env.action_space.sample())
+        ask(obs, info)
+        seen |= info
+        if terminated or truncated:
+            env.reset()
+    for key in sorted(read & set(seen)):
+        if not numeric(seen[key]):
+            raise ConfigError(
+                f"hindsight: compute_reward reads info[{key!r}], a {type(seen[key]).__name__}; the replay buffer keeps "
+                "only numbers and arrays of numbers from info"
+            )
+    shapes = dict.fromkeys(sorted(key for key in read if isinstance(key, str)), ())
+    small = {key: np.shape(v) for key, v in seen.items() if numeric(v) and (key in read or np.size(v) <= 16)}
+    return {**shapes, **small}

@@ -67,6 +67,8 @@ def find(env_id: str) -> Any:
     except gym.error.Error as e:
         close = today(name) or nearest(name, gym.registry, cutoff=0.0)  # always three to choose from
         hint = f" Did you mean {', '.join(close)}?" if close else " `slipstream envs` lists what there is."
+        if not module:
+            hint += f" If a package or file of yours registers it, name that too: module:{name} or file.py:{name}"
         if name in registrations.gone:
             hint = (
                 f" The run's own program had registered it, with {registrations.gone[name]}. Put the class into a "
@@ -100,6 +102,11 @@ class Maker:
                 return gym.make(self.spec, **kwargs)
         return ant_falls.with_falls(gym.make(self.spec, **kwargs), kwargs)
 
+    def target(self) -> Any:
+        """The class or function that is registered."""
+        entry = self.spec.entry_point
+        return gym.envs.registration.load_env_creator(entry) if isinstance(entry, str) else entry
+
     def __str__(self) -> str:
         return self.env_id
 
@@ -118,6 +125,7 @@ def make(
         ConfigError: unknown id, missing extra, or a space that is not supported.
     """
     spec: Any = None if callable(env) else find(env)
+    name = getattr(env, "__name__", env)
     if "gymnasium_robotics" in sys.modules:
         robot_joints.read_at_once()
     if "minigrid" in sys.modules:
@@ -128,12 +136,14 @@ def make(
             return Native(lambda: gym.make_vec(spec, num_envs=copies, **kwargs), copies, seeds, failures, parts)
         return Copies(partial(env if callable(env) else Maker(env), **kwargs), copies, seeds, failures, parts)
     except gym.error.DependencyNotInstalled as e:
-        raise ConfigError(f"env: {env} needs something that is not installed.{missing(str(e))}") from None
+        raise ConfigError(f"env: {name} needs something that is not installed.{missing(str(e))}") from None
     except ImportError as e:  # raised by environments whose package is missing
-        raise ConfigError(f"env: {env} needs something that is not installed: {e}") from e
+        raise ConfigError(f"env: {name} needs something that is not installed: {e}") from e
     except TypeError as e:
         if kwargs and "unexpected keyword" in str(e):
-            raise ConfigError(f"env_kwargs: {kwargs} do not fit {env}: {e}") from None
+            raise ConfigError(f"env_kwargs: {kwargs} do not fit {name}: {e}") from None
+        if "required positional argument" in str(e) or "required keyword-only argument" in str(e):
+            raise ConfigError(f"env: {name} needs arguments, which are given in env_kwargs: {e}") from None
         raise old_api(e) or e from None
 
 

@@ -55,6 +55,11 @@ class TwoLevels:
         self.place = self.goal = np.zeros(self.width, np.float32)
         self.age = 0
 
+    @property
+    def wrapped(self) -> gym.Env[Any, Any]:
+        """The environment that a factory made."""
+        return self.env
+
     def observation_space(self, agent: str) -> spaces.Space[Any]:
         """What a level sees: all, or itself and the way to the sub-goal."""
         size = self.all.shape[0] if agent == UPPER else self.own.shape[0] + self.width

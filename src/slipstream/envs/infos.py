@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
+from slipstream.envs.spaces import leaves, width
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 
@@ -73,6 +74,38 @@ class Infos:
         return found
 
 
+def numeric(value: Any) -> bool:
+    """Whether a value is a number or an array of numbers."""
+    try:
+        return np.asarray(value).dtype.kind in "biuf"
+    except ValueError:  # lists of unequal lengths
+        return False
+
+
+class KeptInfo:
+    """Entries of each step's `info` as a row of floats, for `compute_reward`. One that is absent is NaN."""
+
+    def __init__(self, shapes: dict[str, tuple[int, ...]], copies: int) -> None:
+        self.shapes = shapes
+        ends = np.cumsum([0, *(math.prod(shape) for shape in shapes.values())]).tolist()
+        self.places = {key: slice(a, b) for key, a, b in zip(shapes, ends, ends[1:], strict=False)}
+        self.width: int = ends[-1]
+        self.rows = np.zeros((copies, self.width), np.float32)
+
+    def put(self, copy: int, info: dict[str, Any]) -> None:
+        """Keep what one environment has just returned."""
+        for key, place in self.places.items():
+            self.rows[copy, place] = np.ravel(info.get(key, np.nan))
+
+    def batches(self, rows: Array) -> Iterator[tuple[Array, dict[str, Array]]]:
+        """Indices of the `rows` that have the same entries, and their `info` as one dictionary of arrays."""
+        absent = np.isnan(rows[:, [place.start for place in self.places.values()]])
+        for pattern in np.unique(absent, axis=0) if absent.any() else absent[:1]:
+            at = np.flatnonzero((absent == pattern).all(1))
+            there = (key for key, gone in zip(self.places, pattern, strict=True) if not gone)
+            yield at, {key: rows[at, self.places[key]].reshape(len(at), *self.shapes[key]) for key in there}
+
+
 def paid(reward: Any) -> float:
     """A reward as a number; environments give arrays of one, too.
 
@@ -81,6 +114,8 @@ def paid(reward: Any) -> float:
     """
     if isinstance(reward, float):
         return reward
+    if not numeric(reward):
+        raise ConfigError(f"env: a reward is one number, this one is {reward!r}")
     value = np.asarray(reward, np.float64)
     if value.size != 1:
         raise ConfigError(
@@ -100,17 +135,47 @@ def asks(env: Any) -> Callable[[], Any] | None:
 
 def masked(space: spaces.Space[Any], head: Head) -> bool:
     """Whether observations bring a mask of the actions along, under `action_mask` (the habit of RLlib)."""
-    part = space.spaces.get(MASK) if isinstance(space, spaces.Dict) else None
-    return part is not None and math.prod(part.shape or ()) == head.choices > 0
+    return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
 
 
-def whole(mask: Any, head: Head) -> Array:
-    """A mask `[..., choices]` as one of all outputs: numbers beside choices are always allowed.
+def _flat(mask: Any, space: spaces.Space[Any], lead: tuple[int, ...]) -> Array:
+    """A mask in the form that `space.sample(mask)` takes, or as one array, as `[*lead, choices]`."""
+    if isinstance(space, spaces.Box):
+        return np.ones((*lead, 0), bool)
+    if mask is None:
+        sizes = (2 * width(s) if isinstance(s, spaces.MultiBinary) else width(s) for s in leaves(space) if _chosen(s))
+        return np.ones((*lead, sum(sizes)), bool)
+    if isinstance(space, spaces.Dict) and isinstance(mask, dict):
+        return np.concatenate([_flat(mask.get(key), part, lead) for key, part in space.spaces.items()], -1)
+    if isinstance(mask, tuple | list) and any(part is None or not np.isscalar(part) for part in mask):
+        if isinstance(space, spaces.Tuple) and len(mask) == len(space.spaces) and isinstance(mask, tuple):
+            return np.concatenate([_flat(m, part, lead) for m, part in zip(mask, space.spaces, strict=True)], -1)
+        if isinstance(mask, tuple) or not lead:
+            return np.concatenate([_flat(part, spaces.Discrete(1), lead) for part in mask], -1)
+    given = np.asarray(mask).reshape(*lead, -1)
+    if isinstance(space, spaces.MultiBinary) and given.shape[-1] == width(space):  # 0 or 1: that value; 2: either
+        return np.stack([given != 1, given != 0], -1).reshape(*lead, -1)
+    return given.astype(bool)
+
+
+def _chosen(space: spaces.Space[Any]) -> bool:
+    return not isinstance(space, spaces.Box)
+
+
+def whole(mask: Any, head: Head, space: spaces.Space[Any] | None = None, lead: tuple[int, ...] = ()) -> Array:
+    """A mask as one array `[..., outputs]`; continuous actions beside discrete ones are always allowed.
+
+    With the action `space` it may have Gymnasium's form: a tuple or dictionary with a mask for each part, each with
+    the leading shape `lead`.
 
     Raises:
         ConfigError: it has another length.
     """
-    given = np.asarray(mask, bool)
+    try:
+        plain = space is None or (head.kind == "categorical" and isinstance(mask, np.ndarray))
+        given = np.asarray(mask, bool) if plain or space is None else _flat(mask, space, lead)
+    except (ValueError, TypeError) as e:
+        raise ConfigError(f"env: its action_mask is no mask of the actions {space or ''}: {e}") from None
     if given.shape[-1:] != (sum(head.sizes),):
         raise ConfigError(f"env: its action_mask has shape {given.shape}, there are {sum(head.sizes)} actions")
     return given if not head.numbers else np.concatenate([given, np.ones((*given.shape[:-1], head.numbers), bool)], -1)

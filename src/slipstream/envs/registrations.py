@@ -20,6 +20,8 @@ import cloudpickle
 import gymnasium as gym
 from gymnasium.envs.registration import EnvSpec
 
+from slipstream.config import arguments
+
 FILE = "environments.json"
 GYMNASIUM = ("gymnasium.",)
 OTHERS = (
@@ -84,8 +86,8 @@ def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
             if callable(values[point]):
                 values[point], told["defined"] = place_of(values[point])
         try:
-            found[name] = json.loads(json.dumps({"spec": _plain(values), **told}))
-        except TypeError:  # arguments that JSON has no words for
+            found[name] = {"spec": arguments.encode(_plain(values), None), **told}
+        except (arguments.Unstorable, RecursionError):
             found[name] = {"spec": None, "defined": told.get("defined", "a program that is not running")}
     if found:
         (directory / FILE).write_text(json.dumps(found, indent=1), encoding="utf-8")
@@ -104,7 +106,7 @@ def read(directory: Path) -> None:
     for name, entry in found.items():
         if name in gym.registry:
             continue
-        spec = entry["spec"]
+        spec = arguments.decode(entry["spec"])
         if spec is None or not any(spec[point] for point in ("entry_point", "vector_entry_point")):
             gone[name] = entry["defined"]
             continue
@@ -118,4 +120,6 @@ def place_of(thing: Callable[..., Any]) -> tuple[str | None, str]:
     if module == "__main__":
         file = getattr(sys.modules["__main__"], "__file__", None)
         return None, f"{name} of {Path(file).resolve() if file else 'a notebook or an interactive session'}"
-    return (None if "<" in name else f"{module}:{name}"), f"{name} of module {module}"
+    if "<" in name or not hasattr(thing, "__qualname__"):  # a lambda, a local class, a partial
+        return None, f"{name} of module {module}"
+    return f"{module}:{name}", f"{name} of module {module}"

@@ -21,6 +21,8 @@ from slipstream.nets.images import Parts, image_like, small_layout
 Array = NDArray[Any]
 WORDS = 64  # numbers that a text becomes
 Encoding = Callable[[Any, tuple[int, ...]], Array]  # of a value, or of a batch with that leading shape
+Affine = tuple[Array, Array]  # offset and scale
+UNBOUNDED = 1e15  # a bound of this size or more stands for "none", as `np.finfo(np.float32).max` does
 LEAVES = (spaces.Box, spaces.Discrete, spaces.MultiDiscrete, spaces.MultiBinary)
 
 
@@ -34,43 +36,78 @@ class Observations:
 
     With `parts` the images among those that are large enough for convolutions stay bytes, and so do the floats of the
     rest: an observation is one row of bytes.
+
+    The floats of a Box are (x - `offset`) * `scale`, computed in float64; both are empty where they change nothing.
     """
 
     space: spaces.Space[Any]
     shape: tuple[int, ...]
     dtype: np.dtype[Any]
     parts: Parts | None = None
+    offset: tuple[float, ...] = ()
+    scale: tuple[float, ...] = ()
 
     def encode(self, obs: Any, lead: tuple[int, ...] = ()) -> Array:
-        """One observation, or a batch with leading shape `lead`, as the network's array (a copy or a cast)."""
-        if isinstance(self.space, spaces.Box):
-            return np.asarray(obs, self.dtype).reshape(*lead, *self.shape)
-        made = np.zeros((*lead, *self.shape), self.dtype)
-        numbers = self.numbers(made)
-        for path, leaf, place in self._places:
-            value = obs
+        """One observation, or a batch with leading shape `lead`, as the network's array (a copy or a cast).
+
+        Raises:
+            ConfigError: it cannot be of the space: another shape, a missing key, an index out of range.
+        """
+        path: tuple[Any, ...] = ()
+        try:
+            if isinstance(self.space, spaces.Box):
+                if self.dtype == np.uint8:
+                    return _bytes(self.shape, obs, lead)
+                return _numbers(self.shape, self._affine, obs, lead)
+            made = np.zeros((*lead, *self.shape), self.dtype)
+            numbers = self.numbers(made)
+            for path, leaf, place, image in self._places:
+                value = obs
+                for key in path:
+                    value = value[key]
+                (made if image else numbers)[..., place] = leaf(value, lead).reshape(*lead, -1)
+        except (ValueError, TypeError, LookupError) as e:
+            space: Any = self.space
             for key in path:
-                value = value[key]
-            if leaf is None:
-                made[..., place] = np.asarray(value, np.uint8).reshape(*lead, -1)
-            else:
-                numbers[..., place] = leaf(value, lead)
+                space = space[key]
+            why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
+            raise ConfigError(f"env: observation{''.join(f'[{k!r}]' for k in path)} is not in {space}: {why}") from None
         return made
 
     @cached_property
-    def _places(self) -> list[tuple[tuple[Any, ...], Encoding | None, slice]]:
-        """Of each part: the keys that lead to it, what makes numbers of it (None: it stays a picture), and where to."""
-        found: list[tuple[tuple[Any, ...], Encoding | None, slice]] = []
+    def _affine(self) -> Affine | None:
+        return self.affine(slice(None), self.shape)
+
+    def affine(self, place: slice, shape: tuple[int, ...]) -> Affine | None:
+        """Offset and scale of the floats at `place`; None where they change nothing."""
+        offset, scale = self.offset[place], self.scale[place] or (1.0,) * len(self.offset[place])
+        return (np.reshape(offset, shape), np.reshape(scale, shape)) if any(offset) or set(scale) - {1.0} else None
+
+    @property
+    def floats(self) -> int:
+        """Floats in an encoded observation."""
+        return self.parts.numbers if self.parts is not None else 0 if self.dtype == np.uint8 else math.prod(self.shape)
+
+    @cached_property
+    def _places(self) -> list[tuple[tuple[Any, ...], Encoding, slice, bool]]:
+        """Of each part: the keys that lead to it, its encoding, where that goes, and whether it stays an image."""
+        found: list[tuple[tuple[Any, ...], Encoding, slice, bool]] = []
         number, byte = 0, 0 if self.parts is None else 4 * self.parts.numbers
-        for path, part in _paths(self.space):
+        for path, part in paths(self.space):
             size = width(part)
             if self.parts is not None and is_picture(part):
-                found.append((path, None, slice(byte, byte + size)))
+                found.append((path, partial(_bytes, part.shape or ()), slice(byte, byte + size), True))
                 byte += size
             else:
-                found.append((path, _encoding(part), slice(number, number + size)))
+                place = slice(number, number + size)
+                found.append((path, _encoding(part, self.affine(place, (size,))), place, False))
                 number += size
         return found
+
+    def bytes_of(self, key: Any) -> Array:
+        """Indices of the bytes of one entry of a Dict whose images stay apart: its floats, then its images."""
+        own = sorted((image, place.start, place.stop) for path, _, place, image in self._places if path[0] == key)
+        return np.concatenate([np.arange(a, b) if image else np.arange(4 * a, 4 * b) for image, a, b in own])
 
     def numbers(self, encoded: Array) -> Array:
         """The floats in encoded observations, in their memory: all but the pictures."""
@@ -150,38 +187,108 @@ def width(space: spaces.Space[Any]) -> int:
     return math.prod(space.shape or (1,))
 
 
-def _paths(space: spaces.Space[Any]) -> Iterator[tuple[tuple[Any, ...], spaces.Space[Any]]]:
+def paths(space: spaces.Space[Any]) -> Iterator[tuple[tuple[Any, ...], spaces.Space[Any]]]:
     """The parts of a space that have no parts, each with the keys that lead to its value, in order."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         for key, part in space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces):
-            yield from (((key, *path), leaf) for path, leaf in _paths(part))
+            yield from (((key, *path), leaf) for path, leaf in paths(part))
     else:
         yield (), space
 
 
-def _encoding(space: spaces.Space[Any]) -> Encoding:
+def _encoding(space: spaces.Space[Any], affine: Affine | None) -> Encoding:
     """What makes numbers of values of a space without parts; what kind it is of is asked once, not at every step."""
     if isinstance(space, spaces.Discrete):
-        return partial(_one_hot, np.array([space.start]), [int(space.n)])
+        return _OneHot(np.array([space.start]), np.array([space.n]))
     if isinstance(space, spaces.MultiDiscrete):
-        return partial(_one_hot, space.start.ravel(), space.nvec.ravel().tolist())
+        return _OneHot(space.start.ravel(), space.nvec.ravel())
     if is_text(space):
         return _words_of
-    return partial(_numbers, np.float32(255) if is_image(space) else None)
+    shape = space.shape or (1,)
+    if is_image(space):
+        return partial(_scaled_bytes, shape)
+    return partial(_numbers, shape, affine and (affine[0].reshape(shape), affine[1].reshape(shape)))
 
 
-def _one_hot(start: Array, sizes: list[int], value: Any, lead: tuple[int, ...]) -> Array:
-    chosen = np.asarray(value).reshape(*lead, -1) - start
-    return np.concatenate([chosen[..., i : i + 1] == np.arange(n) for i, n in enumerate(sizes)], -1)
+class _OneHot:
+    def __init__(self, start: Array, sizes: Array) -> None:
+        sizes = sizes.astype(np.int64)
+        self.count = len(sizes)
+        self.component = np.repeat(np.arange(len(sizes)), sizes)
+        self.values = np.concatenate([int(first) + np.arange(n) for first, n in zip(start, sizes, strict=True)])
+
+    def __call__(self, value: Any, lead: tuple[int, ...]) -> Array:
+        chosen = np.asarray(value).reshape(*lead, self.count)
+        hot: Array = chosen[..., self.component] == self.values
+        if np.count_nonzero(hot) != chosen.size:
+            raise ValueError(f"it is {_short(value)}")
+        return hot
+
+
+def _short(value: Any) -> str:
+    return np.array2string(np.asarray(value), threshold=12, max_line_width=200)
 
 
 def _words_of(value: Any, lead: tuple[int, ...]) -> Array:
     return np.stack([words(str(text)) for text in np.asarray(value).ravel()]).reshape(*lead, WORDS)
 
 
-def _numbers(most: Any, value: Any, lead: tuple[int, ...]) -> Array:
-    found = np.asarray(value, np.float32).reshape(*lead, -1)
-    return found if most is None else found / most
+def _shaped(found: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Array:
+    """Values in the shape of their space; axes of length 1 and flat arrays are accepted, another order is not."""
+    if found.shape == lead + shape:
+        return found
+    axes, expected = ([n for n in s if n != 1] for s in (found.shape[len(lead) :], shape))
+    if found.size != math.prod(lead + shape) or (axes != expected and min(len(axes), len(expected)) > 1):
+        raise ValueError(f"it has shape {found.shape}")
+    return found.reshape(lead + shape)
+
+
+def _numbers(shape: tuple[int, ...], affine: Affine | None, value: Any, lead: tuple[int, ...]) -> Array:
+    if value is None:  # NumPy would make NaN of it
+        raise ValueError("it is None")
+    if affine is None:
+        return _shaped(np.asarray(value, np.float32), shape, lead)
+    return np.asarray((_shaped(np.asarray(value, np.float64), shape, lead) - affine[0]) * affine[1], np.float32)
+
+
+def _bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:
+    given = np.asarray(value)
+    if given.dtype != np.uint8 and given.size:
+        low, high = float(given.min()), float(given.max())
+        if not 0 <= low <= high < 256 or (high <= 1 and (given % 1).any()):
+            raise ValueError(
+                f"it is {given.dtype} from {low:g} to {high:g}, not bytes from 0 to 255; scale it to these, or declare "
+                "a Box of floats"
+            )
+    return _shaped(np.asarray(given, np.uint8), shape, lead)
+
+
+def _scaled_bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:
+    _bytes(shape, value, lead)
+    return np.asarray(value, np.float32) / np.float32(255)
+
+
+def decoded(space: spaces.Space[Any], encoded: Array) -> Iterator[Array]:
+    """The parts of observations `[N, width]` of floats as the environment gave them, in the order of the space."""
+    if isinstance(space, spaces.Dict | spaces.Tuple):
+        at = 0
+        for part in leaves(space):
+            yield from decoded(part, encoded[:, at : at + width(part)])
+            at += width(part)
+    elif isinstance(space, spaces.Discrete):
+        yield encoded.argmax(-1) + space.start
+    elif isinstance(space, spaces.MultiDiscrete):
+        hots = np.split(encoded, np.cumsum(space.nvec.ravel())[:-1], -1)
+        yield (np.stack([h.argmax(-1) for h in hots], -1) + space.start.ravel()).reshape(-1, *space.shape)
+    else:
+        values = np.rint(encoded * 255).astype(np.uint8) if is_image(space) else encoded
+        yield values.reshape(-1, *(space.shape or ()))
+
+
+def bounded(space: spaces.Box) -> Array:
+    """Which components of a Box have two real bounds, flat."""
+    low, high = (np.abs(bound.ravel().astype(np.float64)) for bound in (space.low, space.high))
+    return np.asarray((low < UNBOUNDED) & (high < UNBOUNDED))
 
 
 @dataclass(frozen=True)
@@ -189,7 +296,7 @@ class Actions:
     """How raw actions become the environment's.
 
     Box: the raw sample is clipped to [-1, 1] and stretched to [low, high] (no tanh), so 0 is the middle of
-    the range and a standard deviation of 1 is half of it. A component without finite bounds gets the raw
+    the range and a standard deviation of 1 is half of it. A component that is not `bounded` gets the raw
     sample, clipped on the side that is bounded. The raw sample is what is stored and learned from.
 
     Dict and Tuple: `decode` gives the numbers of all parts side by side, which `unpack` puts into place.
@@ -214,11 +321,18 @@ class Actions:
             return np.asarray(raw.astype(space.dtype).reshape(*lead, *space.shape))
         assert isinstance(space, spaces.Box)
         low, high = space.low.ravel(), space.high.ravel()
-        finite = np.isfinite(low) & np.isfinite(high)
-        with np.errstate(invalid="ignore", over="ignore"):
-            stretched = low + (np.clip(raw, -1, 1) + 1) * 0.5 * (high - low)
-        values = np.clip(np.where(finite, stretched, raw), low, high)
+        finite, start, span = self._range
+        values = start + (np.minimum(np.maximum(raw, -1), 1) + 1) * 0.5 * span
+        values = np.minimum(np.maximum(values if finite is None else np.where(finite, values, raw), low), high)
         return np.asarray(values.astype(space.dtype).reshape(*lead, *space.shape))
+
+    @cached_property
+    def _range(self) -> tuple[Array | None, Array, Array]:
+        """Of a Box: which components are bounded (None: all), and their lower bounds and widths."""
+        assert isinstance(self.space, spaces.Box)
+        finite = bounded(self.space)
+        low, high = (np.where(finite, bound.ravel(), 0) for bound in (self.space.low, self.space.high))
+        return None if finite.all() else finite, low, high - low
 
     def encode(self, action: Array) -> Array:
         """Raw actions `[N, ...]` of which `decode` makes these, of spaces without parts."""
@@ -231,7 +345,7 @@ class Actions:
         if not isinstance(space, spaces.Box):
             return flat
         low, high = space.low.ravel().astype(np.float64), space.high.ravel().astype(np.float64)
-        finite = np.isfinite(low) & np.isfinite(high) & (high > low)
+        finite = bounded(space) & (high > low)
         with np.errstate(invalid="ignore", over="ignore", divide="ignore"):
             within = np.clip(2 * (flat - low) / (high - low) - 1, -1, 1)
         return np.where(finite, within, flat).astype(np.float32)
@@ -261,14 +375,15 @@ class Actions:
             one = isinstance(part.space, spaces.Discrete) and not value.shape
             values.append(int(value) if one else value.astype(part.space.dtype))
             at += n
-        return _placed(self.space, iter(values))
+        return nested(self.space, iter(values))
 
 
-def _placed(space: spaces.Space[Any], values: Iterator[Any]) -> Any:
+def nested(space: spaces.Space[Any], values: Iterator[Any]) -> Any:
+    """The values of the parts of a space as the dictionaries and tuples that it has."""
     if isinstance(space, spaces.Dict):
-        return {name: _placed(part, values) for name, part in space.spaces.items()}
+        return {name: nested(part, values) for name, part in space.spaces.items()}
     if isinstance(space, spaces.Tuple):
-        return tuple(_placed(part, values) for part in space.spaces)
+        return tuple(nested(part, values) for part in space.spaces)
     return next(values)
 
 

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from slipstream.envs import infos, snapshot
 from slipstream.envs.copies import close
-from slipstream.envs.spaces import actions, observations
+from slipstream.envs.spaces import Actions, actions, observations
 from slipstream.errors import RunFailed
 from slipstream.rollout import Step
 
@@ -87,7 +87,7 @@ class Native:
     def _mask(self, obs: Any, info: dict[str, Any], rows: Array, before: Array | None = None) -> Array | None:
         if self.masked and infos.MASK not in info:
             info = {infos.MASK: obs[infos.MASK]}
-        return _mask(info, rows, self.head, before)
+        return _mask(info, rows, self.decoder, before)
 
     def _resetting(
         self, obs: Any, ended: Array, info: dict[str, Any], mask: Array | None
@@ -145,13 +145,18 @@ class Native:
         self.rng = snapshot.generator_from(values["rng"])
 
 
-def _mask(info: dict[str, Any], rows: Array, head: Any, before: Array | None = None) -> Array | None:
+def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:
     """Allowed actions `[B, actions]` from a vector form's info: all where a copy gave no mask.
 
     Only `rows` choose an action next; the others are as `before`, else all allowed.
     """
+    head = decoder.head
     if "action_mask" in info:
-        mask = infos.whole(np.stack(info["action_mask"]), head).copy()
+        given = info["action_mask"]
+        if isinstance(given, np.ndarray) and given.dtype == object:  # each environment's own
+            mask = np.stack([infos.whole(one, head, decoder.space) for one in given])
+        else:
+            mask = infos.whole(given, head, decoder.space, (len(rows),)).copy()
         mask[~np.broadcast_to(info.get("_action_mask", True), len(mask))] = True
     elif before is not None:
         mask = np.ones_like(before)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 SMALLEST = 36  # pixels a side below which the convolutions have nothing left
 LEAST = 5  # pixels a side below which nothing is a picture
 MOST_CHANNELS = 16
+TORSOS = ("nature", "nips", "a3c", "impala", "small", "codes", "board")  # those of torsos.py that take images
 
 
 def layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:

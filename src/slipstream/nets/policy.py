@@ -81,6 +81,17 @@ class Policy(nn.Module):
         return Novelty(partial(self._another, parts)) if explore == "rnd" else None
 
     @property
+    def own_torso(self) -> bool:
+        """Whether the torso is the user's, which may have dropout or other layers that depend on the mode."""
+        return not isinstance(self.torso, OURS)
+
+    def learning(self, on: bool) -> None:
+        """Put the torsos in `train()` mode, or in `eval()` mode, in which they act and compute targets."""
+        for name, module in self.named_children():
+            if name in ("torso", "value_torso", "encoder"):
+                module.train(on)
+
+    @property
     def deviations(self) -> Tensor | None:
         """The log standard deviations that it acts by, where they are the same in all states."""
         return self.log_std

@@ -84,3 +84,14 @@ def mean_and_scale(moments: Vector, floor: float = 1e-8) -> tuple[Vector, Vector
     variance = moments[1 + d :] / moments[0]
     scale = np.where(variance > floor, 1.0 / np.sqrt(np.maximum(variance, floor)), 1.0)
     return moments[1 : 1 + d].copy(), scale
+
+
+def invariant_mean_and_scale(moments: Vector) -> tuple[Vector, Vector]:
+    """Mean and 1/std, each `[D]`, with no threshold that has a unit: a feature that has not varied has scale 0.
+
+    A standard deviation below float32's resolution at the mean is rounding, not variation.
+    """
+    d = (len(moments) - 1) // 2
+    mean, deviation = moments[1 : 1 + d].copy(), np.sqrt(moments[1 + d :] / max(moments[0], 1))
+    varies = deviation > np.maximum(1e-7 * np.abs(mean), 1e-30)
+    return mean, np.divide(1.0, deviation, out=np.zeros(d), where=varies)

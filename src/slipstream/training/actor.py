@@ -37,7 +37,7 @@ class Actor:
         run, given, index, incarnation = context.run, context.given, context.index, context.incarnation
         self.context = context
         seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
-        self.env = factory.environment(run, given, run.columns, seed, training=True)
+        self.env = factory.environment(run, given, run.columns, seed, training=True, first=index * run.copies)
         self.policy = PolicyCopy(run, given, self.env, learns)
         self.opponents = join(run, given, self.env, context.pool, index, incarnation)
         envs = [self.env]

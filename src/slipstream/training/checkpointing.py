@@ -69,7 +69,8 @@ class Checkpointing:
             late = [i for i in self.supervisor.running if self.store.rows[i, Counter.PAUSED] < self.requests]
             self.session.log("warning", f"workers {late} did not finish their rollouts in {limit} s")
         self.store.control[Word.STOP] = 1
-        deadline = time.monotonic() + 1.0  # who has paused leaves at once
+        # who has paused leaves at once; an environment that exists once must be closed before it is opened again
+        deadline = time.monotonic() + (limit if self.session.options.exclusive else 1.0)
         while self.supervisor.running and time.monotonic() < deadline and not self.session.hurry:
             time.sleep(0.005)
             self.supervisor.tick(replace=False)

@@ -9,6 +9,7 @@ from typing import Any, cast
 
 import numpy as np
 
+from slipstream.envs.description import Description, describe
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment, Rollout, Step, aligned, shapes
 from slipstream.store.counters import Counter
@@ -47,13 +48,14 @@ class Collector:
         `raw`: normalize what is acted on only; rollouts hold what the environment gave. `numbers`: where what the
         environment says of itself is summed up.
         """
-        self.reward_scale = reward_scale
+        described = describe(env)
+        self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
         self.env, self.act, self.value, self.choose, self.rng = env, act, value, choose, rng
         self.normalizer, self.counters, self.spans = normalizer, row, spans or Spans(row)
         self.numbers = numbers or NamedNumbers()
         T, B, shape = steps, env.copies * env.agents, env.shape
         self.raw = np.zeros((T + 1, B, *shape), env.dtype) if normalizer.obs else None
-        self.stack = stack_of(env, normalizer.obs)
+        self.stack = stack_of(described, normalizer.obs)
         self.params: Array | None = None  # [T, B, P], what the network said
         self.behaviour, self.as_given = behaviour, raw
 
@@ -63,7 +65,7 @@ class Collector:
         # where the count of each action taken is, if actions are hoped for
         self.tried = np.zeros((T, B), np.int64) if hopes(normalizer) else None
         again = isinstance(normalizer.novelty, Distillation) and places is not None
-        arrays = shapes(env, T, B, state_size, self.stack, dtype, behaviour, again)
+        arrays = shapes(described, T, B, state_size, self.stack, dtype, behaviour, again)
         arrays.pop("mask", None)  # until one comes
         made: Any = {k: aligned(*v) for k, v in arrays.items()}
         self.rollout = Rollout(**made, stack=self.stack)
@@ -129,6 +131,8 @@ class Collector:
             r.valid[t], r.starts[t + 1] = step.valid, step.starts
             if r.flip is not None:
                 r.flip[t] = step.flip
+            if r.kept_info is not None:
+                r.kept_info[t] = step.kept_info
             self.lost[t] = False if step.lost is None else step.lost
             self.mask = step.mask
             if step.success is not None:
@@ -192,9 +196,13 @@ class Collector:
         if self.params is not None and r.log_prob is not None:
             r.log_prob[:] = distributions.log_prob(self.env.head, self.params, r.action, r.mask)
         paid = self.raw_reward
-        if getattr(self.env, "reward_clip", False):  # learned from, never reported
+        if self.reward_clip:  # learned from, never reported
             paid = np.clip(paid, -1, 1)
             r.reward[:] = paid
+        # the spread that rewards are divided by is that of what is learned from
+        statistics = self.normalizer.gather(self.raw, paid, r.valid, ended, self.discounted)
+        if self.normalizer.invariant and not self.as_given:
+            self._include(r, statistics)
         if self.as_given:
             if self.raw is not None:
                 r.obs[:] = self.raw
@@ -203,8 +211,14 @@ class Collector:
         if self.reward_scale != 1:
             r.reward *= np.float32(self.reward_scale)
         self._explored(r)
-        # the spread that rewards are divided by is that of what is learned from
-        r.moments = self.normalizer.gather(self.raw, paid, r.valid, ended, self.discounted)
+        novelty = self.normalizer.novelty
+        r.moments = statistics if novelty is None else np.concatenate([statistics, novelty.gather()])
+
+    def _include(self, r: Rollout, statistics: Array) -> None:
+        """Normalize a rollout by statistics that include it."""
+        if np.isfinite(statistics).all() and self.normalizer.include(statistics) and self.raw is not None:
+            for raw, seen in zip(self.raw, r.obs, strict=True):
+                self.normalizer.observations(raw, out=seen)
 
     def _explored(self, r: Rollout) -> None:
         """Count visits and reward them, note which lead to nothing new, or say what has been hoped for."""
@@ -314,6 +328,6 @@ def hopes(normalizer: Normalizer | Normalizers) -> bool:
     return isinstance(normalizer.novelty, Counts) and normalizer.novelty.actions.size > 0
 
 
-def stack_of(env: Environment, normalized: bool) -> int:
+def stack_of(env: Description, normalized: bool) -> int:
     """Frames that an environment stacks in an observation, each to be stored once; 1 where it does not."""
-    return 1 if normalized else int(getattr(env, "stack", 1))
+    return 1 if normalized else env.stack

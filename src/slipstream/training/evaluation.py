@@ -1,13 +1,13 @@
-"""A trained policy: load it, act with it, measure it."""
+"""Evaluation of a trained policy over whole episodes, on environments of its own."""
 
 from __future__ import annotations
 
 import json
 import os
-import re
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
+from numbers import Integral
 from pathlib import Path
 from typing import Any
 
@@ -17,168 +17,18 @@ from numpy.typing import NDArray
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import one_thread
 from slipstream.config.run import Given, Run
-from slipstream.envs import infos
-from slipstream.envs.hierarchy import Levels
+from slipstream.envs import instances, registry
 from slipstream.envs.multi_agent.rows import Agents
-from slipstream.envs.traffic import scenes
-from slipstream.errors import ConfigError, unknown
-from slipstream.nets import distributions
-from slipstream.nets.acting import forward_for
-from slipstream.nets.policy import flatten
+from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training import factory
-from slipstream.training.given import given_again
+from slipstream.training.given import environment_given, with_arguments
+from slipstream.training.policy import Policy as Policy
+from slipstream.training.policy import load as load
+from slipstream.training.policy import opened
 from slipstream.training.replay_buffer.demonstrations import Episodes
-from slipstream.training.seeding import Role, seeds
 from slipstream.watch.iqm import bootstrap, iqm
 
 Array = NDArray[Any]
-
-
-class Policy:
-    """A trained policy with its normalization frozen.
-
-    `act` takes one observation or a batch; recurrent state is kept between calls until `reset`.
-    """
-
-    def __init__(self, run: Run, given: Given, loaded: checkpoint.Loaded | checkpoint.KeptPolicy) -> None:
-        self.run, self.given, self.checkpoint = run, given, loaded.path
-        self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
-        self.env = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
-        self.network: Any = factory.policy_for(run, given, self.env)  # of many agents perhaps several in one
-        weights, _ = flatten(self.network)
-        if loaded.arrays["weights"].shape != weights.shape:
-            raise ConfigError(f"{loaded.path}: weights are of another network than config.yaml describes")
-        weights[:] = loaded.arrays["weights"]
-        self.forward, self.value = forward_for(self.network)
-        self.normalizer: Any = factory.normalizer_for(run, self.env)
-        self.normalizer.use(loaded.arrays["moments"])
-        self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
-        self.state: Array | None = None
-        self.starts: Array = np.ones(0, bool)
-        self.env.close()  # only its form is asked for from now on
-        self.reset()
-
-    def reset(self, row: int | None = None) -> None:
-        """Forget the past of one row, or of all: a new episode begins."""
-        if isinstance(self.env, Levels):
-            self.env.forget()
-        if row is None:
-            self.state = None
-        else:
-            self.starts[row] = True
-
-    def act(
-        self,
-        obs: Any,
-        deterministic: bool = True,
-        action_mask: Any = None,
-        batched: bool | None = None,
-    ) -> Any:
-        """Actions for the environment.
-
-        Args:
-            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Of many agents: a dictionary
-                of what those observe that are there, as PettingZoo's environments give it. With `hierarchy.every`
-                `reset` says where an episode begins.
-            deterministic: the best action, else a sample: where values are learned, one in 20 at random.
-            action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; of many agents a dictionary.
-            batched: whether `obs` is a batch; found out by its shape if not given.
-
-        Returns:
-            An action the environment takes, or `B` of them; of many agents a dictionary.
-        """
-        if isinstance(self.env, Agents):
-            rows, mask = self.env.shown(obs, action_mask or {})  # type: ignore[arg-type]
-            raw = self.choose(rows, deterministic, mask)
-            self.starts = ~self.env.present[0]  # who is not there remembers nothing
-            return self.env.decided(raw)
-        encoder, decoder = self.env.encoder, self.env.decoder  # type: ignore[attr-defined]
-        many = self._batched(obs) if batched is None else batched
-        lead = (_length(obs),) if many else ()
-        rows = np.asarray(encoder.encode(obs, lead)).reshape(-1, *self.env.shape)
-        if action_mask is None and infos.masked(encoder.space, self.env.head):
-            action_mask = obs[infos.MASK]
-        mask = None if action_mask is None else infos.whole(action_mask, self.env.head).reshape(len(rows), -1)
-        chosen = decoder.decode(self.choose(rows, deterministic, mask))
-        return decoder.unpack(chosen if many else chosen[0])
-
-    def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
-        """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
-        if self.normalizer.obs:
-            seen = np.zeros(rows.shape, np.float32)
-            self.normalizer.observations(rows, out=seen)
-            rows = seen
-        if self.state is None or len(self.state) != len(rows):
-            self.state = np.zeros((len(rows), self.network.state_size), np.float32)
-            self.starts = np.ones(len(rows), bool)
-        params, self.state = self.forward(np.ascontiguousarray(rows), self.state, self.starts)
-        self.starts = np.zeros(len(rows), bool)
-        if deterministic:
-            return distributions.mode(self.env.head, params, mask)
-        if factory.by_value(self.run):
-            choose = distributions.EpsilonGreedy(self.env.head, len(rows))
-            choose.epsilon[:] = 0.05
-            return choose(params, self.rng, mask)
-        return distributions.sample(self.env.head, params, self.rng, mask)
-
-    def _batched(self, obs: Any) -> bool:
-        space = self.env.encoder.space  # type: ignore[attr-defined]
-        while isinstance(obs, dict | tuple):
-            key = next(iter(obs)) if isinstance(obs, dict) else 0
-            obs, space = obs[key], space[key]
-        return int(np.ndim(obs)) > len(space.shape or ())
-
-
-def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
-    """The file of what is made of a policy, in a room of its run's directory (also where `run` is a checkpoint)."""
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", policy.run.env.split(":")[-1])
-    return checkpoint.home(run) / room / f"{name}-step{policy.steps}{suffix}"
-
-
-def _length(obs: Any) -> int:
-    while isinstance(obs, dict | tuple):
-        obs = next(iter(obs.values())) if isinstance(obs, dict) else obs[0]
-    return len(obs)
-
-
-def load(
-    run: str | os.PathLike[str],
-    which: str = "",
-    *,
-    env: str | Callable[..., Any] | None = None,
-    torso: Callable[..., Any] | None = None,
-) -> Policy:
-    """The policy of a run's newest whole checkpoint (or of a checkpoint directory, or a past version of its pool).
-
-    Args:
-        run: a run directory, a checkpoint directory or `pool/` file in it, or the result of `train`.
-        which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
-        env: the environment's maker, for a run trained with a callable.
-        torso: the torso's maker, for a run trained with a callable.
-
-    Raises:
-        ConfigError: nothing there to load, or it is damaged.
-    """
-    path, given = Path(run), given_again(run, env, torso)
-    if which:
-        path = _named(path, which)
-    loaded = checkpoint.policy_of(path)
-    return Policy(run_from_dict(loaded.state["config"]), given, loaded)
-
-
-def _named(run: Path, name: str) -> Path:
-    """A checkpoint of a run by its name.
-
-    Raises:
-        ConfigError: there is none.
-    """
-    path = run / "checkpoints" / name
-    if path.exists():
-        return path
-    if name == checkpoint.BEST:
-        raise ConfigError(f"{run}: no best policy is kept: it was trained without evaluate_every, or not for so long")
-    raise unknown("checkpoint", name, [p.name for p in checkpoint.found(run)])
 
 
 @dataclass(frozen=True)
@@ -217,34 +67,60 @@ class Evaluation:
 
 @one_thread()
 def evaluate(
-    run: str | os.PathLike[str], episodes: int | None = None, *, deterministic: bool = True, copies: int = 16,
-    seed: int | None = None, max_episode_steps: int = 100_000, env: str | Callable[..., Any] | None = None,
+    run: str | os.PathLike[str] | Policy, episodes: Any = None, *, deterministic: bool = True, copies: int = 16,
+    seed: int | None = None, max_episode_steps: int = 100_000, env: Any = None,
     torso: Callable[..., Any] | None = None, save: str | os.PathLike[str] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
 ) -> Evaluation:  # fmt: skip
-    """Measure a run's newest policy on environments of its own.
+    """Measure a run's newest policy, or a loaded one, on environments of its own.
 
     Every copy plays the same number of episodes, so long ones are not under-represented; normalization is
-    frozen and returns are raw. `save` is a file for the episodes, from which others may learn
-    (`replay.demonstrations`). Episodes are 100 by default; of traffic, where one takes a minute, 5.
+    frozen and returns are raw.
+
+    Args:
+        run: a run directory, a checkpoint in it, the result of `train`, or a `Policy`.
+        episodes: 100 by default; of traffic, where one takes a minute, 5. An environment here is taken as `env`.
+        deterministic: take the deterministic action, else a sample.
+        copies: parallel environments; an environment that exists once has one.
+        seed: of the episodes; default: the run's.
+        max_episode_steps: an episode is cut after so many.
+        env: takes the place of the run's environment; anything that `train` takes.
+        torso: the torso's maker, for a run trained with a callable.
+        save: a file for the episodes, from which others may learn (`replay.demonstrations`).
+        env_kwargs: arguments that go over the run's, such as test data.
 
     Raises:
-        ConfigError: no policy there, or no episodes asked for, or they cannot be saved.
+        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
     """
-    if episodes is not None and episodes < 1:
-        raise ConfigError(f"episodes: {episodes} is too small, the least is 1")
-    policy = load(run, env=env, torso=torso)
-    episodes = episodes or (5 if scenes.owns(policy.run.env) else 100)
-    options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
-    return measure(policy, options, episodes, deterministic, copies, max_episode_steps, str(Path(run)), save)
+    if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
+        env, episodes = episodes, None
+    for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", copies)):
+        if not isinstance(value, Integral):
+            raise ConfigError(f"{name}: {value!r} is not int")
+        if int(value) < 1:
+            raise ConfigError(f"{name}: {value} is too small, the least is 1")
+    if isinstance(run, Policy):
+        policy, place = run, checkpoint.home(run.checkpoint)
+        given = replace(run.given, arguments=dict(run.given.arguments))
+        if env is not None:
+            given.env = environment_given(env, borrow=bool(run.run.exclusive))
+        options = with_arguments(run.run, given, place, env_kwargs)
+    else:
+        policy, place = load(run, env=env, torso=torso, env_kwargs=env_kwargs), Path(run)
+        options, given = policy.run, policy.given
+    episodes = int(episodes or registry.family_of(given.env or options.env).episodes)
+    options = options if seed is None else run_from_dict({"seed": seed}, options)
+    return measure(policy, options, episodes, deterministic, copies, max_episode_steps, str(place), save, given=given)
 
 
 def measure(
     policy: Policy, options: Run, episodes: int, deterministic: bool = True, copies: int = 16,
-    max_episode_steps: int = 100_000, run: str = "", save: str | os.PathLike[str] | None = None,
+    max_episode_steps: int = 100_000, run: str = "", save: str | os.PathLike[str] | None = None, *,
+    given: Given | None = None,
 ) -> Evaluation:  # fmt: skip
-    """As `evaluate`, of a policy that is loaded, in the environment of `options`."""
+    """As `evaluate`, of a policy that is loaded, in the environment of `options` and `given`."""
     copies = max(1, min(copies, episodes))
-    rows = factory.environment(options, policy.given, copies, seeds(options, Role.EVALUATION, 1))
+    rows = opened(policy, options, given or policy.given, copies)
     how = policy, rows, episodes, deterministic, max_episode_steps
     with closing(rows):
         kept = None if save is None else _episodes(rows, options.env, Path(save))
@@ -253,7 +129,9 @@ def measure(
         else:
             returns, lengths, cut, agents, succeeded = _play(*how, kept)
     if kept is not None and save is not None:
+        kept.restore_units(policy.description.encoder)
         kept.save(Path(save))
+    policy.reset()
     low, high = bootstrap(returns)
     return Evaluation(
         run, policy.checkpoint.name, policy.steps, len(returns), float(returns.mean()),

@@ -53,10 +53,14 @@ class Evaluator:
         while self.supervisor.aside:
             if (one := self._take(self.supervisor.aside.pop())) is not None:
                 found.append(one)
-        every = self.run.evaluate_every
-        if self.going is None and self.failures < FAILURES and steps // every > self.last // every:
+        if self.going is None and self.due(steps):
             self._begin(steps)
         return found
+
+    def due(self, steps: int) -> bool:
+        """Whether it is time for an evaluation."""
+        every = self.run.evaluate_every
+        return self.failures < FAILURES and steps // every > self.last // every
 
     def behind(self, steps: int) -> bool:
         """Whether the policy of the last step is still to be measured; begins with that."""

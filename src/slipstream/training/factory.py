@@ -16,19 +16,12 @@ import torch
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.config.contracts import Critics
 from slipstream.config.machine import SINGLE_THREADED
 from slipstream.config.registry import find_algorithm, find_sampler
 from slipstream.config.run import Given, Run
-from slipstream.envs import atari, envpool_envs, gym, hierarchy, registrations, traffic
-from slipstream.envs.board_games import rows as boards
+from slipstream.envs import hierarchy
+from slipstream.envs.description import Description, describe
 from slipstream.envs.goals import REACHED, WANTED, goals_in, goals_of, places_of_goals
-from slipstream.envs.multi_agent import rows as agents
-from slipstream.envs.multi_agent import simple_spread
-from slipstream.envs.multi_agent.policy_mapping import Part, joined
-from slipstream.envs.spaces import leaves
-from slipstream.envs.time_limit import Shortened
-from slipstream.envs.traffic import scenes
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for, torch_forward
@@ -36,7 +29,7 @@ from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.relative_goals import RelativeGoals
-from slipstream.nets.torsos import MLP, PICTURES, usual
+from slipstream.nets.torsos import MLP, usual
 from slipstream.rollout import Environment, Shapes, aligned, shapes
 from slipstream.rules import compression
 from slipstream.store.optimizer import Stepper, TargetUpdate
@@ -44,6 +37,8 @@ from slipstream.store.parameters import Store
 from slipstream.store.running_stats import stats_size
 from slipstream.training import inference_client
 from slipstream.training.collector import Collector, stack_of
+from slipstream.training.environment import critics_of
+from slipstream.training.environment import environment as environment
 from slipstream.training.exploration.counts import Counts
 from slipstream.training.exploration.places import Places, told_apart
 from slipstream.training.exploration.rnd import Distillation
@@ -62,106 +57,12 @@ if TYPE_CHECKING:
     from slipstream.training.policy_copy import PolicyCopy
     from slipstream.training.worker_context import WorkerContext
 
-
-def environment(
-    run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, training: bool = False
-) -> Environment:
-    """`copies` of the run's environment; `training`: with the run's `time_limit`.
-
-    Raises:
-        ConfigError: as its family does, or options that are for many agents where there is one.
-    """
-    registrations.register(given.registered)
-    env, several = given.env or run.env, False
-    if given.env is not None:
-        env, several = agents.first(given.env, run.env_kwargs)
-    if training and run.time_limit:
-        families = (scenes, atari, boards, envpool_envs, agents)
-        if several or (isinstance(env, str) and any(family.owns(env) for family in families)):
-            raise ConfigError(
-                f"time_limit: {run.time_limit} is for Gymnasium environments of one agent, other than Atari's; for "
-                f"{run.env} set it to 0, and give its own limit in env_kwargs"
-            )
-        env = Shortened(env, run.time_limit)
-    if run.hierarchy.every:
-        sizes = run.hierarchy.every, run.hierarchy.reach
-        levels = hierarchy.make(env, copies, sequence, run.env_kwargs, run.limits.max_env_failures, *sizes)
-        fit(run, levels)
-        return levels
-    seen = agents.Seen(run.policies, run.agent_id, run.net.critic == "central")
-    if isinstance(env, str) and scenes.owns(env):
-        if run.copies > 1:
-            raise ConfigError(
-                f"copies: {run.copies}: a worker has one simulation of traffic; more --workers simulate more"
-            )
-        simulated = traffic.make(
-            env, sequence, {"choices": by_value(run)} | run.env_kwargs, run.limits.max_env_failures, seen
-        )
-        fit(run, simulated)
-        return simulated
-    make: Any = next((family.make for family in (atari, boards, envpool_envs) if family.owns(env)), gym.make)
-    if several or (make is gym.make and agents.owns(env)):
-        make = partial(simple_spread.make, seen=seen)
-    elif seen != agents.Seen():
-        name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
-        value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
-        raise ConfigError(f"{name}: {value} is for environments of many agents (pettingzoo:...), not for {run.env}")
-    options: Any = {}
-    if make is gym.make and run.net.parts and given.torso is None and run.net.torso in ("auto", *PICTURES):
-        options = {"parts": True}
-    made: Environment = make(env, copies, sequence, run.env_kwargs, run.limits.max_env_failures, **options)
-    fit(run, made)
-    return made
+Described = Environment | Description
 
 
-def fit(run: Run, env: Environment) -> None:
-    """Have the actions of an environment look as the run's algorithm takes them; raises as `check_bounds`."""
-    critics = critics_of(run)
-    if critics is None:
-        return
-    if isinstance(env, agents.Agents):
-        for decoder in env.decoders:
-            check_bounds(run, decoder.head, decoder.space)
-        env.parts = tuple(replace(part, head=bounded(part.head, critics)) for part in env.parts)
-        env.head = joined(env.parts)
-    else:
-        check_bounds(run, env.head, env.decoder.space)  # type: ignore[attr-defined]
-        env.head = bounded(env.head, critics)
-
-
-def critics_of(run: Run) -> Critics | None:
-    """What judges actions, where the algorithm has critics of these."""
-    made = find_algorithm(run.algorithm).critics
-    return None if made is None else made(run.algo)
-
-
-def check_bounds(run: Run, head: distributions.Head, space: Any) -> None:
-    """Refuse actions that a policy cannot keep within bounds.
-
-    Raises:
-        ConfigError: the actions are not numbers, or have no bounds.
-    """
-    others = "a3c, ppo, impala and appo take them"
-    if head.kind != "gaussian":
-        raise ConfigError(
-            f"algorithm: {run.algorithm!r} acts by numbers, so it needs a Box of actions; those of {run.env} are "
-            f"{head.kind} ({others}{', and dqn' if head.kind == 'categorical' else ''})"
-        )
-    for leaf in leaves(space):
-        if isinstance(leaf, spaces.Box) and not leaf.is_bounded():
-            raise ConfigError(
-                f"algorithm: {run.algorithm!r} needs actions with finite bounds, those of {run.env} are {leaf}; wrap "
-                "the environment in gymnasium.wrappers.TransformAction, or use a3c, ppo, impala or appo"
-            )
-
-
-def bounded(head: distributions.Head, critics: Critics) -> distributions.Head:
-    """The same actions, as a policy with critics of them acts."""
-    return distributions.Head("squashed" if critics.noise is None else "noisy", head.sizes)
-
-
-def policy_for(run: Run, given: Given, env: Environment) -> Network:
+def policy_for(run: Run, given: Given, source: Described) -> Network:
     """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
+    env = describe(source)
     state = torch.random.get_rng_state()  # a torso of the user's draws from torch's own generator
     seed = int(seeds(run, Role.WEIGHTS).generate_state(1)[0])
     torch.manual_seed(seed)
@@ -176,13 +77,12 @@ def policy_for(run: Run, given: Given, env: Environment) -> Network:
             raise ConfigError(f"net.critic: central is for algorithms with a critic (a3c, ppo), not {run.algorithm!r}")
         if net.critic == "auto":  # the value is part of what acts, or nothing at all
             net = replace(net, critic="shared")
-    seen = getattr(env, "encoder", None)
-    if net.parts and net.torso == "auto" and isinstance(getattr(seen, "space", None), spaces.Box):
+    if net.parts and net.torso == "auto" and env.team is None and isinstance(env.observation_space, spaces.Box):
         net = replace(net, torso=usual(env.shape))
-    parts = env.parts if isinstance(env, agents.Agents) else (Part("", env.shape, 0, env.head),)
+    parts = env.groups
     quantiles = getattr(run.algo, "quantiles", 0) if by_value(run) else 0
     critics = critics_of(run)
-    kinds = getattr(seen, "parts", None)
+    kinds = env.encoder.parts if env.team is None else None
     each: dict[str, Policy] = {}
     for part in parts:
         if critics is None:
@@ -192,25 +92,26 @@ def policy_for(run: Run, given: Given, env: Environment) -> Network:
     torch.random.set_rng_state(state)
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
+        one.learning(False)
         if net.relative_goals:
             relate_goals(one, env)
     return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
 
 
-def relate_goals(policy: Policy, env: Environment) -> None:
+def relate_goals(policy: Policy, env: Description) -> None:
     """Have a network see the way to its goal.
 
     Raises:
         ConfigError: there is no such way, or no MLP to see it.
     """
-    places = None if isinstance(env, agents.Agents) else places_of_goals(env)
-    if places is None or not isinstance(policy.torso, MLP):
+    both = places_of_goals(env) if env.goals else None
+    if both is None or not isinstance(policy.torso, MLP):
         raise ConfigError(
             f"net.relative_goals: true is for one agent of one level with an MLP, which observes {REACHED} and "
             f"{WANTED} of one size and no pictures; set it to false"
         )
     for torso in (policy.torso, policy.value_torso or policy.torso):
-        torso.relative = RelativeGoals(*places)
+        torso.relative = RelativeGoals(*both)
 
 
 def by_value(run: Run) -> bool:
@@ -229,47 +130,50 @@ def target_update(run: Run) -> TargetUpdate | None:
     return None if rule is None else partial(rule, run.algo)
 
 
-def normalizer_for(run: Run, env: Environment) -> Normalizer | Normalizers:
+def normalizer_for(run: Run, source: Described) -> Normalizer | Normalizers:
     """The run's normalizer of observations and rewards; each network of many agents has its own statistics."""
+    env = describe(source)
     if run.normalize_observations and env.dtype == np.uint8:
         what = "8-bit images" if len(env.shape) > 1 else "pictures and numbers, or bytes"
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
     options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma, run.normalize_epsilon
-    if isinstance(env, agents.Agents | boards.Boards) and run.explore != "none":
+    if (env.team is not None or env.two_players) and run.explore != "none":
         what = "for two levels; hierarchy.every: 0 leaves one" if run.hierarchy.every else f"for {run.env}"
         raise ConfigError(f"explore: {run.explore} is for environments with one agent, not {what}")
-    if isinstance(env, agents.Agents):
-        return Normalizers(*options[:-1], env.network, run.normalize_epsilon, run.hierarchy.frozen)
-    wants = run.replay.hindsight != "none" if run.has_replay else getattr(run.algo, "hindsight", 0)
-    goals = goals_of(env) if wants else None
-    # what was reached takes the place of what was wanted
-    alike = None if goals is None else (goals.parts[REACHED], goals.parts[WANTED])
+    if env.team is not None:
+        network, frozen = np.array(env.team.network), run.hierarchy.frozen
+        return Normalizers(*options[:-1], network, run.normalize_epsilon, frozen, invariant=run.unit_invariant)
+    # the achieved goal takes the place of the desired one
+    alike = places_of_goals(env) if env.relabels and relabels(run) else None
     if run.net.relative_goals:  # else the way would not be 0 at the goal
         alike = places_of_goals(env)
-    return Normalizer(*options, alike, novelty_for(run, env))
+    return Normalizer(*options, alike, novelty_for(run, env), invariant=run.unit_invariant)
 
 
-def novelty_for(run: Run, env: Environment) -> Counts | Distillation | None:
+def relabels(run: Run) -> bool:
+    """Whether the run uses hindsight experience replay (HER) where the environment has goals."""
+    return run.replay.hindsight != "none" if run.has_replay else bool(getattr(run.algo, "hindsight", 0))
+
+
+def novelty_for(run: Run, env: Description) -> Counts | Distillation | None:
     """What says how new a state is, where the run rewards that."""
     if run.explore not in ("counts", "rnd"):
         return None
-    seen: Any = env
     width = int(np.prod(env.shape)) // stack_of(env, run.normalize_observations)
     if run.explore == "counts":
         algorithm = find_algorithm(run.algorithm)
         hopes = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
-        return Counts(seen.encoder, width, run.bonus, env.head.outputs if hopes else 0)
-    places = Places(seen.encoder, width) if says_again(run, env) else None
-    return Distillation(run.bonus, find_algorithm(run.algorithm).BONUS, run.worker_count, places)
+        return Counts(env.encoder, width, run.bonus, env.head.outputs if hopes else 0)
+    states = Places(env.encoder, width) if says_again(run, env) else None
+    return Distillation(run.bonus, find_algorithm(run.algorithm).BONUS, run.worker_count, states)
 
 
-def says_again(run: Run, env: Environment) -> bool:
+def says_again(run: Run, env: Description) -> bool:
     """Whether rollouts say what has been seen before in its episode, of which nothing new is to be learned."""
-    seen: Any = env
-    return run.explore == "rnd" and not run.has_replay and told_apart(seen.encoder.space)
+    return run.explore == "rnd" and not run.has_replay and told_apart(env.observation_space)
 
 
-def moment_sizes(run: Run, env: Environment) -> tuple[int, ...]:
+def moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
     """Sizes of the parts of a slot's moments: observations, rewards, each of every network."""
     n = normalizer_for(run, env)
     count = len(n.each) if isinstance(n, Normalizers) else 1
@@ -277,8 +181,9 @@ def moment_sizes(run: Run, env: Environment) -> tuple[int, ...]:
     return (*sizes, n.novelty.size) if n.novelty is not None else tuple(sizes)
 
 
-def rollout_shapes(run: Run, env: Environment, policy: Network) -> tuple[Shapes, int]:
+def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes, int]:
     """The arrays of a rollout in an actor's ring, and the frames stacked in an observation."""
+    env = describe(source)
     stack = stack_of(env, run.normalize_observations)
     dtype = np.float32 if run.normalize_observations else env.dtype
     behaviour = not run.has_replay
@@ -289,16 +194,16 @@ def rollout_shapes(run: Run, env: Environment, policy: Network) -> tuple[Shapes,
     return made, stack
 
 
-def memory_row(run: Run, env: Environment, policy: Network) -> tuple[Shapes, int]:
+def memory_row(run: Run, env: Described, policy: Network) -> tuple[Shapes, int]:
     """What a row of replay holds, and the frames stacked in an observation."""
     arrays, stack = rollout_shapes(run, env, policy)
     return row_of(arrays, stack, env.head.choices), stack
 
 
-def question(run: Run, env: Environment, policy: Network) -> Shapes:
+def question(run: Run, env: Described, policy: Network) -> Shapes:
     """The arrays of what a collector asks of the inference server, and of the answer."""
     dtype = np.float32 if run.normalize_observations else env.dtype
-    return inference_client.shapes(env, run.columns * env.agents, policy.state_size, dtype)
+    return inference_client.shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
 
 
 def outbox(run: Run, store: Store, env: Environment, policy: Network, actor: int) -> RolloutRing | Inserter:
@@ -310,7 +215,7 @@ def outbox(run: Run, store: Store, env: Environment, policy: Network, actor: int
     return Inserter(run, memory, actor, {name: aligned(*form) for name, form in arrays.items()})
 
 
-def feed(context: WorkerContext, store: Store, env: Environment, policy: Network) -> RolloutQueue | ReplayBatches:
+def feed(context: WorkerContext, store: Store, env: Described, policy: Network) -> RolloutQueue | ReplayBatches:
     """The learner's end of all rings, or of replay."""
     run, index, incarnation = context.run, context.index, context.incarnation
     rng = np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, index, incarnation)))
@@ -319,7 +224,7 @@ def feed(context: WorkerContext, store: Store, env: Environment, policy: Network
         sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
         shown: Demonstrations | None = None
         if run.replay.demonstrations:
-            decoder, hyper = env.decoder, run.algo  # type: ignore[attr-defined]
+            decoder, hyper = describe(env).decoder, run.algo
             file = context.home / demonstrations.FILE
             shown = Demonstrations(file, decoder, run.replay.demonstrated, run.n_step, hyper.gamma, run.reward_scale)
         return ReplayBatches(
@@ -328,7 +233,7 @@ def feed(context: WorkerContext, store: Store, env: Environment, policy: Network
     return RolloutQueue(run, store, *rollout_shapes(run, env, policy), env.shape, moment_sizes(run, env), rng)
 
 
-def hindsight(run: Run, env: Environment, memory: ReplayBuffer) -> Hindsight | None:
+def hindsight(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None:
     """What gives experience other goals, where the run asks for it and the environment has any."""
     kind = run.replay.hindsight
     if kind == "none":
@@ -356,7 +261,7 @@ def hindsight(run: Run, env: Environment, memory: ReplayBuffer) -> Hindsight | N
     return Hindsight(memory, goals, *options)
 
 
-def hindsight_rollouts(run: Run, env: Environment) -> HindsightRollouts | None:
+def hindsight_rollouts(run: Run, env: Described) -> HindsightRollouts | None:
     """What adds to rollouts the same with other goals, where the algorithm asks for it.
 
     Raises:
@@ -387,7 +292,7 @@ def compressor(run: Run, worker: int, incarnation: int, size: int) -> compressio
     return compression.make(run.compress, size, seeds(run, Role.COMPRESSION, worker, incarnation))
 
 
-def stepper(run: Run, store: Store, env: Environment) -> Stepper:
+def stepper(run: Run, store: Store, env: Described) -> Stepper:
     """The optimizer over the store's slots."""
     a, sizes = run.algo, moment_sizes(run, env)
     return Stepper(
@@ -400,7 +305,7 @@ def weight_decay(run: Run) -> float:
     return float(getattr(run.algo, "weight_decay", 0.0)) if find_algorithm(run.algorithm).critics else 0.0
 
 
-def rule(run: Run, store: Store, env: Environment) -> Any:
+def rule(run: Run, store: Store, env: Described) -> Any:
     """The run's update rule over this handle of the store."""
     algorithm = find_algorithm(run.algorithm)
     rate = partial(algorithm.learning_rate, run.algo, horizon=run.total_steps)

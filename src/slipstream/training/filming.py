@@ -14,6 +14,7 @@ from typing import Any
 from slipstream.store.checkpoint import KeptPolicy
 from slipstream.training.launcher import die_with_parent, inherited
 
+FILMED = "filmed.safetensors"  # the policy of the video that is being made
 PATIENCE = 120.0  # seconds that the end of a run waits for the last video
 
 
@@ -22,8 +23,12 @@ class Filming:
 
     def __init__(self, directory: Path, every: int, steps: int, present: Callable[[], KeptPolicy], warn: Any) -> None:
         self.directory, self.every, self.last, self.present, self.warn = directory, every, steps, present, warn
-        self.policy, self.said = directory / "checkpoints" / "filmed.safetensors", directory / "workers" / "video.txt"
+        self.policy, self.said = directory / "checkpoints" / FILMED, directory / "workers" / "video.txt"
         self.process: subprocess.Popen[bytes] | None = None
+
+    def due(self, steps: int) -> bool:
+        """Whether it is time for a video."""
+        return steps // self.every > self.last // self.every
 
     def look(self, steps: int) -> None:
         """Begin a video if it is time, and see to the end of the one before."""
@@ -32,7 +37,7 @@ class Filming:
                 lines = self.said.read_text(encoding="utf-8", errors="replace").strip().splitlines()
                 self.warn(f"no video: {lines[-1] if lines else f'exit code {self.process.returncode}'}")
             self.process = None
-        if self.process is not None or steps // self.every <= self.last // self.every:
+        if self.process is not None or not self.due(steps):
             return
         self.last = steps
         with suppress(OSError):  # a full disk

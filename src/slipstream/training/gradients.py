@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from time import perf_counter
 from typing import Any
 
@@ -17,13 +19,15 @@ from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.precision import configure
-from slipstream.rollout import Drawn, Environment, Rollout
+from slipstream.rollout import Drawn, Rollout
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.training import factory, lower_level
 from slipstream.training.exploration.rnd import Distillation
 from slipstream.training.policy_copy import PolicyCopy
 from slipstream.training.worker_context import WorkerContext, arrays_of
+
+GENERATOR = threading.Lock()  # torch has one for all threads
 
 
 class Gradients:
@@ -33,7 +37,7 @@ class Gradients:
     `left` says how many are still to come.
     """
 
-    def __init__(self, context: WorkerContext, policy: PolicyCopy, env: Environment) -> None:
+    def __init__(self, context: WorkerContext, policy: PolicyCopy, env: factory.Described) -> None:
         run = context.run
         self.hindsight = factory.hindsight_rollouts(run, env)
         self.context, self.policy = context, policy
@@ -126,7 +130,9 @@ class Gradients:
         gradient.fill(0)
         if not rows:
             return True  # nothing but resets: a gradient of 0
-        terms = self.learning.differentiate(self.batch, self.policy.snapshot.steps, self._share())
+        snapshot = self.policy.snapshot
+        with self.learning.training_mode(context.index, snapshot.version):
+            terms = self.learning.differentiate(self.batch, snapshot.steps, self._share())
         gradient[self.learned :] = 0  # what is frozen
         norm = math.sqrt(np.dot(gradient, gradient))
         self.loss, self.norm = terms["loss"], norm
@@ -190,6 +196,7 @@ class Learning:
         first = self.networks[0]
         self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
         self.novelty: Any = getattr(first, "novelty", None)  # what tells what is new, if anything does
+        self.own_torsos = [p for p in (first.each if isinstance(first, MultiPolicy) else [first]) if p.own_torso]
         self.each: list[Any] = [self.networks]
         if self.team is not None:
             members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
@@ -218,6 +225,22 @@ class Learning:
                 return critics_backprop.derivative_of(network, learns, sparse_backprop.SparseLayers)
             return critics_backprop.derivative_of(network, learns)
         return None if self.run.split.threads > 1 else derivative_of(network)  # NumPy has one thread
+
+    def training_mode(self, *key: int) -> AbstractContextManager[None]:
+        """While a gradient is computed, a user's torso is in `train()` mode; `key` seeds its dropout."""
+        return self._training(key) if self.own_torsos else nullcontext()
+
+    @contextmanager
+    def _training(self, key: tuple[int, ...]) -> Iterator[None]:
+        with GENERATOR, torch.random.fork_rng(devices=[]):
+            torch.default_generator.manual_seed(int(np.random.SeedSequence([self.run.seed, *key]).generate_state(1)[0]))
+            try:
+                for policy in self.own_torsos:
+                    policy.learning(True)
+                yield
+            finally:
+                for policy in self.own_torsos:
+                    policy.learning(False)
 
     def network(self) -> Network:
         """The network that learns, with the weights as they are now."""

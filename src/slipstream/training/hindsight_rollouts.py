@@ -35,7 +35,7 @@ class HindsightRollouts:
                 ("starts", 1), ("bootstrap", 1), ("has_bootstrap", 1), ("state", 0), ("log_prob", 1),
             )
         }  # fmt: skip
-        for name in ("mask", "again"):
+        for name in ("mask", "again", "kept_info"):
             if (found := getattr(rollout, name)) is not None:
                 joined[name] = np.concatenate([found] * len(each), axis=1)
         return replace(rollout, **joined, mask_after=None, samples=int(joined["valid"].sum()))
@@ -61,8 +61,9 @@ class HindsightRollouts:
         for t in range(1, T):  # what was seen last belongs to the episode before
             wanted[t] = np.where((~r.valid[t] & r.valid[t - 1])[:, None], wanted[t - 1], wanted[t])
         flat = reached[1:].reshape(T * B, -1), wanted[:T].reshape(T * B, -1)
-        reward = self.scale * self.goals.rewards(*flat).reshape(T, B)
-        found = self.goals.ends(*flat)
+        info = None if r.kept_info is None else r.kept_info.reshape(T * B, -1)
+        reward = self.scale * self.goals.rewards(*flat, info).reshape(T, B)
+        found = self.goals.ends(*flat, info)
         terminated = r.terminated if found is None else found.reshape(T, B)
         for t in range(1, T):  # nothing is to be learned after the goal
             same = first[t] == first[t - 1]

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from slipstream.errors import ConfigError, nearest
+from slipstream.training.environment import indices
 
 if TYPE_CHECKING:
-    from slipstream.training.evaluation import Policy
+    from slipstream.training.policy import Policy
     from slipstream.training.session import Session
 
 EVENTS = ("on_update", "on_episode", "on_evaluation", "on_checkpoint")
@@ -82,9 +83,11 @@ class Progress:
 
     def policy(self) -> Policy:
         """The policy as it is now, to act with. Its first use in a process imports torch."""
-        from slipstream.training.evaluation import Policy
+        from slipstream.training.policy import Policy
 
-        return Policy(self.session.options, self.session.given, self.session.present_policy())
+        run, given = self.session.options, self.session.given
+        given = replace(given, first_index=given.first_index + indices(run)["end"])  # the run's environments are open
+        return Policy(run, given, self.session.present_policy())
 
     def stop(self, why: str = "a hook asked for it") -> None:
         """End the run as if it had reached its goal: with a checkpoint, and a result."""

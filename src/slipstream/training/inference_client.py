@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.nets.acting import Forward
-from slipstream.rollout import Array, Environment, Shapes
+from slipstream.rollout import Array, Form, Shapes
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import LINE, Snapshot, as_memoryview
 from slipstream.store.messages import Tally
@@ -21,7 +21,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.rollout_queue import arrays_at, slot_bytes
 
 
-def shapes(env: Environment, rows: int, state: int, dtype: Any) -> Shapes:
+def shapes(env: Form, rows: int, state: int, dtype: Any) -> Shapes:
     """The arrays of a question, `obs`, `before` and `starts`, and of its answer, `params` and `after`."""
     f, outputs = np.dtype(np.float32), env.head.parameters
     return {

@@ -24,8 +24,8 @@ from slipstream.store.parameters import Store
 from slipstream.store.timing import file_of
 from slipstream.store.wakeup import LONGEST
 from slipstream.training import factory
+from slipstream.training.environment import description_of
 from slipstream.training.inference_client import Mailbox
-from slipstream.training.seeding import Role, seeds
 from slipstream.watch.log import Log
 
 Questions = list[tuple[Mailbox, int]]
@@ -96,12 +96,11 @@ class Desk:
 
 def desk(run: Run, given: Given, store: Store) -> Desk:
     """The server's parts."""
-    env = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
+    env = description_of(run, given)
     policy = factory.policy_for(run, given, env)
     weights, _ = flatten(policy, locked(run.device))
     snapshot = Snapshot(weights, store.layout.moments)
     arrays = factory.question(run, env, policy)
-    env.close()
     boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]
     return Desk(run, store, boxes, arrays, snapshot, policy)
 

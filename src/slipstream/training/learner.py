@@ -6,18 +6,22 @@ All it needs is in the store, the rings and replay: it may be killed at any mome
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from time import perf_counter
 from typing import Any
 
 import torch
 
+from slipstream.envs import instances
 from slipstream.envs.snapshot import generator_from, generator_state
+from slipstream.rollout import Environment
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
 from slipstream.training import factory
+from slipstream.training.environment import description_of, indices
 from slipstream.training.gradients import Gradients
 from slipstream.training.policy_copy import PolicyCopy
 from slipstream.training.replay_buffer.batches import ReplayBatches
@@ -31,16 +35,15 @@ class Learner:
     """Gradients of what others have done: of rollouts as they come, or of batches from replay."""
 
     def __init__(self, context: WorkerContext, store: Store) -> None:
-        run, given, index, incarnation = context.run, context.given, context.index, context.incarnation
+        run, given = context.run, context.given
         self.context = context
-        self.env = factory.environment(run, given, 1, seeds(run, Role.ENVIRONMENT, index, incarnation))
+        self.env: factory.Described = description_of(run, given)
+        self.opened: Environment | None = None
+        if factory.relabels(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
+            self.env = self.opened = _for_rewards(context)
         self.policy = PolicyCopy(run, given, self.env, learns=True)
         self.source: RolloutQueue | ReplayBatches = factory.feed(context, store, self.env, self.policy.network)
         self.gradients = Gradients(context, self.policy, self.env)
-        with_goals = self.source.hindsight if isinstance(self.source, ReplayBatches) else self.gradients.hindsight
-        self.asks = with_goals is not None  # what goals are worth
-        if not self.asks:
-            self.env.close()  # only its form is asked for
 
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:
         """The next gradient, with the rollouts that are done with and those to be recorded; None if stopped."""
@@ -85,8 +88,18 @@ class Learner:
 
     def close(self) -> None:
         """Release what its environment holds, if that is still open."""
-        if self.asks:
-            self.env.close()
+        if self.opened is not None and not self.context.given.reward_model:
+            self.opened.close()
+
+
+def _for_rewards(context: WorkerContext) -> Environment:
+    """An environment that is never stepped; where it exists once, a closed copy of it."""
+    run, given, index = context.run, context.given, context.index
+    if given.reward_model:
+        given = replace(given, env=lambda **_: instances.copy_of(context.given.reward_model))
+    first = indices(run)["learners"] + index - run.worker_count
+    sequence = seeds(run, Role.ENVIRONMENT, index, context.incarnation)
+    return factory.environment(replace(run, time_limit=0), given, 1, sequence, training=True, first=first)
 
 
 def learn(learner: Learner, store: Store, directory: Path) -> None:

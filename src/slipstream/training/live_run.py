@@ -19,12 +19,13 @@ from slipstream.training.session import Result, Session
 from slipstream.training.train import Hook, begin, finish
 
 if TYPE_CHECKING:
-    from slipstream.training.evaluation import Policy
+    from slipstream.training.policy import Policy
 
 
 def start(
-    env: str | Callable[..., Any] | None = None,
+    env: Any = None,
     *,
+    preset: bool = True,
     run: str | os.PathLike[str] | None = None,
     torso: Callable[..., Any] | None = None,
     show: str = "auto",
@@ -46,7 +47,7 @@ def start(
     called = Hooks(
         hooks, on_update=on_update, on_episode=on_episode, on_evaluation=on_evaluation, on_checkpoint=on_checkpoint
     )
-    session = begin(env, run, torso, show, options, None, called, settings)
+    session = begin(env, run, torso, show, options, None, called, settings, preset)
     if not isinstance(session, Session):
         raise ConfigError("population: a run in the background is one; use ss.train")
     return LiveRun(session)
@@ -151,7 +152,7 @@ class LiveRun:
         """The policy as it is now; after the end, that of the last checkpoint."""
         if self.running:
             return self._progress.policy()
-        from slipstream.training.evaluation import load
+        from slipstream.training.policy import load
 
         return load(self if self._result is None else self._result)
 

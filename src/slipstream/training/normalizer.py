@@ -11,7 +11,14 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.store.running_stats import Vector, mean_and_scale, stats_of, stats_size
+from slipstream.store.running_stats import (
+    Vector,
+    invariant_mean_and_scale,
+    mean_and_scale,
+    merge,
+    stats_of,
+    stats_size,
+)
 from slipstream.training.exploration.counts import Counts
 from slipstream.training.exploration.rnd import Distillation
 
@@ -29,11 +36,15 @@ class Normalizer:
     def __init__(
         self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, epsilon: float = 0.0,
         alike: tuple[slice, slice] | None = None, novelty: Counts | Distillation | None = None,
+        *, invariant: bool = False,
     ) -> None:  # fmt: skip
         """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
 
-        `novelty`: what is known of what is new comes and goes with the statistics.
+        `novelty`: what is known of what is new comes and goes with the statistics. `invariant`: see
+        `Run.unit_invariant`.
         """
+        self.invariant = invariant
+        self.mean_and_scale = invariant_mean_and_scale if invariant else mean_and_scale
         self.epsilon, self.alike, self.novelty = epsilon, alike, novelty
         self.features = int(np.prod(shape))
         self.obs, self.reward, self.gamma = obs, reward, gamma
@@ -43,17 +54,42 @@ class Normalizer:
         self.mean: Array = np.zeros(shape, np.float32)
         self.scale: Array = np.ones(shape, np.float32)
         self.reward_scale = 1.0
+        self.pulled: Vector = np.zeros(self.statistics)
 
     def use(self, pulled: Array) -> None:
         """Normalize with these moments from now on."""
+        self.pulled[:] = pulled[: self.statistics]
         if self.obs:
-            mean, scale = mean_and_scale(pulled[: self.obs_size])
-            self.mean[:] = mean.reshape(self.mean.shape)
-            self.scale[:] = scale.reshape(self.scale.shape)
+            self._use_observations(pulled[: self.obs_size])
         if self.reward:
-            self.reward_scale = float(mean_and_scale(pulled[self.obs_size : self.statistics])[1][0])
+            self._use_returns(pulled[self.obs_size : self.statistics])
         if self.novelty is not None:
             self.novelty.use(pulled[self.statistics :])
+
+    def _use_observations(self, moments: Vector) -> None:
+        mean, scale = self.mean_and_scale(moments)
+        self.mean[:] = mean.reshape(self.mean.shape)
+        self.scale[:] = scale.reshape(self.scale.shape)
+
+    def _use_returns(self, moments: Vector) -> None:
+        (mean,), (scale,) = self.mean_and_scale(moments)
+        if self.invariant and mean:  # returns that hardly vary still have a size
+            scale = min(scale or np.inf, CLIP / abs(mean))
+        self.reward_scale = float(scale)
+
+    def include(self, gathered: Array) -> bool:
+        """Add a rollout's own moments before it is normalized; True if its observations need normalizing again.
+
+        Otherwise the first rollout, and the first sparse reward, would be learned from in the environment's units.
+        """
+        first = self.obs and not self.pulled[0]
+        if first:
+            self._use_observations(gathered[: self.obs_size])
+        if self.reward:
+            returns = self.pulled[self.obs_size :].copy()
+            merge(returns, gathered[self.obs_size : self.statistics])
+            self._use_returns(returns)
+        return first
 
     def observations(self, raw: Array, out: Array, columns: Array | None = None) -> None:
         """Write normalized `raw [B, *shape]` to `out`. (`columns` is for many networks, see `Normalizers`.)"""
@@ -74,8 +110,6 @@ class Normalizer:
             parts.append(self.adjusted(stats_of(raw[:-1].reshape(-1, self.features))))
         if self.reward:
             parts.append(of_returns(reward, valid, ended, discounted, self.gamma))
-        if self.novelty is not None:
-            parts.append(self.novelty.gather())
         return np.concatenate(parts) if parts else np.zeros(0)
 
     def adjusted(self, stats: Vector) -> Vector:
@@ -112,21 +146,30 @@ class Normalizers:
 
     def __init__(
         self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, network: Array, epsilon: float = 0.0,
-        last_frozen: bool = False,
+        last_frozen: bool = False, *, invariant: bool = False,
     ) -> None:  # fmt: skip
         """`network`: the number of each agent's, `[agents]`; `last_frozen`: what the last observes is not gathered."""
         self.network, count = network, int(network.max()) + 1
-        self.each = [Normalizer(shape, obs, reward, gamma, epsilon) for _ in range(count)]
+        self.each = [Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant) for _ in range(count)]
+        self.invariant = invariant
         self.obs, self.reward, self.gamma, self.last_frozen = obs, reward, gamma, last_frozen
         self.obs_size = count * self.each[0].obs_size
         self.size = count * self.each[0].size
 
     def use(self, pulled: Array) -> None:
         """Normalize with these moments from now on."""
-        obs, reward = np.split(pulled, [self.obs_size])
-        for g, one in enumerate(self.each):
-            parts = (part.reshape(len(self.each), -1)[g] for part in (obs, reward))
-            one.use(np.concatenate([*parts]))
+        for one, own in zip(self.each, self._apart(pulled), strict=True):
+            one.use(own)
+
+    def include(self, gathered: Array) -> bool:
+        """As `Normalizer.include`, for each network."""
+        first = [one.include(own) for one, own in zip(self.each, self._apart(gathered), strict=True)]
+        return any(first)
+
+    def _apart(self, moments: Array) -> list[Array]:
+        """The moments of each network."""
+        obs, reward = (part.reshape(len(self.each), -1) for part in np.split(moments, [self.obs_size]))
+        return [np.concatenate(pair) for pair in zip(obs, reward, strict=True)]
 
     def _mine(self, columns: Array) -> list[Array]:
         """Places among `columns` of those of each network."""

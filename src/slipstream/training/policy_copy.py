@@ -6,7 +6,6 @@ from slipstream.config.run import Given, Run
 from slipstream.nets.device import locked
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten
-from slipstream.rollout import Environment
 from slipstream.store.layout import Snapshot
 from slipstream.training import factory
 
@@ -14,7 +13,7 @@ from slipstream.training import factory
 class PolicyCopy:
     """What a pull fills: `snapshot.weights` is the memory that `network` computes with."""
 
-    def __init__(self, run: Run, given: Given, env: Environment, learns: bool) -> None:
+    def __init__(self, run: Run, given: Given, env: factory.Described, learns: bool) -> None:
         """`learns`: gradients are made too, with a target network where the algorithm has one."""
         self.network = factory.policy_for(run, given, env)
         weights, self.gradient = flatten(self.network, learns and locked(run.device))

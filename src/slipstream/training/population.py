@@ -31,9 +31,11 @@ from slipstream.config.search_ranges import changeable
 from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import checkpoint
+from slipstream.training.environment import indices
 from slipstream.training.given import write_given
 from slipstream.training.hooks import Hooks, Progress
-from slipstream.training.session import Result, Session, claim
+from slipstream.training.run_lock import claim
+from slipstream.training.session import Result, Session
 from slipstream.training.stop_signals import stop_signals
 from slipstream.training.train import finish, go_on
 from slipstream.watch import terminal
@@ -160,11 +162,13 @@ class Population:
         hooks = Hooks(on_update=on_update, on_episode=lambda _, episode: returns.append(episode.total_reward))
         for event, functions in self.hooks.of.items():
             hooks.of[event] += functions
+        first = life["member"] * indices(self.options(life))["end"]  # members train at the same time
+        given = dataclasses.replace(self.given, first_index=first)
         if checkpoint.found(place):
             if checkpoint.newest(place).state["steps"] >= bound:  # done before the population was interrupted
                 self.results[life["member"]], life["new"] = _left(place, self.given)
                 return
-            session = go_on(place, self.given, {"total_steps": self.base.total_steps}, "none", None, hooks)
+            session = go_on(place, given, {"total_steps": self.base.total_steps}, "none", None, hooks)
             new = not (place / "metrics.jsonl").exists()
             if new and session.loaded is not None:  # with its parent's episodes and chances it would play as that does
                 kept = session.loaded.workers.items()
@@ -173,8 +177,8 @@ class Population:
             shutil.rmtree(place, ignore_errors=True)  # cut off before its first checkpoint
             place.mkdir(parents=True)
             save_config(self.options(life), place / "config.yaml")
-            write_given(place, self.given)
-            session = Session(self.options(life), self.given, place, "none", None, hooks)
+            write_given(place, self.given, self.base)
+            session = Session(self.options(life), given, place, "none", None, hooks)
         try:
             result = finish(session)
         except RunFailed as e:  # with options that are too bad to go on with
@@ -219,7 +223,7 @@ class Population:
             for name in ("summary.json", SLICE):  # all there is of it, should it have gone beyond the next comparison
                 shutil.copy(self.place(strong) / name, place / name)
             save_config(self.options(life), place / "config.yaml")
-            write_given(place, self.given)
+            write_given(place, self.given, self.base)
             self.lives.append(life)
             changed = ", ".join(
                 f"{n.rpartition('.')[2]} {v:.3g}" if isinstance(v, float) else f"{n.rpartition('.')[2]} {v}"

@@ -45,6 +45,14 @@ def prepare(
         )
     file = directory / "workers" / "layout.part"
     pool.start(0, describe, run, given, file)
+    wait_for(pool, directory, run.limits.hang_seconds, asked)
+    found = checkpoint.read_part(file)
+    file.unlink()
+    return found
+
+
+def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, asked: Callable[[], str | None]) -> None:
+    """Wait for job 0 of a pool, which makes the environment, for `seconds` after its start; raises as `prepare`."""
     begun = None
     while not (ended := pool.ended()):
         time.sleep(POLL)
@@ -52,18 +60,15 @@ def prepare(
             raise Interrupted(f"stopped by {why} before training began")
         if begun is None and pool.begun(0):
             begun = time.monotonic()
-        if begun is not None and time.monotonic() - begun > run.limits.hang_seconds:
+        if begun is not None and time.monotonic() - begun > seconds:
             pool.dump(0)
             time.sleep(0.1)  # for the dump
             raise RunFailed(
-                f"environment and network were not made in {run.limits.hang_seconds} s "
+                f"environment and network were not made in {seconds} s "
                 f"(limits.hang_seconds); where it hangs:\n{_printed(directory)}"
             )
     if ended[0].code != 0:
         raise _error(ended[0].code, directory, pool.error(0))
-    found = checkpoint.read_part(file)
-    file.unlink()
-    return found
 
 
 def _error(code: int, directory: Path, left: Path) -> SlipstreamError:

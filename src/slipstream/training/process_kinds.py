@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from slipstream.config.run import Run
 from slipstream.store import checkpoint
 
@@ -16,13 +18,18 @@ LOW = 10  # how much lower the priority of evaluations is: beside busy workers t
 
 def describe(run: Run, given: Any, file: Path) -> None:
     """In a worker process: what the store must hold, and the first weights."""
-    from slipstream.training import store_contents
+    from slipstream.envs.description import Description
+    from slipstream.training import factory, store_contents
 
     layout, weights, parts = store_contents.layout(run, given, file.parents[1])
     first: checkpoint.Arrays = {
         "weights": weights,
         "moments": store_contents.first_moments(run, parts, file.parents[1]),
     }
+    described = Description.from_dict(parts["environment"]) if run.exclusive and run.has_learner else None
+    if described is not None and factory.relabels(run) and (described.relabels or run.hierarchy.every):
+        model = store_contents.reward_model(run, dataclasses.replace(given, description=described))
+        first["reward_model"] = np.frombuffer(model, np.uint8)
     checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts}, first)
 
 
@@ -72,9 +79,13 @@ def evaluate(run: Run, given: Any, policy: Path, into: Path) -> None:
         with suppress(OSError):
             os.nice(LOW)
 
-    from slipstream.training.evaluation import Policy, measure
+    from slipstream.training.environment import indices
+    from slipstream.training.evaluation import measure
+    from slipstream.training.policy import Policy
 
-    found = measure(Policy(run, given, checkpoint.read_policy(policy)), run, run.evaluate_episodes)
+    given = dataclasses.replace(given, first_index=given.first_index + indices(run)["evaluation"])
+    options = dataclasses.replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    found = measure(Policy(run, given, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
     checkpoint.write_file(into, json.dumps(found.to_dict()).encode())
 
 

@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any, cast
 import numpy as np
 
 from slipstream.config.checks import check_resumed, check_run
-from slipstream.config.files import FORMAT, run_from_dict, run_to_dict
-from slipstream.config.machine import one_thread
+from slipstream.config.files import FORMAT, run_from_dict, run_to_dict, save_config
+from slipstream.config.machine import one_thread, this_machine
 from slipstream.config.registry import find_algorithm, short_name
 from slipstream.config.run import Given, Run
 from slipstream.config.values import nested
+from slipstream.envs import description, fingerprint
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import checkpoint, parameters, recording
 from slipstream.store.checkpoint import KeptPolicy
@@ -26,14 +27,17 @@ from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Snapshot, Word, layout_from
 from slipstream.store.parameters import Store
 from slipstream.training.checkpointing import Checkpointing
+from slipstream.training.configure import Configuration
 from slipstream.training.evaluator import Evaluator
 from slipstream.training.filming import Filming
+from slipstream.training.given import places, write_given
 from slipstream.training.hooks import Episode, HookRaised, Hooks, Progress
 from slipstream.training.launcher import Launcher
 from slipstream.training.preparing import prepare
 from slipstream.training.process_kinds import KINDS
 from slipstream.training.process_pool import ProcessPool, ThreadPool
 from slipstream.training.replay_buffer.buffer import refill
+from slipstream.training.run_lock import claim
 from slipstream.training.self_play.pool import Pool
 from slipstream.training.stop_signals import stop_signals
 from slipstream.training.supervisor import Supervisor
@@ -41,6 +45,7 @@ from slipstream.watch import terminal
 from slipstream.watch.health import Health
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
+from slipstream.watch.random_play import StillRandom
 from slipstream.watch.usage import Usage
 from slipstream.watch.writer import Writer
 
@@ -83,6 +88,11 @@ class Session:
         self.loaded: checkpoint.Loaded | None = None
         self.states: dict[int, Path] = {}  # what each process goes on from
         self.changes: list[str] = []
+        self.configuration = Configuration(run)  # how a new run came by its options
+        self.new: bool | None = None  # of a new run: whether it has made its directory
+        self.has_stepped = False
+        self.before: Session | None = None  # the segment that this one continues in the same call
+        self.other_environment = False
         self.hooks, self.progress = hooks or Hooks(), Progress(self)
         self.told = 0  # version that hooks have seen
         self.enough: str | None = None  # why the run has reached its end before its last step
@@ -130,6 +140,7 @@ class Session:
         finally:
             if hasattr(self, "store"):
                 self.store.control[Word.STOP] = 1
+                self.has_stepped = self._has_stepped()
             pool.close(keep=True)
             if self.filming is not None:
                 self.filming.close(hurry=self.asked is not None)
@@ -144,6 +155,10 @@ class Session:
             self.log.close()
             fcntl.flock(self.claim, fcntl.LOCK_UN)
             os.close(self.claim)
+
+    def _has_stepped(self) -> bool:
+        """Whether anything was collected, or kept for debugging."""
+        return bool(self.store.progress()[1] or self.store.rows[:, Counter.ROLLOUTS].any())
 
     @property
     def asked(self) -> str | None:
@@ -163,9 +178,14 @@ class Session:
 
     def _build(self) -> None:
         """Lay out the store for environment and network."""
+        self.given = dataclasses.replace(self.given, description=None, reward_model=b"")
         values, arrays = prepare(self.options, self.given, self.directory, self.pool, lambda: self.asked)
         layout = layout_from(values["layout"])
         self.parts = values["parts"]
+        model = arrays["reward_model"].tobytes() if "reward_model" in arrays else b""
+        self.given = dataclasses.replace(self.given, description=description.stored(self.parts), reward_model=model)
+        if self.loaded is not None:
+            self._compare_environments(self.loaded.state.get("parts", {}))
         if self.cluster is not None:
             self.cluster.parts = self.parts
         self.segments = parameters.create(
@@ -178,7 +198,39 @@ class Session:
             self.loaded.publish(self.store)
             self.states = self.loaded.states(self.options.worker_count)
             self._remember()
+            save_config(self.options, self.directory / "config.yaml")  # only now: these options work
+            write_given(self.directory, self.given, self.options)
         self._record()
+
+    def _compare_environments(self, before: dict[str, Any]) -> None:
+        """Note whether a resumed run has another environment than its checkpoint had.
+
+        Raises:
+            ConfigError: the policy cannot act in it.
+        """
+        was, now = description.stored(before), self.given.description
+        if was is not None and now is not None and not was.fits(now):
+            raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
+        self.other_environment = any(c.startswith(("env_kwargs:", "evaluate_env_kwargs:")) for c in self.changes)
+        if self.before is not None or self.other_environment:
+            return
+        replaced = "env" in places(self.given) and not (self.directory / "given.json").exists()
+        unknown = replaced and not before.get("fingerprint")
+        self.other_environment = unknown or fingerprint.differ(before.get("fingerprint"), self.parts["fingerprint"])
+        if self.other_environment:
+            name = places(self.given).get("env", {}).get("defined", self.options.env)
+            self.changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
+
+    def _start_again(self, steps: int) -> None:
+        """Returns in another environment cannot be compared: the best policy so far is kept under another name."""
+        best = self.directory / "checkpoints" / checkpoint.BEST
+        kept = best.with_name(f"{checkpoint.BEST}-until-{steps}")
+        text = "the environment has changed: mean return, targets and the best evaluation start again"
+        if best.exists() and not kept.exists():
+            best.rename(kept)
+            text += f"; the best policy so far is {kept}"
+        self.view.say(text)
+        self.log("info", text)
 
     def _remember(self) -> None:
         """Put the learner's replay back, where the checkpoint has it."""
@@ -200,7 +252,7 @@ class Session:
         parts = [p for p in parts if p["entry"] <= entries]
         parts.append({
             "entry": entries, "config": run_to_dict(self.options), "parts": self.parts,
-            "callables": [n for n in ("env", "torso") if getattr(self.given, n) is not None],
+            "callables": list(places(self.given)), "given": places(self.given), "machine": this_machine(),
         })  # fmt: skip
         if self.loaded is not None and self.options.recorded:
             own = self.store.layout.replicas or "optimizer.replicas" in self.loaded.arrays
@@ -245,10 +297,14 @@ class Session:
         who = f"{run.workers} actors" if run.has_learner else f"{run.update}, {run.workers} workers"
         title = f"{run.env}  {short_name(run.algorithm)}, {who} x {run.copies} copies"
         self.view = terminal.view(self.show_mode, title, run.total_steps, self.notebook)
-        self.view.say(f"run {directory}")
-        for said in self.parts["said"]:
+        quiet = self.before is not None and not self.changes  # it has only taken turns with an evaluation
+        if not quiet:
+            self.view.say(f"run {directory}")
+        for said in [*self.configuration.reasons, *self.parts["said"]] if not quiet else ():
             self.view.say(said)
             self.log("info", said)
+        for warning in self.configuration.warnings:
+            self._warn(warning)
         for change in self.changes:
             self.view.say(f"changed: {change}")
             self.log("info", f"changed: {change}")
@@ -257,7 +313,10 @@ class Session:
             self.log("warning", f"passed over a damaged checkpoint: {why}")
             path.rename(path.with_name(f"damaged-{path.name}"))  # else it would count as the newest again
         if self.loaded is not None:
-            self.view.say(f"resuming at step {self.loaded.state['steps']:,} from {self.loaded.path}")
+            if self.other_environment:
+                self._start_again(self.loaded.state["steps"])
+            if not quiet:
+                self.view.say(f"resuming at step {self.loaded.state['steps']:,} from {self.loaded.path}")
             self.log("info", f"resuming at step {self.loaded.state['steps']}", checkpoint=str(self.loaded.path))
         if run.update_rule.in_place:
             self.view.say(
@@ -269,6 +328,13 @@ class Session:
             self.evaluator = Evaluator(
                 run, given, directory, self.supervisor, self.present_policy, self.view.say, self.log
             )
+            if self.before is not None and self.before.evaluator is not None and not self.other_environment:
+                self.evaluator.worse = self.before.evaluator.worse
+        self.still_random = StillRandom(run, self.configuration.random_returns)
+        if self.before is not None and not self.other_environment:
+            self.still_random = self.before.still_random
+        elif self.loaded is not None or self.parts["environment"]["two_players"]:
+            self.still_random.over = True  # there is no random play to compare with
         if run.watch.video_every:
             steps = self.store.progress()[1]
             self.filming = Filming(directory, run.watch.video_every, steps, self.present_policy, self._warn)
@@ -280,7 +346,10 @@ class Session:
     def _go_on(self, state: dict[str, Any]) -> None:
         """Take over the episodes of the stretch before; a target reached then does not stop this one."""
         e = self.meter.episodes
-        e.count, e.solved_at = state["episodes"], state["solved_at"]
+        e.count = state["episodes"]
+        if self.other_environment:
+            return
+        e.solved_at = state["solved_at"]
         e.returns.extend(state["returns"][-e.window :])
         e.lengths.extend(state["lengths"][-e.window :])
         if e.solved_at is not None:
@@ -293,19 +362,29 @@ class Session:
         supervisor, episodes = self.supervisor, self.meter.episodes
         failure: RunFailed | ConfigError | None = None
         raised: BaseException | None = None
+        taking_turns = False
         try:
             while supervisor.busy:
                 time.sleep(POLL)
                 supervisor.tick()
                 episodes.look(self.store, self.target)
                 self._watch()
-                self._evaluate()
-                if self.filming is not None:
-                    self.filming.look(self.store.progress()[1])
+                steps = self.store.progress()[1]
+                if warning := self.still_random.poll(steps, episodes.returns, episodes.count):
+                    self.view.say(f"no progress: {warning}")
+                    self.log("warning", warning, alarm="no progress")
+                turn = self.options.exclusive and any(s and s.due(steps) for s in (self.evaluator, self.filming))
+                if not self.options.exclusive:
+                    self._evaluate()
+                    if self.filming is not None:
+                        self.filming.look(steps)
                 self._tell()
                 solved = self.target is not None and episodes.solved_at is not None
                 self.enough = self.progress.ending or self.enough
                 if self.asked or self.enough or solved or self._time_is_up():
+                    break
+                if turn:  # the only environment is closed, evaluated and opened again
+                    taking_turns = True
                     break
         except (RunFailed, ConfigError) as e:
             failure = e
@@ -316,12 +395,14 @@ class Session:
         episodes.look(self.store, self.target)
         if self.versions is not None:
             self.versions.take(episodes.against)
+        if failure is not None and self.new is not None and not self._has_stepped():
+            raise failure
         saved = self.checkpointing.save(patience=1.0 if self.asked else 3.0 if failure else 60.0)
         self.ended = time.perf_counter()
         measured = self._measure()
         try:
             if failure is None and raised is None:
-                self._evaluate_last()
+                self._take_turn() if taking_turns else self._evaluate_last()
                 self._tell(saved)
         except HookRaised as e:
             raised = e.__cause__
@@ -365,6 +446,7 @@ class Session:
         self.store.read(snapshot)
         version, steps = self.store.progress() if layout.in_place else (snapshot.version, snapshot.steps)
         state = {"format": FORMAT, "config": run_to_dict(self.options), "steps": steps, "version": version}
+        state["parts"] = {"environment": self.parts["environment"]}
         return KeptPolicy(self.directory, state, {"weights": snapshot.weights, "moments": snapshot.moments})
 
     def change(self, settings: dict[str, Any]) -> None:
@@ -407,9 +489,20 @@ class Session:
             self.hooks.call("on_evaluation", self.progress, found)
             self.enough = self.enough or evaluator.enough() or None
 
-    def _evaluate_last(self) -> None:
+    def _take_turn(self) -> None:
+        """With the workers stopped, evaluate and film as is due; then have the run continue unless it is over."""
+        steps = self.store.progress()[1]
+        over = steps >= self.options.total_steps
+        if over or (self.evaluator is not None and self.evaluator.due(steps)):
+            self._evaluate_last(announce=over)
+        if self.filming is not None and not self.asked:
+            self.filming.look(steps)  # the end of this segment waits for it
+        if not (over or self.enough):
+            self.changed = {}
+
+    def _evaluate_last(self, announce: bool = True) -> None:
         """Measure the last policy, too, unless somebody waits for the end."""
-        steps, begun, told = self.store.progress()[1], time.monotonic(), False
+        steps, begun, told = self.store.progress()[1], time.monotonic(), not announce
         while self.evaluator is not None and self.evaluator.behind(steps) and not self.asked and self.changed is None:
             self.supervisor.tick(replace=False)
             self._evaluate()
@@ -504,22 +597,3 @@ class Session:
             self.directory, steps, version, e.count, e.mean, e.solved_at, seconds,
             cast(float, summary["steps_per_second"]), self.asked, summary, self.given,
         )  # fmt: skip
-
-
-def claim(directory: Path) -> int:
-    """Hold a run directory until the descriptor returned is unlocked: two processes in one would spoil it.
-
-    Raises:
-        ConfigError: another process holds it.
-    """
-    fd = os.open(directory / ".lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        owner = os.read(fd, 32).decode().strip()
-        os.close(fd)
-        raise ConfigError(f"{directory}: process {owner} trains in it; stop that first") from None
-    with suppress(OSError):  # a full disk
-        os.ftruncate(fd, 0)
-        os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
-    return fd

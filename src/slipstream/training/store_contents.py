@@ -5,8 +5,9 @@ Environment and network are made once for it, and so are options refused that do
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -15,9 +16,14 @@ from numpy.typing import NDArray
 
 from slipstream.config.checks import unused
 from slipstream.config.run import Given, Run
+from slipstream.envs import description, instances, registry
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import program
-from slipstream.envs.goals import has_goals
+from slipstream.envs.copies import Copies
+from slipstream.envs.fingerprint import fingerprint
+from slipstream.envs.goals import REACHED, WANTED, GoalFunction, goals_of, info_needed, outermost
+from slipstream.envs.hierarchy import Levels
+from slipstream.envs.infos import KeptInfo
 from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.spaces import is_image, leaves
 from slipstream.errors import ConfigError
@@ -42,7 +48,13 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
     `directory` is the run's, where it keeps its demonstrations.
     """
     device.there(run.device)
-    env = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)
+    with closing(factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
+        return _layout(run, given, env, directory)
+
+
+def _layout(
+    run: Run, given: Given, env: Environment, directory: Path | None
+) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
     check_opponents(run, env)
     factory.hindsight_rollouts(run, env)
     policy = factory.policy_for(run, given, env)
@@ -55,15 +67,21 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
         lower_level.put(level, policy, weights, run.hierarchy.lower)
         if directory is not None:
             lower_level.keep(level, directory)
-    goals = has_goals(env) or bool(run.hierarchy.every)
-    parts = {
+    notes = keep_info(run, env)
+    described = description.describe(env)
+    goals = described.goals or bool(run.hierarchy.every)
+    single = getattr(env, "envs", None) if registry.family_of(given.env or run.env).wraps else None
+    parts: dict[str, Any] = {
+        "environment": described.to_dict(),
+        "fingerprint": fingerprint(single[0], callable(given.env)) if single else None,
         "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
         "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
         "parameters": sum(int(np.prod(p.shape)) for p in places),
         "pieces": [[p.name, list(p.shape), p.offset] for p in places],
         "moment_sizes": factory.moment_sizes(run, env),
         "said": [
-            *scaled(run, env),
+            *scaled(run, described),
+            *notes,
             *shortened(run),
             *unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
         ],
@@ -90,7 +108,6 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
             )
         replay = rows, memory_size(row, run.worker_count, rows, sum(factory.moment_sizes(run, env)))
         parts["memory"] = describe(row, stack)
-    env.close()
     replicas = run.worker_count if run.update_rule.replicated else 0
     made = Layout(
         weights=len(weights),
@@ -117,6 +134,48 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
     return made, weights, parts
 
 
+def keep_info(run: Run, env: Environment) -> list[str]:
+    """Have an environment keep the `info` that HER passes to its `compute_reward`; returns what to say about it.
+
+    Raises:
+        ConfigError: it has goals that HER cannot relabel.
+    """
+    if not factory.relabels(run):
+        return []
+    if isinstance(env, Levels) and run.hindsight_info and info_needed(env.level.env):
+        return ["compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"]
+    if isinstance(env, Copies) and goals_of(env) is not None and run.hindsight_info:
+        shapes = info_needed(env.envs[0])
+        env.kept_info = KeptInfo(shapes, env.copies) if shapes else None
+    return []
+
+
+def reward_model(run: Run, given: Given) -> bytes:
+    """A copy of a closed environment for learners to call `compute_reward` on, where the real one exists once.
+
+    Raises:
+        ConfigError: its `compute_reward` needs the open environment.
+    """
+    rows: Any = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
+    with closing(rows):
+        env = rows.level.env if isinstance(rows, Levels) else rows.envs[0]
+        obs, _ = env.reset(seed=0)
+        info = {key: np.zeros(shape) for key, shape in given.description.info.items()}
+        arguments = obs[REACHED], obs[WANTED], info
+        expected = cast(GoalFunction, outermost(env, "compute_reward"))(*arguments)
+    try:
+        data = instances.snapshot(env, hollow=True)
+        if cast(GoalFunction, outermost(instances.copy_of(data), "compute_reward"))(*arguments) == expected:
+            return data
+        why = "it gives another reward"
+    except Exception as e:
+        why = f"{type(e).__name__}: {e}"
+    raise ConfigError(
+        f"hindsight: compute_reward does not work on a closed copy of the environment ({why}), and with workers=1, "
+        "copies=1 no second one is opened. Give exclusive=False, or replay.hindsight none"
+    )
+
+
 def show_first(policy: Network, env: Environment) -> None:
     """Let the convolutions of a policy keep what an episode begins with as their background."""
     each = policy.each if isinstance(policy, MultiPolicy) else [policy]
@@ -134,16 +193,16 @@ def first_moments(run: Run, parts: dict[str, Any], directory: Path | None = None
     return lower_level.moments(lower_level.read(run, directory), sizes) if run.hierarchy.lower else np.zeros(sum(sizes))
 
 
-def scaled(run: Run, env: Environment) -> list[str]:
+def scaled(run: Run, env: description.Description) -> list[str]:
     """What becomes of observations before the network sees them, in words; nothing where they stay as they are."""
-    if getattr(getattr(env, "encoder", None), "parts", None) is not None:
+    if env.images_apart:
         return ["pictures among the observations go through convolutions, the rest through an MLP"]
     if env.dtype == np.uint8:
         return [f"observations {tuple(env.shape)} are bytes: the network sees them divided by 255"]
-    space = getattr(getattr(env, "encoder", None), "space", None)
-    if isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, leaves(space))):
+    space = env.observation_space
+    if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, leaves(space))):
         return ["pictures among the observations are divided by 255, and joined to the rest as numbers"]
-    if run.normalize_observations:
+    if run.normalize_observations and not run.unit_invariant:  # else the derived configuration says so
         return ["observations are normalized by their running mean and deviation"]
     return []
 

@@ -4,26 +4,24 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import re
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
-from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from slipstream import envs
+from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import differences, load_config, run_from_dict, save_config
-from slipstream.config.presets import preset_under
-from slipstream.config.registry import short_name, spec_of, spelled_out
 from slipstream.config.run import Given, Run
-from slipstream.config.values import nested
-from slipstream.errors import ConfigError, shell_word
+from slipstream.config.values import KWARGS, nested
+from slipstream.envs import instances
+from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.given import given_again, given_now, write_given
+from slipstream.training.configure import chosen, configure, request_of
+from slipstream.training.given import given_again, separated, with_arguments, write_given
 from slipstream.training.hooks import Hooks
 from slipstream.training.launcher import Launcher
+from slipstream.training.run_directory import discard, make_directory
 from slipstream.training.session import Result, Session
 from slipstream.watch import notify as notifying
 
@@ -34,8 +32,9 @@ Hook = Callable[..., object]
 
 
 def train(
-    env: str | Callable[..., Any] | None = None,
+    env: Any = None,
     *,
+    preset: bool = True,
     run: str | os.PathLike[str] | None = None,
     torso: Callable[..., Any] | None = None,
     show: str = "auto",
@@ -52,11 +51,13 @@ def train(
     """Train a policy.
 
     Args:
-        env: a Gymnasium id, `module:Id`, or a callable that makes an environment.
+        env: a Gymnasium id, `file.py:Name` or `module:Name`, a class or function that makes an environment, or an
+            environment. A class or function with a parameter `env_index` gets a number of its own for each.
+        preset: False ignores the environment's preset. Without one the configuration is derived from the environment.
         run: directory of the run; default `runs/<env>-<algorithm>-<time>`.
         torso: a callable from observation shape to an nn.Module with `out_features`.
         show: `auto` (live on a terminal, else lines), `plain` or `none`.
-        options: a whole configuration; without it the preset of the environment and algorithm is the base.
+        options: a whole configuration; without it the preset or the derived configuration is the base.
         launcher: a launcher that is already importing (the command line starts one early).
         notify: a web address or a command that gets the run's figures as JSON when it ends, however it does.
         hooks: one or several objects with methods `on_update`, `on_episode`, `on_evaluation` or `on_checkpoint`.
@@ -74,7 +75,7 @@ def train(
     called = Hooks(
         hooks, on_update=on_update, on_episode=on_episode, on_evaluation=on_evaluation, on_checkpoint=on_checkpoint
     )
-    return finish(begin(env, run, torso, show, options, launcher, called, settings), notify)
+    return finish(begin(env, run, torso, show, options, launcher, called, settings, preset), notify)
 
 
 def finish(session: Session | Population, whom: str = "") -> Result:
@@ -83,6 +84,8 @@ def finish(session: Session | Population, whom: str = "") -> Result:
     try:
         result = _through(session)
     except BaseException as e:
+        if isinstance(session, Session) and session.new is not None and not session.has_stepped:
+            discard(session.directory, session.new)
         if whom:
             notifying.notify(whom, f"{place} ended: {e or type(e).__name__}", {"run": place, "error": str(e)})
         raise
@@ -100,67 +103,48 @@ def _through(session: Session | Population) -> Result:
         before, changes = session, session.changed
         session = go_on(before.directory, before.given, changes, before.show_mode, None, before.hooks)
         session.earlier, session.first, session.notebook = before.seconds, before.first, before.notebook
-        session.told = before.told
+        session.told, session.before = before.told, before
+        before.before = None
         before.progress.session, session.progress = session, before.progress
 
 
 def begin(
-    env: str | Callable[..., Any] | None, run: str | os.PathLike[str] | None, torso: Callable[..., Any] | None,
-    show: str, options: Run | None, launcher: Launcher | None, hooks: Hooks, settings: dict[str, Any],
+    env: Any, run: str | os.PathLike[str] | None, torso: Callable[..., Any] | None, show: str, options: Run | None,
+    launcher: Launcher | None, hooks: Hooks, settings: dict[str, Any], preset: bool = True,
 ) -> Session | Population:  # fmt: skip
-    """The session of a new run, as `train` is asked for it; nothing is started yet."""
-    given = given_now(env, torso)
-    name = env if isinstance(env, str) else getattr(env, "__name__", "callable") if env is not None else None
-    if algorithm := chosen(settings):
-        settings["algorithm"] = algorithm
-    base = options
-    if base is None:
-        preset = preset_under(name, algorithm, settings) if name else {}
-        if settings.get("cluster"):
-            preset.pop("workers", None)  # that are best on one machine
-        base = run_from_dict({"env": name or "CartPole-v1", **preset})
-    elif name is not None:
-        base = dataclasses.replace(base, env=name)
-    made = run_from_dict(nested(settings), base).as_new()
-    ready = check_run(_spread(made))
-    if given.env is None:
-        envs.find(ready.env)
+    """The session of a new run, as `train` is asked for it; nothing is trained yet."""
+    name, given = request_of(env, torso, settings, options)
+    made = configure(name, given, settings, preset=preset, base=options, launcher=launcher)
+    launcher = None if made.examined else launcher  # then it is kept for whoever asks next
+    ready = check_run(_spread(made.run))
     if ready.workers == "auto":
         ready = _auto(ready, given)
+    new = not (run and Path(run).exists())
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
-    write_given(directory, given)
+    write_given(directory, given, ready)
     if ready.population > 1:
         from slipstream.training.population import Population
 
         return Population(ready, given, directory, show, hooks)
-    return Session(ready, given, directory, show, launcher, hooks)
-
-
-def chosen(settings: dict[str, Any]) -> str | None:
-    """The algorithm among `settings`, taken out of them: `algorithm`, or `algo` where it is no mapping of options.
-
-    A module stands for its name, by which every process of the run imports it; a2c leaves its rule among them.
-    """
-    given = settings.pop("algorithm", None)
-    if isinstance(settings.get("algo"), str | ModuleType):
-        given = settings.pop("algo")
-    if given == "a2c":
-        settings.update(spelled_out({**settings, "algorithm": given}))
-        given = settings.pop("algorithm")
-    return spec_of(given) if isinstance(given, ModuleType) else given
+    session = Session(ready, given, directory, show, launcher, hooks)
+    session.new, session.configuration = new, made
+    return session
 
 
 def resume(
-    run: str | os.PathLike[str], *, env: str | Callable[..., Any] | None = None,
+    run: str | os.PathLike[str], *, env: Any = None,
     torso: Callable[..., Any] | None = None, show: str = "auto", launcher: Launcher | None = None, notify: str = "",
     hooks: Any = None, on_update: Hook | None = None, on_episode: Hook | None = None, on_evaluation: Hook | None = None,
     on_checkpoint: Hook | None = None, **settings: Any,
 ) -> Result:  # fmt: skip
     """Go on with a run from its newest whole checkpoint, with its own configuration.
 
-    `settings` are laid over that; every difference is shown and logged. `env` and `torso` are the callables the
-    run was trained with, if it was; `notify`, `hooks` and those that follow are as of `train`.
+    `settings` are laid over that; every difference is shown and logged. `env` and `torso` are what the run was
+    trained with, where that cannot be imported; `notify`, `hooks` and those that follow are as of `train`.
+
+    With another `env` or `env_kwargs`, or after the environment's code was edited, the best policy so far is kept as
+    `checkpoints/best-until-STEP`, and evaluations and targets start again.
 
     Raises:
         ConfigError: no checkpoint, or settings that do not fit it.
@@ -172,21 +156,41 @@ def resume(
     if not (directory / "population.json").exists():
         checkpoint.newest(directory)  # else there is nothing to go on from, whatever the options
     old = load_config(directory / "config.yaml")
-    if isinstance(env, str) and ":" not in env.removeprefix(old.env):  # an id, which must be the run's
+    if isinstance(env, str) and (env == old.env or ":" not in env):  # an id, which must be the run's
         settings["env"], env = env, None
-    given = given_again(run, env, torso)
+    if (settings.get("workers", 1), settings.get("copies", 1)) != (1, 1) and old.exclusive:
+        settings.setdefault("exclusive", False)
+    once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
+    given = given_again(run, env, torso, once)
+    if isinstance(given.env, instances.Instance) and given.env.borrowed:
+        settings |= {"workers": 1, "copies": 1, "backend": "thread", "exclusive": True}
+    for name in KWARGS:  # arguments that the run could not store are given again, beside the others
+        lacking = {k for k, v in getattr(old, name).items() if isinstance(v, External) and not v.stored}
+        if settings.get(name) and set(settings[name]) <= lacking:
+            settings[name] = {**getattr(old, name), **settings[name]}
     if algorithm := chosen(settings):
         settings["algorithm"] = algorithm
     if old.population > 1:
         from slipstream.training.population import Population
 
-        new = check_run(run_from_dict(nested(settings), old))
+        new = _changed(old, settings, given, directory)
         check_resumed(old, new)
         if new.population != old.population:
             raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
         save_config(new, directory / "config.yaml")
+        write_given(directory, given, new)
         return finish(Population(new, given, directory, show, called, resumed=True), notify)
     return finish(go_on(directory, given, settings, show, launcher, called), notify)
+
+
+def _changed(old: Run, settings: dict[str, Any], given: Given, directory: Path) -> Run:
+    """A run's options with `settings` over them, checked."""
+    new = with_arguments(separated(run_from_dict(nested(settings), old), given), given, directory)
+    if isinstance(given.env, instances.Instance) and differences(
+        old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
+    ):
+        given.env(**new.env_kwargs)
+    return check_run(_spread(new))
 
 
 def go_on(
@@ -195,7 +199,7 @@ def go_on(
     """The session that goes on from a run's newest checkpoint, with other options where `settings` has them."""
     loaded = checkpoint.newest(directory)
     old = load_config(directory / "config.yaml")
-    new = check_run(_spread(run_from_dict(nested(settings), old)))
+    new = _changed(old, settings, given, directory)
     if new.workers == "auto":
         new = _auto(new, given)
     check_resumed(old, new)
@@ -207,7 +211,6 @@ def go_on(
     session = Session(new, given, directory, show, launcher, hooks)
     session.loaded, session.first = loaded, loaded.state["steps"]
     session.changes = differences(old, new)
-    save_config(new, directory / "config.yaml")
     return session
 
 
@@ -236,35 +239,3 @@ def _auto(run: Run, given: Given) -> Run:
             return Session(trial, given, Path(place), "none", None).run().steps_per_second
 
     return dataclasses.replace(run, workers=best_workers(measure))
-
-
-def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
-    """A new run directory; two runs of one second never share one.
-
-    Raises:
-        ConfigError: the directory named is in use or cannot be made.
-    """
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", run.env.split(":")[-1])
-    base = (
-        Path(wanted)
-        if wanted
-        else Path("runs") / f"{name}-{short_name(run.algorithm)}-{time.strftime('%Y%m%d-%H%M%S')}"
-    )
-    for n in range(1, 1000):
-        path = base if n == 1 else base.with_name(f"{base.name}-{n}")
-        try:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.mkdir()
-            return path
-        except FileExistsError:
-            if wanted and not path.is_dir():
-                raise ConfigError(f"run: {path} is a file") from None
-            if wanted and any(path.iterdir()):
-                raise ConfigError(
-                    f"run: {path} is not empty; `slipstream resume {shell_word(path)}` goes on with it"
-                ) from None
-            if wanted:
-                return path
-        except OSError as e:
-            raise ConfigError(f"run: cannot make {path}: {e.strerror}") from None
-    raise ConfigError(f"run: no free name like {base}")

@@ -20,7 +20,7 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.store.checkpoint import is_policy
 from slipstream.training import factory
-from slipstream.training.evaluation import Policy, load
+from slipstream.training.policy import Policy, load
 
 Array = NDArray[Any]
 Seed = int | np.random.SeedSequence

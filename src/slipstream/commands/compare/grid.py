@@ -24,7 +24,6 @@ from typing import Any, get_args, get_type_hints
 
 import tyro
 
-from slipstream import envs
 from slipstream.commands.arguments import OptionalEnvName
 from slipstream.commands.compare import report
 from slipstream.commands.compare.one_run import collect, execute, machine, read_json
@@ -34,6 +33,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.presets import preset_for
 from slipstream.config.registry import find_algorithm, find_rule, names, parse_compression
 from slipstream.config.run import Run
+from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, unknown
 from slipstream.store.checkpoint import write_file
 
@@ -395,7 +395,7 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
     """
     require()
     options = remembered(options)
-    envs.find(options.env)
+    registry.find(options.env)
     out = directory_of(options)
     jobs = plan(options, out)
     runs = [check(job, resolve) for job in jobs if job.seed == 0]

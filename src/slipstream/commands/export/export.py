@@ -19,7 +19,7 @@ from slipstream.errors import ConfigError, RunFailed, unknown
 if TYPE_CHECKING:
     from slipstream.commands.export.standalone import Standalone
     from slipstream.config.run import Given
-    from slipstream.training.evaluation import Policy
+    from slipstream.training.policy import Policy
 
 KINDS = ("onnx", "torchscript", "torch.export", "numpy")
 OBSERVATIONS = 1000  # that the file is proved with
@@ -58,7 +58,8 @@ class Export:
 
 def export(
     run: str | os.PathLike[str], format: str = "onnx", *, out: str | os.PathLike[str] | None = None,
-    tolerance: float = TOLERANCE, env: str | Callable[..., Any] | None = None, torso: Callable[..., Any] | None = None,
+    tolerance: float = TOLERANCE, env: Any = None, torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
 ) -> Export:  # fmt: skip
     """Write a run's newest policy as a file that needs no Slipstream, and prove that it does the same.
 
@@ -72,6 +73,7 @@ def export(
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
         env: the environment's maker, for a run trained with a callable.
         torso: the torso's maker, for a run trained with a callable.
+        env_kwargs: arguments that go over the run's, for the environment that the file is verified with.
 
     Raises:
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
@@ -82,14 +84,13 @@ def export(
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
     from slipstream.commands.export import formats
-    from slipstream.envs.multi_agent.rows import Agents
-    from slipstream.training.evaluation import beside, load
+    from slipstream.training.policy import beside, load
 
     kind = formats.check(format)
-    policy = load(run, env=env, torso=torso)
-    if isinstance(policy.env, Agents):
+    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+    if policy.description.team is not None:
         raise ConfigError(f"{run}: policies of many agents are not exported; `slipstream.load` gives one that acts")
-    if policy.env.decoder.parts:  # type: ignore[attr-defined]
+    if policy.env.decoder.parts:
         raise ConfigError(f"{run}: actions of Dict and Tuple spaces are not exported; `slipstream.load` gives them")
     file = Path(out) if out is not None else beside(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
@@ -149,6 +150,7 @@ def describe(policy: Policy, standalone: Standalone) -> dict[str, Any]:
         "action_space": str(standalone.action_space),
         "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],
         "normalization": {"mean": n.mean.tolist(), "scale": n.scale.tolist()} if n.obs else None,
+        **({"offset": e.offset, "scale": e.scale} if (e := standalone.encoder).offset else {}),
     }
 
 

@@ -190,6 +190,9 @@ def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> N
         "kind": standalone.head.kind,
         "sizes": np.array(standalone.head.sizes),
     }
+    if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
+        factor = np.array(standalone.encoder.scale or 1.0)
+        made["mean"], made["scale"] = standalone.encoder.offset + made["mean"] / factor, made["scale"] * factor
     last = _dueling(net) if standalone.dueling else net.pi
     made |= _layers("policy", [*torso.layers, last])
     if isinstance(net, ActorCritic):
@@ -200,7 +203,7 @@ def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> N
         made |= _layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
     if net.deviations is not None:
         made["log_std"] = net.deviations.numpy()
-    made |= {k: v.numpy() for k, v in standalone.named_buffers() if k not in ("mean", "scale")}
+    made |= {k: v.numpy() for k, v in standalone.named_buffers() if k not in ("mean", "scale", "offset_0", "factor_0")}
     with path.open("wb") as file:
         np.savez(file, metadata=json.dumps(about), **made)
 
@@ -238,8 +241,8 @@ def _read_numpy(path: Path) -> Callable[[Arrays], Arrays]:
         return x
 
     def run(arrays: Arrays) -> Arrays:
-        seen = np.asarray(arrays[0], np.float32).reshape(len(arrays[0]), -1)
-        seen = np.clip((seen - f["mean"]) * f["scale"], -f["clip"], f["clip"])
+        seen = np.asarray(arrays[0], f["mean"].dtype).reshape(len(arrays[0]), -1)
+        seen = np.clip((seen - f["mean"]) * f["scale"], -f["clip"], f["clip"]).astype(np.float32)
         params = network("policy", seen)
         if kind in ("gaussian", "squashed", "noisy"):
             mean = params if kind == "gaussian" else np.tanh(params[:, : len(f["sizes"])])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -14,13 +14,13 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from slipstream.envs.spaces import Observations, is_image, is_picture, leaves, width
+from slipstream.envs.spaces import Affine, Observations, bounded, decoded, is_image, is_picture, leaves, width
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
 from slipstream.training import factory
-from slipstream.training.evaluation import Policy
 from slipstream.training.normalizer import CLIP
+from slipstream.training.policy import Policy
 
 Array = NDArray[Any]
 
@@ -77,25 +77,18 @@ def apart(encoder: Observations, encoded: Array) -> Iterator[Array]:
             yield encoded[:, at : at + size].reshape(-1, *(leaf.shape or ()))
             at += size
         else:
-            yield from decode(leaf, numbers[:, first : first + size])
+            yield from decoded(leaf, numbers[:, first : first + size])
             first += size
 
 
-def decode(space: spaces.Space[Any], encoded: Array) -> Iterator[Array]:
-    """What `encode` takes, from what it gives: the parts of observations `[N, width]`."""
-    if isinstance(space, spaces.Dict | spaces.Tuple):
-        at = 0
-        for part in space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces:
-            yield from decode(part, encoded[:, at : at + width(part)])
-            at += width(part)
-    elif isinstance(space, spaces.Discrete):
-        yield encoded.argmax(-1) + space.start
-    elif isinstance(space, spaces.MultiDiscrete):
-        hots = np.split(encoded, np.cumsum(space.nvec.ravel())[:-1], -1)
-        yield (np.stack([h.argmax(-1) for h in hots], -1) + space.start.ravel()).reshape(-1, *space.shape)
-    else:
-        values = np.rint(encoded * 255).astype(np.uint8) if is_image(space) else encoded
-        yield values.reshape(-1, *(space.shape or ()))
+def affines(encoder: Observations) -> list[Affine | None]:
+    """The run's `observation_offset` and `observation_scale` of each input; None where they change nothing."""
+    found, at = [], 0
+    for leaf in leaves(encoder.space):
+        size = 0 if encoder.parts is not None and is_picture(leaf) else width(leaf)
+        found.append(encoder.affine(slice(at, at + size), leaf.shape or ()) if isinstance(leaf, spaces.Box) else None)
+        at += size
+    return found
 
 
 class Standalone(nn.Module):
@@ -135,6 +128,13 @@ class Standalone(nn.Module):
         self.by_value = factory.by_value(policy.run)
         self.dueling = self.by_value and policy.run.dueling
         self.inputs = observed(self.space)
+        self.shifted = [pair is not None for pair in affines(self.encoder)]
+        for i, (leaf, pair) in enumerate(zip(leaves(self.space), affines(self.encoder), strict=True)):
+            if pair is not None:
+                self.register_buffer(f"offset_{i}", torch.from_numpy(pair[0]))
+                self.register_buffer(f"factor_{i}", torch.from_numpy(pair[1]))
+                if not np.can_cast(np.dtype(leaf.dtype), np.float32):
+                    self.inputs[i] = replace(self.inputs[i], dtype="float64")
         if masks:
             self.inputs.append(Input("mask", (self.head.outputs,), "bool"))
         if self.memory:
@@ -149,7 +149,10 @@ class Standalone(nn.Module):
 
     def forward(self, *arrays: Tensor) -> tuple[Tensor, ...]:
         """One step of `B` rows."""
-        given = iter(arrays)
+        inputs = list(arrays)
+        for i in (i for i, shifted in enumerate(self.shifted) if shifted):
+            inputs[i] = ((inputs[i].double() - getattr(self, f"offset_{i}")) * getattr(self, f"factor_{i}")).float()
+        given = iter(inputs)
         if isinstance(self.space, spaces.Box):
             obs = next(given).reshape(-1, *self.shape)
         else:
@@ -196,7 +199,7 @@ def affine(space: spaces.Space[Any]) -> dict[str, Array]:
     assert isinstance(space, spaces.Box)
     kind = np.promote_types(space.dtype, np.float32)  # bounds stay exactly those of the space
     low, high = space.low.ravel().astype(kind), space.high.ravel().astype(kind)
-    finite = np.isfinite(low) & np.isfinite(high)
+    finite = bounded(space)
     with np.errstate(invalid="ignore"):
         middle, stretch = np.where(finite, low / 2 + high / 2, 0), np.where(finite, high / 2 - low / 2, 1)
     return {"middle": middle.astype(kind), "stretch": stretch.astype(kind), "low": low, "high": high}

@@ -11,14 +11,14 @@ import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.commands.export.standalone import Standalone, apart, decode
+from slipstream.commands.export.standalone import Standalone, affines, apart
 from slipstream.config.run import Given
+from slipstream.envs.spaces import decoded, nested
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.training import factory
-from slipstream.training.evaluation import Policy
-from slipstream.training.seeding import Role, seeds
+from slipstream.training.policy import Policy, opened
 
 Array = NDArray[Any]
 COPIES = 4
@@ -36,20 +36,21 @@ class Experience:
 
 def experience(policy: Policy, given: Given, steps: int) -> Experience:
     """`steps` observations or a few more, met by sampled actions, with resets in between."""
-    rows = factory.environment(policy.run, given, COPIES, seeds(policy.run, Role.EVALUATION, 1))
+    rows = opened(policy, policy.run, given, COPIES)
     seen, masks, starts = [], [], []
-    begins, length = np.ones(COPIES, bool), np.arange(COPIES) * (LONGEST // COPIES)
+    copies = rows.copies
+    begins, length = np.ones(copies, bool), np.arange(copies) * (LONGEST // copies)
     with closing(rows):
         policy.reset()
         obs, mask = rows.reset()
-        for _ in range(-(-steps // COPIES)):
+        for _ in range(-(-steps // copies)):
             seen.append(obs.copy())
             masks.append(mask)
             starts.append(begins)
             step = rows.step(policy.choose(obs, False, mask))
             obs, mask, begins = step.obs, step.mask, step.starts.copy()
             length = np.where(begins, 0, length + 1)
-            for b in range(COPIES):
+            for b in range(copies):
                 if begins[b]:
                     policy.reset(b)
                 elif length[b] == LONGEST:
@@ -109,23 +110,17 @@ def raw(standalone: Standalone, encoded: Array) -> list[Array]:
         RunFailed: the environment's own encoding does not lead back from there.
     """
     space, types = standalone.space, [i.dtype for i in standalone.inputs]
+    encoder = standalone.encoder
+    found = decoded(space, encoded) if encoder.parts is None else apart(encoder, encoded)
     if isinstance(space, spaces.Box):
-        return [encoded.reshape(-1, *space.shape)]
-    found = decode(space, encoded) if standalone.encoder.parts is None else apart(standalone.encoder, encoded)
-    parts = [p.astype(dtype) for p, dtype in zip(found, types, strict=False)]
-    again = standalone.encoder.encode(nest(space, iter(parts)), (len(encoded),))
-    if not np.array_equal(again, encoded):
+        found = iter([encoded.reshape(-1, *space.shape)])
+    restored = (p if a is None else p / a[1] + a[0] for p, a in zip(found, affines(encoder), strict=True))
+    parts = [p.astype(dtype) for p, dtype in zip(restored, types, strict=False)]
+    if isinstance(space, spaces.Box) or encoder.offset:  # nothing to tell apart, or not exactly
+        return parts
+    if not np.array_equal(encoder.encode(nested(space, iter(parts)), (len(encoded),)), encoded):
         raise RunFailed(f"observations of {space} could not be told from what the policy sees of them")
     return parts
-
-
-def nest(space: spaces.Space[Any], parts: Any) -> Any:
-    """Parts of a batch of observations as the space has them."""
-    if isinstance(space, spaces.Dict):
-        return {key: nest(s, parts) for key, s in space.spaces.items()}
-    if isinstance(space, spaces.Tuple):
-        return tuple(nest(s, parts) for s in space.spaces)
-    return next(parts)
 
 
 def differences(head: distributions.Head, one: list[list[Array]], other: list[list[Array]]) -> dict[str, float]:

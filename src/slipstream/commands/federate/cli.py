@@ -10,7 +10,7 @@ import tyro
 
 from slipstream.commands.federate.settings import Federation
 from slipstream.commands.json_output import put
-from slipstream.commands.train_options import train_options, yaml_option
+from slipstream.commands.train_options import asked_for, yaml_option
 from slipstream.errors import shell_word
 
 ASKED = "a YAML list of mappings is needed, such as '[{length: 0.3}, {length: 0.8}]'"
@@ -30,12 +30,14 @@ class Federate(Federation):
 def main(arguments: list[str]) -> int:
     """Carry out the command."""
     asked, rest = tyro.cli(Federate, args=arguments, prog="slipstream federate ENV", return_unknown_args=True)
-    options, parsed = train_options(list(rest))
+    training = asked_for(list(rest))
+    parsed = training.parsed
     from slipstream.commands.federate.simulation import federate
 
     quiet = parsed.json or parsed.show == "none"
     settings = {f.name: getattr(asked, f.name) for f in dataclasses.fields(Federation)}
-    found = federate(options.env, options=options, run=parsed.run, say=_nothing if quiet else _say, **settings)
+    settings |= {**training.settings, "say": _nothing if quiet else _say}
+    found = federate(training.env, options=training.base, preset=training.preset, run=parsed.run, **settings)
     if parsed.json:
         put({name: value for name, value in vars(found).items() if name != "given"})
         return 0

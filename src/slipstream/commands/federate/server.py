@@ -32,7 +32,7 @@ from slipstream.errors import RunFailed
 from slipstream.store import checkpoint
 from slipstream.store.layout import Header, checksum
 from slipstream.training.given import Maker, given_now, write_given
-from slipstream.training.train import make_directory
+from slipstream.training.run_directory import make_directory
 from slipstream.watch.log import Log
 from slipstream.watch.writer import Writer
 

@@ -8,16 +8,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from slipstream import envs
 from slipstream.commands.federate.settings import Federation
-from slipstream.config.files import run_from_dict
+from slipstream.config import defaults
 from slipstream.config.machine import usable_cores
-from slipstream.config.presets import preset_under
 from slipstream.config.run import Given, Run
-from slipstream.config.values import nested
+from slipstream.config.values import flat, nested
 from slipstream.errors import RunFailed, SlipstreamError
-from slipstream.training.given import given_now, write_given
-from slipstream.training.train import chosen, make_directory
+from slipstream.training.configure import configure, request_of, uses_preset
+from slipstream.training.given import write_given
+from slipstream.training.run_directory import make_directory
 
 
 @dataclass(frozen=True)
@@ -47,7 +46,7 @@ def federate(
     env: str | Callable[..., Any], *, clients: int = 8, rounds: int = 20, local_steps: int = 5_000,
     fraction: float = 1.0, proximal: float = 0.0, client_env_kwargs: list[dict[str, Any]] | None = None,
     evaluate: int = 20, timeout: float = 3600.0, run: str | os.PathLike[str] | None = None, options: Run | None = None,
-    say: Callable[[str], None] = print, **settings: Any,
+    say: Callable[[str], None] = print, preset: bool = True, **settings: Any,
 ) -> Federated:  # fmt: skip
     """Have many devices learn one policy; here all are on this machine.
 
@@ -64,6 +63,7 @@ def federate(
         run: directory of the run.
         options: a whole configuration; without it the preset of the environment and algorithm is the base.
         say: is given a line for each round.
+        preset: False ignores the environment's preset.
         **settings: fields of `Run`, as `slipstream.train` takes them.
 
     Raises:
@@ -72,14 +72,11 @@ def federate(
     """
     asked = Federation(clients, rounds, local_steps, fraction, proximal, client_env_kwargs or [], evaluate, timeout)
     asked.check()
-    name = env if isinstance(env, str) else getattr(env, "__name__", "callable")
-    if algorithm := chosen(settings):
-        settings["algorithm"] = algorithm
-    base = options or run_from_dict({"env": name, **preset_under(name, algorithm, settings)})
-    made = run_from_dict({**nested(settings), "total_steps": rounds * local_steps}, base).as_new()
-    given = given_now(env, None)
-    if given.env is None:
-        envs.find(made.env)
+    settings |= {"total_steps": rounds * local_steps, "exclusive": False}
+    name, given = request_of(env, None, settings, options)
+    if options is None and not (preset and given.env is None and uses_preset(name, settings.get("algorithm"))):
+        settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has
+    made = configure(name, given, settings, preset=preset, base=options).run
     for quiet in ("FLWR_TELEMETRY_ENABLED", "RAY_USAGE_STATS_ENABLED"):  # whoever wants to tell them may
         os.environ.setdefault(quiet, "0")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
@@ -91,7 +88,7 @@ def federate(
 
     local(made)
     directory = make_directory(made, run)
-    write_given(directory, given)
+    write_given(directory, given, made)
     server, found = ServerApp(), {}
 
     @server.main()  # type: ignore[untyped-decorator]

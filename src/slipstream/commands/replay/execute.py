@@ -24,9 +24,10 @@ from numpy.typing import NDArray
 from slipstream.commands.replay import one_update
 from slipstream.commands.replay.workers import Workers
 from slipstream.config.files import read_config, run_from_dict
-from slipstream.config.machine import one_thread
+from slipstream.config.machine import one_thread, this_machine
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Given, Run
+from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, shell_word
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
@@ -35,9 +36,10 @@ from slipstream.store.layout import Slot, checksum
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Kind, piecewise, plain, source_of
 from slipstream.training import factory, store_contents
-from slipstream.training.given import given_again
+from slipstream.training.environment import description_of
+from slipstream.training.given import given_again, remembered, with_arguments
 from slipstream.training.replay_buffer.buffer import apart, refill
-from slipstream.training.seeding import Role, seeds
+from slipstream.training.worker_process import state_of
 
 EVERY = 100  # versions between checksums in the record (`Store.note`)
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
@@ -109,7 +111,7 @@ class Aim:
 def replay(
     run: str | os.PathLike[str], *, until_update: int | None = None, begin: str | os.PathLike[str] | None = None,
     worker: int | None = None, debug: bool = False, dump: str | os.PathLike[str] | None = None,
-    env: str | Callable[..., Any] | None = None, torso: Callable[..., Any] | None = None,
+    env: Any = None, torso: Callable[..., Any] | None = None, env_kwargs: dict[str, Any] | None = None,
 ) -> Replay:  # fmt: skip
     """Execute a recorded run again and verify it.
 
@@ -123,6 +125,7 @@ def replay(
         dump: write what it had at hand into this directory, or to this file (.npz, and .json beside it).
         env: the environment's maker, for a run trained with a callable.
         torso: the torso's maker, likewise.
+        env_kwargs: those arguments of the environment that the run could not store.
 
     Raises:
         ConfigError: the run was not recorded, or cannot be, or cannot begin with that checkpoint.
@@ -132,7 +135,10 @@ def replay(
     if worker is None and (debug or dump is not None):
         raise ConfigError(f"{'pdb' if debug else 'dump'}: of which worker? Give worker, and until_update")
     parts = _parts(directory)
-    given = given_again(run, env, torso)
+    given = given_again(run, env, torso, bool(parts[-1]["config"].get("exclusive")))
+    for part in parts:
+        options = with_arguments(run_from_dict(part["config"]), given, directory)
+    with_arguments(options, given, directory, env_kwargs)
     made = 0
     with suppress(ConfigError):  # a run that was killed early has no checkpoint
         made = checkpoint.newest(directory).state["entries"]
@@ -184,7 +190,8 @@ class _Replayer:
     def __init__(
         self, directory: Path, parts: list[dict[str, Any]], given: Given, scratch: Path, entries: NDArray[np.void]
     ) -> None:
-        self.directory, self.parts, self.given, self.scratch = directory, parts, given, scratch
+        self.directory, self.parts, self.newest, self.scratch = directory, parts, given, scratch
+        self.given, self.part = given, 0
         self.entries = entries
         self.ready: dict[int, Contribution] = {}  # entry -> contribution computed, not yet applied
         self.collected: set[tuple[int, int, int]] = set()  # rollouts of actors
@@ -262,11 +269,28 @@ class _Replayer:
 
     # -- the parts of a run ------------------------------------------------------------------------
 
+    def _enter(self, index: int) -> Run:
+        """The options of a part; `given` then has that part's environment, which a resume may have replaced."""
+        part, self.part = self.parts[index], index
+        run, env = run_from_dict(part["config"]), self.newest.env
+        place, newest = (p.get("given", {}).get("env") for p in (part, self.parts[-1]))
+        if "env" not in part.get("callables", ()) and newest is not None:
+            with suppress(ConfigError):  # else its id is gone, and what was given stands for it
+                registry.find(run.env)
+                env = None
+        elif place is not None and place != newest and place["import"]:
+            env = remembered(self.directory, "env", place)
+        self.given = replace(self.newest, env=env, description=description.stored(part["parts"]))
+        return run
+
     def _open(self, part: int, loaded: checkpoint.Loaded | None) -> None:
         """A store with the first weights of a part, or with those of the checkpoint that it begins with."""
         self._close()
-        run = run_from_dict(self.parts[part]["config"])
+        run = self._enter(part)
         layout, weights, described = store_contents.layout(run, self.given, self.directory)
+        self.given = replace(self.given, description=description.stored(described))
+        if run.exclusive and run.has_learner and factory.relabels(run) and described["environment"]["relabels"]:
+            self.given = replace(self.given, reward_model=store_contents.reward_model(run, self.given))
         self.segment = Segment.create(layout.regions()[1], [str(self.scratch)], nameless=False)
         initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
         self.store = Store(self.segment.path)
@@ -307,9 +331,7 @@ class _Replayer:
         algorithm = find_algorithm(run.algorithm)
         self.learner = run.has_learner
         self.rate = lambda steps: algorithm.learning_rate(run.algo, steps, run.total_steps)
-        env = factory.environment(run, self.given, 1, seeds(run, Role.EVALUATION, 0))
-        self.stepper = factory.stepper(run, self.store, env)
-        env.close()
+        self.stepper = factory.stepper(run, self.store, description_of(run, self.given))
         self.workers = Workers(run, self.given, self.stores, self.scratch, self.directory / "pool", states)
 
     def _next_part(self, index: int) -> None:
@@ -320,12 +342,12 @@ class _Replayer:
             self._compare(loaded.path)
             self._open(index, loaded)
             return
-        old = self.workers.now
-        self._use(run_from_dict(part["config"]), {})
-        for number, worker in old.items():
+        states = {number: (worker.context.incarnation, state_of(worker)) for number, worker in self.workers.now.items()}
+        self.workers.close()  # first: the environment may exist once
+        self._use(self._enter(index), {})
+        for number, (incarnation, state) in states.items():
             if number < self.workers.run.worker_count:  # it may have been resumed with fewer
-                self.workers.adopt(number, worker)
-            worker.close()
+                self.workers.adopt(number, incarnation, state)
 
     # -- the events --------------------------------------------------------------------------------
 
@@ -408,13 +430,27 @@ class _Replayer:
         worker, update = int(e["worker"]), int(e["version"])
         since = f"weights were last found the same at update {self.verified}. " if self.verified else ""
         return Differs(
-            f"the replay differs first in {name} {where}: recorded {was!r}{ratio}, now {now!r}. {since}Possible "
-            f"causes: {cause}, or a damaged record. To look at it as it is now:\n"
+            f"{self._machines()}the replay differs first in {name} {where}: recorded {was!r}{ratio}, now {now!r}. "
+            f"{since}Possible causes: {self._causes(cause)}, or a damaged record. To look at it as it is now:\n"
             f"  slipstream replay {shell_word(self.directory)} --until-update {update} --worker {worker} "
             "--dump difference",
             quantity=name, worker=worker, start=int(e["incarnation"]), rollout=int(e["rollout"]), update=update,
             tick=int(e["tick"]), recorded=plain(was), now=plain(now), **more,
         )  # fmt: skip
+
+    def _machines(self) -> str:
+        """How this machine differs from the one that recorded the run, as the start of a sentence; else empty."""
+        then, now = self.parts[self.part].get("machine", {}), this_machine()
+        other = [f"{name} {was} (here: {now.get(name, 'none')})" for name, was in then.items() if was != now.get(name)]
+        return f"the run was recorded with {', '.join(other)}, which can change its arithmetic: " if other else ""
+
+    def _causes(self, cause: str) -> str:
+        """The causes of a difference, the machine first unless it is known to be the same."""
+        if self._machines():
+            return f"these differences; otherwise {cause}"
+        if "machine" in self.parts[self.part]:
+            return cause
+        return f"another CPU or other library versions, which a run of this format has not stored; {cause}"
 
     def _apply(self, begin: int, end: int) -> None:
         entries, offered = self.entries, []
@@ -482,8 +518,8 @@ class _Replayer:
             at = int(np.nanargmax(apart))
             name = next(n for n, _, offset in reversed(self.pieces) if offset <= at)
             raise Differs(
-                f"the weights at update {self.store.current.version} are not those of {path}: {name} differs most, by "
-                f"{apart[at]:.3g}",
+                f"{self._machines()}the weights at update {self.store.current.version} are not those of {path}: {name} "
+                f"differs most, by {apart[at]:.3g}",
                 quantity="weights", update=self.store.current.version, parameters=[name],
             )  # fmt: skip
         self.verified = self.store.current.version

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -32,7 +31,7 @@ from slipstream.training.replay_buffer.batches import Inserter, ReplayBatches
 from slipstream.training.rollout_queue import RolloutQueue
 from slipstream.training.worker import Worker
 from slipstream.training.worker_context import WorkerContext
-from slipstream.training.worker_process import Member, restore, state_of
+from slipstream.training.worker_process import restore
 
 Look = Callable[[Any, Callable[[], Any]], Any]  # what is done around the call of a worker that is looked at
 
@@ -79,6 +78,8 @@ class Workers:
         found = self.now.get(index)
         if found is not None and found.context.incarnation == incarnation:
             return found
+        if found is not None:
+            found.close()
         found = self.make(index, incarnation)
         state = self.states.pop(index, None)
         why = "the record is damaged"
@@ -99,12 +100,14 @@ class Workers:
         self.waiting[index] = []
         return found
 
-    def adopt(self, index: int, old: Member) -> None:
-        """Go on with a worker of the stretch before, as a resumed run does."""
-        again = self.make(index, old.context.incarnation)
-        with suppress(ValueError):  # else the record shows the incarnation that followed
-            restore(again, *state_of(old))
+    def adopt(self, index: int, incarnation: int, state: tuple[dict[str, Any], dict[str, Any]]) -> None:
+        """Go on with the state of a worker of the stretch before, as a resumed run does."""
+        again = self.make(index, incarnation)
+        try:
+            restore(again, *state)
             self.now[index] = again
+        except ValueError:  # the record shows the incarnation that followed
+            again.close()
 
     def close(self) -> None:
         """Release what their environments hold."""

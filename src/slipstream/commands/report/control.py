@@ -7,22 +7,9 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-import psutil
-
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import ask
-
-
-def trainer(directory: Path) -> int | None:
-    """The process that trains in a run directory now: it holds the directory's lock. None if nobody does.
-
-    The lock is looked at, never taken: a run that starts in this moment would be refused.
-    """
-    file = directory / ".lock"
-    with suppress(OSError, ValueError):
-        pid = int(file.read_text(encoding="utf-8"))
-        return pid if _holds(pid, file) else None
-    return None
+from slipstream.training.run_lock import trainer
 
 
 def _required(directory: Path) -> int:
@@ -30,20 +17,6 @@ def _required(directory: Path) -> int:
     if pid is None:
         raise ConfigError(f"{directory}: no process trains there")
     return pid
-
-
-def _holds(pid: int, file: Path) -> bool:
-    """Whether a process holds the `flock` of a file; where the kernel does not tell, whether it has the file open."""
-    if not Path("/proc/self/fdinfo").exists():
-        with suppress(psutil.Error):
-            return str(file.resolve()) in [f.path for f in psutil.Process(pid).open_files()]
-        return False
-    room, ours = Path(f"/proc/{pid}"), file.stat()
-    for fd in (room / "fd").iterdir():
-        with suppress(OSError):  # closed meanwhile
-            if os.path.samestat(fd.stat(), ours) and "FLOCK" in (room / "fdinfo" / fd.name).read_text(encoding="utf-8"):
-                return True
-    return False
 
 
 def _catches(pid: int, number: signal.Signals) -> bool:

@@ -11,13 +11,13 @@ from urllib.parse import quote
 import numpy as np
 
 from slipstream.commands.compare.one_run import read_json
-from slipstream.commands.report.control import trainer
 from slipstream.commands.report.metrics_file import number as as_number
 from slipstream.commands.report.metrics_file import sample
 from slipstream.commands.report.page import Content, e, number, part
 from slipstream.commands.report.run_files import is_run, log_end, state_of
 from slipstream.config.files import read_config
 from slipstream.errors import ConfigError
+from slipstream.training.run_lock import trainer
 
 DEPTH = 3  # directories below the root in which runs are looked for: comparisons have theirs in one of their own
 MOST = 200

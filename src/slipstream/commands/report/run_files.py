@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.commands.compare.one_run import read_json
-from slipstream.commands.report.control import trainer
 from slipstream.commands.report.metrics_file import Metrics
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
-from slipstream.config.presets import preset_for, preset_under
+from slipstream.config.presets import has_preset, preset_for, preset_under
 from slipstream.config.run import Run
 from slipstream.config.values import flat
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
+from slipstream.training.run_lock import trainer
 
 LOG_END = 2**18  # bytes of the log that are read
 PLAIN = ("env", "algorithm", "update")  # their values say what they are
@@ -168,7 +168,8 @@ def commands(left: Left) -> list[tuple[str, str]]:
     d = str(left.directory)
     again = []
     if not left.callables:  # no command holds what Python was given
-        again.append(("Train the same again", train_command(left)))
+        if has_preset(left.option("env"), left.option("algorithm")) and not left.options.get("unit_invariant"):
+            again.append(("Train the same again", train_command(left)))  # a derived one depends on the machine
         again.append(("The same from its file", shlex.join(["slipstream", "train", "--config", f"{d}/config.yaml"])))
     if (left.directory / "schedule.bin").exists():
         again.append(("Execute this run again, bit for bit", shlex.join(["slipstream", "replay", d])))
@@ -190,7 +191,7 @@ def train_command(left: Left) -> str:
     if algorithm != preset_for(env).get("algorithm", Run.algorithm):
         words += ["--algorithm", algorithm]
     for name, value in left.options.items():
-        if name in ("env", "algorithm") or preset.get(name, math.nan) == value:
+        if name in ("env", "algorithm") or (name, value) == ("exclusive", False) or preset.get(name, math.nan) == value:
             continue
         words.append(f"--{name.replace('_', '-')}")
         words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _many(value) else [value])

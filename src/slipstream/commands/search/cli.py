@@ -13,7 +13,6 @@ from typing import Any
 
 import tyro
 
-from slipstream import envs
 from slipstream.commands.arguments import EnvName
 from slipstream.commands.json_output import put
 from slipstream.commands.search import results
@@ -38,9 +37,9 @@ class Options:
     """
 
     env: EnvName
-    """Gymnasium id, or `module:Id`."""
+    """As `slipstream train` takes it: an id, `file.py:Name` or `module:Name`."""
     algo: str | None = None
-    """Algorithm; default: that of the environment's preset."""
+    """Algorithm; default: the one that `slipstream train` would use."""
     trials: int = 50
     """Settings to try, with those of an earlier part of the search."""
     max_seconds: float = 0.0
@@ -110,9 +109,8 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
     metric, save = metric_of(options.metric), Path(options.save)
     results.may_write(save)
     asked = ["--algo", options.algo] if options.algo else []
-    given, _ = train_options([options.env, *asked, *more])
-    envs.find(given.env)
-    given = dataclasses.replace(given, total_steps=options.total_steps or given.total_steps)
+    budget = ["--total-steps", str(options.total_steps)] if options.total_steps else []
+    given, _ = train_options([options.env, *asked, *more, *budget])
     cluster = given.cluster
     given = dataclasses.replace(given, cluster="")  # its trials are spread, not their workers
     base = dataclasses.replace(
@@ -128,7 +126,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
         "ranges": {n: list(vars(r).values()) for n, r in ranges.items()}, "options": more,
     }  # fmt: skip
     cores = connect(cluster) if cluster else usable_cores()
-    jobs = options.jobs or cores
+    jobs = options.jobs or (1 if base.exclusive else cores)
     one = _workers(base, max(1, cores // jobs))
     study = open_study(directory, same, metric, options.seed)
     work = Search(study, one, ranges, metric, directory, tell, bool(cluster))

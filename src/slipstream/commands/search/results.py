@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from slipstream.commands.search.metrics import Metric
 from slipstream.commands.search.study import Tell, shorter
+from slipstream.commands.train_options import MARK
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     import optuna
 
 FRESH = 1000  # seeds from here on are those of the check
-MARK = "# Found by `slipstream search"
 
 
 @dataclass

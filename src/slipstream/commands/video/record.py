@@ -20,7 +20,7 @@ from slipstream.config.machine import one_thread
 from slipstream.envs.copies import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
-from slipstream.training.evaluation import Policy, beside, load
+from slipstream.training.policy import Policy, beside, load
 from slipstream.training.seeding import Role, seeds
 from slipstream.training.stop_signals import stop_signals
 
@@ -59,7 +59,8 @@ class Video:
 def record_video(
     run: str | os.PathLike[str], episodes: int = 3, *, out: str | os.PathLike[str] | None = None,
     fps: float | None = None, deterministic: bool = True, seed: int | None = None, max_steps: int = 100_000,
-    live: bool = False, env: str | Callable[..., Any] | None = None, torso: Callable[..., Any] | None = None,
+    live: bool = False, env: Any = None, torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
 ) -> Video:  # fmt: skip
     """Play episodes with a run's newest policy and write a video of them.
 
@@ -75,6 +76,7 @@ def record_video(
         env: the environment's maker, for a run trained with a callable. It is given `render_mode`, unless what it
             makes renders as it is.
         torso: the torso's maker, for a run trained with a callable.
+        env_kwargs: arguments that go over the run's.
 
     Raises:
         ConfigError: no policy there, the environment does not render, or an extra is missing.
@@ -88,10 +90,10 @@ def record_video(
     _check_window(live, out, fps)
     if not live:
         encoder.check(Path(out or "video.mp4"))
-    policy = load(run, env=env, torso=torso)
+    policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
     options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
     sequence = seeds(options, Role.EVALUATION, 1)
-    rows, asked = render.build(policy, policy.given.env, "human" if live else "rgb_array", sequence)
+    rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
     file = None if live else Path(out) if out else beside(Path(run), policy, "videos", ".mp4")
     fps = fps or float(asked or 30)
     play = _Play(policy, rows, deterministic, max_steps)

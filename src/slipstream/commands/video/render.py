@@ -2,106 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 import gymnasium
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.run import Given
-from slipstream.envs import atari, envpool_envs, gym
-from slipstream.envs.copies import Copies
-from slipstream.envs.multi_agent.rows import Agents
+from slipstream.envs import gym, registry
+from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
-from slipstream.training import factory as parts
-from slipstream.training.evaluation import Policy
+from slipstream.training.environment import fit, request
+from slipstream.training.policy import Policy
 
 Array = NDArray[Any]
-ATARI_FPS = 60.0  # of the console, of which an environment step is `frame_skip` frames
 
 
-def build(
-    policy: Policy, env: Callable[..., Any] | None, mode: str, seeds: np.random.SeedSequence
-) -> tuple[Copies | Agents, float | None]:
-    """One copy of the run's environment that renders in `mode`, and the frames a second it asks for.
-
-    Args:
-        policy: of the run.
-        env: the environment's maker, for a run trained with a callable.
-        mode: `rgb_array` or `human`.
-        seeds: of its episodes.
+def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.Rendered:
+    """One copy of a policy's environment that renders in `mode`, and the frames a second it asks for.
 
     Raises:
         ConfigError: it does not render so, or what renders is another environment than the policy's.
     """
-    game = env is None and atari.owns(policy.run.env)
-    rows: Copies | Agents
-    if isinstance(policy.env, Agents):
-        rows, fps = _agents(policy, env, mode, seeds)
-    else:
-        rows, fps = _game(policy, mode, seeds) if game else _plain(policy, env, mode, seeds)
-    parts.fit(policy.run, rows)
-    if (rows.shape, rows.dtype, rows.head) != (policy.env.shape, policy.env.dtype, policy.env.head):
+    rows, fps = registry.render(request(policy.run, policy.given, 1, seeds), mode)
+    fit(policy.run, rows)
+    if not policy.description.fits(describe(rows)):
+        rows.close()
         raise ConfigError(f"env: {policy.run.env} as it renders has other observations or actions than in training")
     return rows, fps
 
 
-def _plain(
-    policy: Policy, env: Callable[..., Any] | None, mode: str, seeds: np.random.SeedSequence
-) -> tuple[Copies, float | None]:
-    run, plain = policy.run, policy.env
-    if env is None and envpool_envs.owns(run.env):
-        run = replace(run, env_kwargs={})
-        try:
-            gym.find(run.env)
-        except ConfigError:
-            raise ConfigError(f"env: {run.env} is drawn by Gymnasium's of the same name, and there is none") from None
-    maker = env or gym.Maker(run.env)
-    if not isinstance(plain, Copies):
-        plain = cast(Copies, gym.make(maker, 1, seeds, run.env_kwargs, 0))
-    first = plain.envs[0]
-    modes = list(first.metadata.get("render_modes") or ())
-    drawn = first.render_mode == mode
-    by_gymnasium = mode == "human" and "rgb_array" in modes and env is None
-    if not (drawn or mode in modes or by_gymnasium):
-        what = "pictures" if mode == "rgb_array" else "a window"
-        raise ConfigError(f"env: {run.env} does not render {what} ({mode!r}); its render_modes are {modes}")
-    kwargs = run.env_kwargs if env is not None and drawn else {**run.env_kwargs, "render_mode": mode}
-    try:
-        rows = gym.make(maker, 1, seeds, kwargs, 0)
-    except ConfigError as e:
-        if env is None or "'render_mode'" not in str(e):
-            raise
-        raise ConfigError(
-            f"env: let the maker of {run.env!r} take render_mode, or give one that makes it with render_mode={mode!r}"
-        ) from None
-    return cast(Copies, rows), first.metadata.get("render_fps")
-
-
-def _agents(
-    policy: Policy, env: Callable[..., Any] | None, mode: str, seeds: np.random.SeedSequence
-) -> tuple[Agents, float | None]:
-    """Many agents: PettingZoo's makers take `render_mode` as Gymnasium's do."""
-    run, about = policy.run, cast(Agents, policy.env).envs[0].metadata
-    if mode not in (about.get("render_modes") or ()):
-        raise ConfigError(f"env: {run.env} does not render {mode!r}; its render_modes are {about.get('render_modes')}")
-    run = replace(run, env_kwargs={**run.env_kwargs, "render_mode": mode})
-    return cast(Agents, parts.environment(run, Given(env, registered=policy.given.registered), 1, seeds)), about.get(
-        "render_fps"
-    )
-
-
-def _game(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> tuple[Copies, float | None]:
-    """An Atari game behind Gymnasium's wrappers, which give the observations of the vector form. Whole games."""
-    run = policy.run
-    kwargs = atari.drawn(run.env_kwargs, mode)
-    return cast(Copies, atari.make(run.env, 1, seeds, kwargs, 0)), ATARI_FPS / kwargs.get("frame_skip", 4)
-
-
 def picture(env: Any, name: str) -> Array:
-    """What an environment draws, as RGB bytes `[height, width, 3]`.
+    """What an environment draws, as RGB bytes `[height, width, 3]`; floats from 0 to 1 are scaled to these.
 
     Raises:
         ConfigError: something it needs for that is missing, or it gives no picture.
@@ -113,8 +44,12 @@ def picture(env: Any, name: str) -> Array:
     drawn = drawn[-1] if isinstance(drawn, list) and drawn else drawn
     frame = np.asarray(drawn)
     frame = frame[..., None] if frame.ndim == 2 else frame
-    if frame.dtype != np.uint8 or frame.ndim != 3 or frame.shape[2] not in (1, 3, 4):
-        raise ConfigError(f"env: {name} renders {type(drawn).__name__}, not a picture of bytes [height, width, 3]")
+    if frame.dtype.kind not in "biuf" or frame.ndim != 3 or frame.shape[2] not in (1, 3, 4):
+        what = f"an array of {frame.dtype} {frame.shape}" if isinstance(drawn, np.ndarray) else type(drawn).__name__
+        raise ConfigError(f"env: {name} renders {what}, not a picture of bytes [height, width, 3]")
+    if frame.dtype != np.uint8:
+        unit = frame.dtype.kind in "bf" and np.nanmax(frame) <= 1
+        frame = np.rint(np.nan_to_num(frame * (255.0 if unit else 1.0))).clip(0, 255).astype(np.uint8)
     return np.repeat(frame, 3, 2) if frame.shape[2] == 1 else frame[..., :3]
 
 

@@ -38,6 +38,12 @@ def preset_for(
     return options
 
 
+def has_preset(env: str, algorithm: str | None = None) -> bool:
+    """Whether a preset says how to train an environment. With `derived: true` only for the algorithms it names."""
+    options = _matching(_presets(), env)
+    return options is not None and (not options.get("derived") or algorithm in options)
+
+
 def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) -> dict[str, Any]:
     """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
     given = flat(dict(options))
@@ -47,7 +53,7 @@ def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) ->
 
 def _preset(env: str, algorithm: str | None) -> dict[str, Any]:
     options = _matching(_presets(), env)
-    if options is None:
+    if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_own(algorithm, env), "algorithm": algorithm}
     others = {name: options.pop(name) for name in names("algorithm") if name in options}
     own = options.get("algorithm", Run.algorithm)

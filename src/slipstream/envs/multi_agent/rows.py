@@ -17,7 +17,7 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 
 from slipstream.envs import infos
-from slipstream.envs.copies import ALONE, HISTORY, close, mend, opened, reopen
+from slipstream.envs.copies import ALONE, HISTORY, build_all, close, mend, opened, reopen
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
 from slipstream.envs.spaces import actions, observations
@@ -129,7 +129,7 @@ class Agents:
         made: int = 0,
     ) -> None:  # fmt: skip
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
-        self.envs = [build() for _ in range(made or copies)]
+        self.envs, self.seen = build_all(build, made or copies), seen
         first = self.envs[0]
         self.ids = list(first.possible_agents)
         self.place = {a: i for i, a in enumerate(self.ids)}
@@ -225,7 +225,11 @@ class Agents:
         self.waits[c, i] = acts and bool(info.get("waits", False))
         acts = acts and not self.waits[c, i]
         self.mask[c, i], self.present[c, i] = self.fixed[i], acts
-        if allowed is not None and acts and self.head.kind == "categorical":
+        if allowed is not None and acts and self.head.choices and self.head.kind != "categorical":
+            self.masked = True
+            own = infos.whole(allowed, self.decoders[i].head, self.decoders[i].space)
+            self.mask[c, i, : len(own)] = own
+        elif allowed is not None and acts and self.head.kind == "categorical":
             self.masked = True
             self.mask[c, i, : len(allowed)] &= np.asarray(allowed, bool)
             if not self.mask[c, i].any():
@@ -379,6 +383,8 @@ def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[.
     """A maker of the same environments, and whether they are of many agents: one is made to find out, and kept."""
     try:
         made = [maker(**kwargs)]
+    except ConfigError:
+        raise
     except Exception:  # whatever it is, it comes again where it is explained
         return maker, False
     several = pettingzoo_envs.many(made[0])

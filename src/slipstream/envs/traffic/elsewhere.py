@@ -22,7 +22,7 @@ Array = NDArray[Any]
 LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success")  # what callers look at between steps
 FORM = (
     *LIVE, "copies", "agents", "names", "ids", "place", "parts", "network", "shape", "dtype", "head", "view",
-    "encoders", "decoders", "fixed", "masked", "mask", "obs", "max_restarts", "restarts",
+    "encoders", "decoders", "fixed", "masked", "mask", "obs", "max_restarts", "restarts", "seen",
 )  # fmt: skip
 
 

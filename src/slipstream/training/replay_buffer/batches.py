@@ -261,7 +261,7 @@ class ReplayBatches:
             if picked is None:
                 self.hindsight.relabel(drawn, cells, self.heads, self.rng)
             else:
-                self.hindsight.give(drawn, *picked)
+                self.hindsight.give(drawn, *picked, cells)
         return drawn
 
     def _prefer_moved(self, cells: Array, weight: Array, beta: float, among: Array | None = None) -> None:

@@ -39,6 +39,8 @@ def row_of(arrays: Shapes, stack: int, mask: int) -> Shapes:
     made["version"] = ((), np.dtype(np.int64))  # of the policy that acted
     if arrays["state"][0][1]:  # what the policy remembered, in the first row of each rollout
         made["state"] = arrays["state"]
+    if "kept_info" in arrays:
+        made["kept_info"] = (arrays["kept_info"][0][1:], arrays["kept_info"][1])
     return made
 
 
@@ -136,6 +138,8 @@ class ReplayBuffer:
         if "state" in f:
             f["state"][at[0]] = r.state
         f["action"][at[:T]], f["reward"][at[:T]], f["version"][at[:T]] = r.action, r.reward, r.version
+        if "kept_info" in f:
+            f["kept_info"][at[:T]] = r.kept_info
         f["mask"][at[:T]] = True if r.mask is None else r.mask
         f["mask"][at[T]] = True if r.mask_after is None else r.mask_after
         self._enter(actor, head + T, r)

@@ -57,6 +57,13 @@ class Episodes:
         for name, value in zip(FIELDS, (obs, action, reward, [terminated], [len(reward)]), strict=True):
             self.done[name].append(value)
 
+    def restore_units(self, encoder: Observations) -> None:
+        """Undo the run's `observation_offset` and `observation_scale`, which another run does not have."""
+        if (affine := encoder.affine(slice(None), (-1,))) is not None:
+            for obs in self.done["obs"]:
+                numbers = encoder.numbers(obs.reshape(len(obs), -1))
+                numbers[:] = numbers / affine[1] + affine[0]
+
     def save(self, file: Path) -> None:
         """Write all of them.
 

@@ -81,7 +81,7 @@ class Hindsight:
     def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
         """Give some transitions of a batch, which begin at `cells`, a goal that was reached in their episode."""
         chosen = np.flatnonzero(rng.random(len(cells)) < self.share)
-        self.give(batch, chosen, self._other_goals(cells[chosen], heads, rng))
+        self.give(batch, chosen, self._other_goals(cells[chosen], heads, rng), cells)
 
     def filter(
         self, cells: Array, heads: Array, rng: np.random.Generator, redraw: Callable[[Array], None]
@@ -115,25 +115,26 @@ class Hindsight:
         drawn = self._drawn(actor, row, first, last, heads, rng)
         return self.goals.reached(self.memory.observations(actor, drawn + 1, column))
 
-    def give(self, batch: Batch, chosen: Array, goals: Array) -> None:
-        """Give the `chosen` transitions of a batch these goals, and the rewards and ends that go with them."""
-        reached = self.goals.reached(batch.following)[chosen]
-        otherwise = self._otherwise(batch, chosen, reached)
+    def give(self, batch: Batch, chosen: Array, goals: Array, cells: Array | None = None) -> None:
+        """Relabel the `chosen` transitions of a batch, which begins at `cells`: goals, rewards and terminations."""
+        reached, kept = self.goals.reached(batch.following)[chosen], self.memory.flat.get("kept_info")
+        info = None if kept is None or cells is None else kept[cells[chosen]]
+        otherwise = self._otherwise(batch, chosen, reached, info)
         for seen in batch.seen:
             self.goals.want(seen, chosen, goals)
-        batch.reward[chosen] = self.scale * self.goals.rewards(reached, goals)
-        if (over := self._ends(reached, goals)) is not None:
+        batch.reward[chosen] = self.scale * self.goals.rewards(reached, goals, info)
+        if (over := self._ends(reached, goals, info)) is not None:
             batch.discount[chosen] = np.where(over | otherwise, 0, self.gamma)
 
-    def _otherwise(self, batch: Batch, rows: Array, reached: Array) -> Array:
+    def _otherwise(self, batch: Batch, rows: Array, reached: Array, info: Array | None = None) -> Array:
         """Which of these transitions ended their episode otherwise than by what was wanted: so whatever is wanted."""
         over: Array = batch.discount[rows] == 0
         wanted = self.goals.wanted(batch.following)[rows[over]]
-        if (by_goal := self._ends(reached[over], wanted)) is not None:
+        if (by_goal := self._ends(reached[over], wanted, None if info is None else info[over])) is not None:
             over[over] = ~by_goal
         return over
 
-    def _ends(self, reached: Array, goals: Array) -> Array | None:
+    def _ends(self, reached: Array, goals: Array, info: Array | None = None) -> Array | None:
         """Whether the episode would have ended with what was reached; None where none does.
 
         Else it would be learned to stay near a goal for ever, and not to enter it.
@@ -141,4 +142,4 @@ class Hindsight:
         if self.ending is None and len(goals):
             over = self.goals.ends(goals[:1], goals[:1])
             self.ending = over is not None and bool(over.any())
-        return self.goals.ends(reached, goals) if self.ending else None
+        return self.goals.ends(reached, goals, info) if self.ending else None

@@ -1,0 +1,292 @@
+"""An environment's arguments as YAML and JSON hold them, without pickle: they come back with their types.
+
+A value that these formats lack is a mapping with the key `$type`. A large or unknown value stays outside the
+configuration, which holds an `External` in its place.
+"""
+
+from __future__ import annotations
+
+import datetime
+import hashlib
+import io
+import json
+import sys
+import zipfile
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.errors import ConfigError
+
+TYPE = "$type"
+FOLDER = "arguments"  # in a run's directory
+INLINE = 2_000  # characters of JSON up to which an argument stays in the configuration
+INLINE_ELEMENTS = 200
+COLLECTIONS: dict[str, type] = {"tuple": tuple, "set": set, "frozenset": frozenset}
+TIMES: dict[str, Any] = {"date": datetime.date, "datetime": datetime.datetime, "time": datetime.time}
+Arrays = dict[str, NDArray[Any]]
+
+
+class Unstorable(Exception):
+    """A value that only pickle could write."""
+
+
+@dataclass(frozen=True)
+class External:
+    """An argument that is not in the configuration.
+
+    Attributes:
+        kind: its type, for messages.
+        key: names its value in `Given.arguments`; where it is `stored`, also its file in the run's `arguments/`.
+    """
+
+    kind: str
+    key: str
+    stored: bool
+
+    def __repr__(self) -> str:
+        return f"<{self.kind} {self.key[:8]}>" if self.stored else f"<{self.kind}>"
+
+
+def encode(value: Any, arrays: Arrays | None = None) -> Any:
+    """A value as plain data. With `arrays`, NumPy arrays are put there and only named.
+
+    Raises:
+        Unstorable: it is, or holds, an object of another type. Subclasses count as other types.
+    """
+    kind = type(value)
+    if value is None or kind in (bool, int, float, str):
+        return value
+    if kind is list:
+        return [encode(v, arrays) for v in value]
+    if kind is dict:
+        if TYPE not in value and all(type(k) is str for k in value):
+            return {k: encode(v, arrays) for k, v in value.items()}
+        return {TYPE: "dict", "items": [[encode(k, arrays), encode(v, arrays)] for k, v in value.items()]}
+    if kind in COLLECTIONS.values():
+        return {TYPE: kind.__name__, "items": [encode(v, arrays) for v in (value if kind is tuple else _sorted(value))]}
+    if kind is range or kind is slice:
+        return {TYPE: kind.__name__, "items": encode([value.start, value.stop, value.step])}
+    if kind is bytes:
+        return {TYPE: "bytes", "hex": value.hex()}
+    if kind in TIMES.values() and getattr(value, "tzinfo", None) is None:
+        return {TYPE: kind.__name__, "iso": value.isoformat()}
+    if isinstance(value, Path):
+        return {TYPE: "path", "path": str(value)}
+    if kind is np.ndarray:
+        return _array(value, arrays)
+    if isinstance(value, np.generic):
+        return {**_array(np.asarray(value), None), TYPE: "scalar"}
+    if kind is External:
+        return {TYPE: "external", **vars(value)}
+    pandas = sys.modules.get("pandas")
+    if pandas is not None and kind in (pandas.DataFrame, pandas.Series, pandas.Timestamp):
+        return _table(value, arrays, pandas)
+    raise Unstorable(kind.__name__)
+
+
+def _sorted(values: Any) -> list[Any]:
+    return sorted(values, key=repr)
+
+
+def _array(value: NDArray[Any], arrays: Arrays | None) -> dict[str, Any]:
+    if value.dtype.hasobject:
+        return {TYPE: "objects", "shape": list(value.shape), "items": encode(value.ravel().tolist(), arrays)}
+    if arrays is not None:
+        arrays[name := str(len(arrays))] = value
+        return {TYPE: "array", "name": name}
+    if value.dtype.kind not in "biufUMm" or value.dtype == np.longdouble or value.size > INLINE_ELEMENTS:
+        raise Unstorable("ndarray")
+    items = (value.astype(np.int64) if value.dtype.kind in "Mm" else value).ravel().tolist()
+    return {TYPE: "array", "dtype": str(value.dtype), "shape": list(value.shape), "items": items}
+
+
+def _table(value: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
+    """A DataFrame, a Series or a Timestamp; only if it comes back equal, with its dtypes."""
+    if isinstance(value, pandas.Timestamp):
+        return {TYPE: "timestamp", "column": _column(pandas.DatetimeIndex([value]), arrays, pandas)}
+    frame = isinstance(value, pandas.DataFrame)
+    columns = [value.iloc[:, i] for i in range(value.shape[1])] if frame else [value]
+    made = {
+        TYPE: "frame" if frame else "series",
+        "index": _index(value.index, arrays, pandas),
+        "names": _index(value.columns, arrays, pandas) if frame else encode(value.name),
+        "columns": [_column(c, arrays, pandas) for c in columns],
+    }
+    with suppress(Exception):  # pandas has more dtypes and kinds of index than are written here
+        (pandas.testing.assert_frame_equal if frame else pandas.testing.assert_series_equal)(
+            decode(made, arrays), value, check_exact=True
+        )
+        return made
+    raise Unstorable(type(value).__name__)
+
+
+def _index(index: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
+    made = {"names": encode(list(index.names)), "freq": getattr(index, "freqstr", None)}
+    if isinstance(index, pandas.RangeIndex):
+        return {**made, "range": [index.start, index.stop, index.step]}
+    return {**made, "levels": [_column(index.get_level_values(i), arrays, pandas) for i in range(index.nlevels)]}
+
+
+def _column(column: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
+    values, dtype = column.array, column.dtype
+    if isinstance(dtype, np.dtype):
+        return {"values": _array(column.to_numpy(), arrays), "dtype": str(dtype)}
+    if isinstance(dtype, pandas.CategoricalDtype):
+        categories = _index(values.categories, arrays, pandas)
+        return {"values": _array(values.codes, arrays), "categories": categories, "ordered": bool(values.ordered)}
+    if isinstance(dtype, pandas.DatetimeTZDtype):
+        return {"values": _array(values.tz_convert(None).to_numpy(), arrays), "zone": str(dtype.tz)}
+    return {"values": _array(column.to_numpy(object, na_value=None), arrays), "dtype": str(dtype)}
+
+
+def decode(data: Any, arrays: Arrays | None = None) -> Any:
+    """The value that `encode` was given; anything that is no plain data stays as it is.
+
+    Raises:
+        ConfigError: a `$type` that is unknown or incomplete, or a table where pandas is not installed.
+    """
+    if type(data) is list:
+        return [decode(v, arrays) for v in data]
+    if type(data) is not dict:
+        return data
+    if TYPE not in data:
+        return {k: decode(v, arrays) for k, v in data.items()}
+    try:
+        return _typed(data[TYPE], data, arrays)
+    except (LookupError, TypeError, ValueError) as e:
+        raise ConfigError(f"env_kwargs: cannot read a value of {TYPE} {data[TYPE]!r} ({e!r})") from None
+
+
+def _typed(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
+    items = decode(data.get("items"), arrays)
+    if kind in COLLECTIONS or kind == "dict":
+        return COLLECTIONS.get(kind, dict)(items)
+    if kind in ("range", "slice"):
+        return range(*items) if kind == "range" else slice(*items)
+    if kind in TIMES:
+        return TIMES[kind].fromisoformat(data["iso"])
+    if kind == "objects":
+        return np.fromiter(items, object, len(items)).reshape(data["shape"])
+    if kind in ("array", "scalar"):
+        made = (arrays or {})[data["name"]] if "name" in data else np.array(items, data["dtype"]).reshape(data["shape"])
+        return made if kind == "array" else made[()]
+    if kind in ("frame", "series", "timestamp"):
+        return _from_table(kind, data, arrays)
+    if kind == "external":
+        return External(data["kind"], data["key"], data["stored"])
+    return Path(data["path"]) if kind == "path" else bytes.fromhex(data["hex"])
+
+
+def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
+    try:
+        import pandas
+    except ImportError:
+        raise ConfigError("env_kwargs: a table needs pandas: pip install 'slipstream-rl[notebook]'") from None
+
+    def column(c: dict[str, Any]) -> Any:
+        values = decode(c["values"], arrays)
+        if "categories" in c:
+            return pandas.Series(pandas.Categorical.from_codes(values, index(c["categories"]), c["ordered"]))
+        if "zone" in c:
+            return pandas.Series(values).dt.tz_localize("UTC").dt.tz_convert(c["zone"])
+        return pandas.Series(values, dtype=c["dtype"])
+
+    def index(i: dict[str, Any]) -> Any:
+        if "range" in i:
+            made = pandas.RangeIndex(*i["range"])
+        elif len(i["levels"]) > 1:
+            made = pandas.MultiIndex.from_arrays([column(level) for level in i["levels"]])
+        else:
+            made = pandas.Index(level := column(i["levels"][0]), dtype=level.dtype)
+            made = type(made)(made, freq=i["freq"]) if i["freq"] else made
+        return made.set_names(decode(i["names"]))
+
+    if kind == "timestamp":
+        return column(data["column"]).iloc[0]
+    rows, columns = index(data["index"]), [column(c) for c in data["columns"]]
+    if kind == "series":
+        return columns[0].set_axis(rows).rename(decode(data["names"]))
+    return pandas.concat(columns, axis=1).set_axis(rows).set_axis(index(data["names"]), axis=1)
+
+
+def stored_form(kwargs: dict[str, Any]) -> dict[str, Any]:
+    """Arguments as a configuration holds them; one that does not fit is only named."""
+    return {name: encode(_inline(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
+
+
+def _inline(name: str, value: Any) -> Any:
+    """The value itself where it is small and can be written, else its `External`."""
+    with suppress(Unstorable, RecursionError):
+        plain = encode(value)
+        if len(text := json.dumps(plain)) <= INLINE or TYPE not in text:
+            return value
+    try:
+        return External(type(value).__name__, hashlib.sha256(_packed(value)).hexdigest()[:24], True)
+    except (Unstorable, RecursionError):
+        return External(type(value).__name__, name, False)
+
+
+def separate(kwargs: dict[str, Any], outside: dict[str, Any], option: str) -> dict[str, Any]:
+    """Arguments with an `External` for each that stays outside the configuration; its value goes to `outside`."""
+    made = {name: _inline(f"{option}.{name}", value) for name, value in kwargs.items()}
+    outside.update({v.key: kwargs[name] for name, v in made.items() if v is not kwargs[name]})
+    return made
+
+
+def joined(kwargs: dict[str, Any], outside: dict[str, Any]) -> dict[str, Any]:
+    """The reverse of `separate`.
+
+    Raises:
+        ConfigError: an argument is not at hand; says how to give it.
+    """
+    for name, value in kwargs.items():
+        if isinstance(value, External) and value.key not in outside:
+            why = f"its file {FOLDER}/{value.key}.npz is missing" if value.stored else "a run cannot store it"
+            option = "env_kwargs" if value.stored else value.key.partition(".")[0]
+            raise ConfigError(
+                f"{option}.{name}: the run was trained with a {value.kind}, and {why}; give it again in Python: "
+                f"{option}={{{name!r}: ...}}"
+            )
+    return {name: outside[v.key] if isinstance(v, External) else v for name, v in kwargs.items()}
+
+
+def _packed(value: Any) -> bytes:
+    """An .npz file of a value; equal values give equal bytes."""
+    arrays: Arrays = {}
+    arrays["value"] = np.frombuffer(json.dumps(encode(value, arrays)).encode(), np.uint8)
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w") as archive:
+        for name, array in arrays.items():
+            with archive.open(zipfile.ZipInfo(f"{name}.npy"), "w", force_zip64=True) as member:
+                np.lib.format.write_array(member, array, allow_pickle=False)
+    return data.getvalue()
+
+
+def files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> dict[Path, bytes]:
+    """The files that a run's directory still lacks for these arguments."""
+    stored = {v.key for v in kwargs.values() if isinstance(v, External) and v.stored and v.key in outside}
+    paths = {key: directory / FOLDER / f"{key}.npz" for key in stored}
+    return {path: _packed(outside[key]) for key, path in paths.items() if not path.exists()}
+
+
+def read(directory: Path, kwargs: dict[str, Any]) -> dict[str, Any]:
+    """The values in a run's directory of those arguments that are stored there, by key.
+
+    Raises:
+        ConfigError: a file is damaged.
+    """
+    found = {}
+    for value in kwargs.values():
+        if isinstance(value, External) and (file := directory / FOLDER / f"{value.key}.npz").is_file():
+            try:
+                with np.load(file, allow_pickle=False) as archive:
+                    arrays = dict(archive)
+                found[value.key] = decode(json.loads(arrays["value"].tobytes()), arrays)
+            except (OSError, ValueError, KeyError, EOFError, zipfile.BadZipFile) as e:
+                raise ConfigError(f"{file}: damaged ({e})") from None
+    return found

@@ -1,0 +1,248 @@
+"""The configuration of an environment without a preset, derived from its spaces, its episodes and the step budget.
+
+It is one rule for all environments; `benchmarks/defaults.py` measures it. Options are named by dotted names here.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from dataclasses import dataclass
+from typing import Any
+
+from slipstream.config.registry import find_algorithm, hyperparameters
+from slipstream.config.run import Run
+
+Options = dict[str, Any]
+Derived = tuple[Options, list[str]]  # and the reasons, as lines for the user
+TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc")
+ENVIRONMENTS = 8  # of all workers together
+MINIBATCHES = 4  # of a batch
+
+
+@dataclass(frozen=True)
+class Facts:
+    """What is known of an environment before it is trained.
+
+    Attributes:
+        actions: kind of the policy's distribution: categorical, multi, gaussian or mixed.
+        bounded: all continuous actions have bounds.
+        features: size of an encoded observation.
+        bytes: observations stay 8-bit up to the network.
+        images: they go through convolutions.
+        goals: it is goal-conditioned and has a `compute_reward`.
+        policies: the parameter sharing that its agents' spaces allow.
+        horizon: steps of an episode that does not end early, if that is known.
+        terminates: random play ended some episodes before the horizon.
+        offset, scale: `Run.observation_offset` and `Run.observation_scale`.
+        conflict: why two copies cannot be open at once; empty if nothing speaks against it.
+        returns: of the episodes of random play.
+        warnings: observations outside their space.
+        most_copies: in one process, where its family has a limit.
+    """
+
+    actions: str
+    bounded: bool = True
+    features: int = 1
+    bytes: bool = False
+    images: bool = False
+    goals: bool = False
+    agents: int = 1
+    policies: str = "shared"
+    two_players: bool = False
+    horizon: int | None = None
+    terminates: bool = False
+    offset: tuple[float, ...] = ()
+    scale: tuple[float, ...] = ()
+    conflict: str = ""
+    returns: tuple[float, ...] = ()
+    warnings: tuple[str, ...] = ()
+    most_copies: int | None = None
+
+
+def implied(asked: Options) -> tuple[str | None, str]:
+    """The algorithm that the user's options name or imply, and why; None where they leave it open.
+
+    An update rule or hyperparameters of A3C mean A3C: such values were chosen for it.
+    """
+    if asked.get("algorithm"):
+        return asked["algorithm"], "as given"
+    hyper = [name for name in asked if name.startswith("algo.")]
+    of_a3c = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters("a3c"))}
+    if others := [name for name in hyper if name not in of_a3c]:
+        return "ppo", f"since {others[0]} is given"
+    rule = [name for name in asked if name in ("update", "compress") or name.startswith("rule.")]
+    if named := rule or hyper:
+        return "a3c", f"since {named[0]} is given without an algorithm (name ppo for the usual default)"
+    return None, ""
+
+
+def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
+    """Algorithms for an environment with the reason for each, the best first; the first that fits `asked` is used."""
+    named, why = implied(asked)
+    if named is not None:
+        return [(named, why)]
+    found = []
+    if facts.goals and not facts.images and facts.actions == "categorical":
+        found.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions"))
+    if facts.goals and not facts.images and facts.actions == "gaussian" and facts.bounded:
+        found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
+    if asked.get("exclusive"):
+        found.append(("appo", "so that the only environment is not held up by learning"))
+    return [*found, ("ppo", "asynchronous")]
+
+
+def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: bool = False) -> Derived:
+    """The options that lie under `asked`. An algorithm of the user's keeps its own hyperparameters."""
+    steps = [_normalization(facts, asked, own_torso or "." in asked.get("net.torso", "")), _agents(facts, asked)]
+    if algorithm in TUNED:
+        steps += [_discount(facts, asked), _network(algorithm, facts, asked, own_torso)]
+        if find_algorithm(algorithm).REPLAY:
+            steps.append(_off_policy(algorithm, facts, asked))
+        elif algorithm in ("ppo", "appo"):
+            steps.append(_ppo(algorithm, facts, asked, cores))
+        else:
+            steps.append(_short_rollouts(algorithm, facts, asked))
+    options = {name: value for found, _ in steps for name, value in found.items()}
+    if facts.most_copies is not None:
+        options["copies"] = min(options.get("copies", Run.copies), facts.most_copies)
+    return options, [line for _, lines in steps for line in lines]
+
+
+def _budget(asked: Options) -> int:
+    return max(1, int(asked.get("total_steps", Run.total_steps)))
+
+
+def _power_of_two(value: float, low: int, high: int) -> int:
+    return int(min(high, max(low, 2 ** round(math.log2(max(value, 1))))))
+
+
+def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
+    """Running statistics, so that nothing depends on units; not where the user's options are in the raw units."""
+    if facts.two_players:
+        return {}, []
+    in_raw_units = {"reward_scale", "algo.lowest_reward", "algo.highest_reward"} & set(asked)
+    observations = asked.get("normalize_observations", not (facts.bytes or own_torso))
+    rewards = asked.get("normalize_rewards", not (in_raw_units or asked.get("algo.hindsight")))
+    options: Options = {"normalize_observations": observations, "normalize_rewards": rewards, "unit_invariant": True}
+    both = " and ".join(name for name, on in (("observations", observations), ("rewards", rewards)) if on)
+    lines = [f"{both} are normalized, so their units do not matter"] if both else []
+    if own_torso and not observations and not facts.bytes:
+        lines.append("your torso gets observations as they are; normalize_observations standardizes them")
+    # these read observations in the units of their space
+    raw = asked.get("explore", "none") != "none" or asked.get("replay.demonstrations") or own_torso
+    if facts.offset and not raw and (facts.scale or observations):
+        options |= {"observation_offset": facts.offset, "observation_scale": facts.scale}
+        what = (
+            "scaled by their ranges in random play" if facts.scale else "centred in float64 where float32 would round"
+        )
+        lines.append(f"features are {what}")
+    return options, lines
+
+
+def _agents(facts: Facts, asked: Options) -> Derived:
+    if facts.agents == 1 or asked.get("hierarchy.every") or "policies" in asked:
+        return {}, []
+    how = "share one network" if facts.policies == "shared" else f"differ in their spaces: policies {facts.policies}"
+    return {"policies": facts.policies}, [f"{facts.agents} agents {how}"]
+
+
+def _discount(facts: Facts, asked: Options) -> Derived:
+    """gamma = 1 - 2 / horizon within 0.98 and 0.995; where nothing terminates, at most 0.98 for continuous control."""
+    if facts.horizon is None or facts.two_players:
+        gamma, why = 0.99, "the length of an episode varies"
+    else:
+        gamma, why = round(min(0.995, max(0.98, 1 - 2 / facts.horizon)), 3), f"episodes of {facts.horizon:,} steps"
+        if facts.actions == "gaussian" and not facts.terminates:
+            gamma, why = 0.98, f"{why} that do not end early"
+    return {"algo.gamma": gamma}, [] if "algo.gamma" in asked else [f"gamma {gamma}: {why}"]
+
+
+def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
+    options: Options = {}
+    if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
+        wide = 128 if find_algorithm(algorithm).REPLAY or facts.features > 12 else 64
+        # with one update for each rollout, ReLUs at 0 (a constant observation) would leave only the biases to learn
+        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if algorithm in ("a3c", "impala") else "relu"}
+    if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
+        options["net.log_std"] = -0.7
+    return options, []
+
+
+def _workers(asked: Options, cores: int, most: int) -> int:
+    workers = asked.get("workers")
+    return max(1, workers) if isinstance(workers, int) and workers else min(cores, most)
+
+
+def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
+    """The batch grows with the budget and is shared out among the workers, so their number hardly changes learning."""
+    budget = _budget(asked)
+    batch = _power_of_two(3 * math.sqrt(budget), 512, 8192) if not facts.images else 1024
+    workers = _workers(asked, cores, batch // 128)
+    copies = max(
+        1, asked.get("copies", min(facts.most_copies or ENVIRONMENTS, ENVIRONMENTS // workers // facts.agents))
+    )
+    rows = copies * facts.agents
+    steps = max(1, asked.get("algo.rollout_steps", max(16, batch // (workers * rows))))
+    minibatch = min(256, batch // MINIBATCHES)
+    meet = workers if asked.get("update") == "sync" else 1  # their minibatches are then one
+    options: Options = {
+        "copies": copies,
+        "algo.rollout_steps": steps,
+        "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows // 32)),
+        "algo.epochs": 4 if facts.images else 10,
+        "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, 1 / math.sqrt(budget)):.1g}"),
+        "algo.gae_lambda": 0.95 if facts.images else 0.9 if facts.terminates or facts.actions != "gaussian" else 0.8,
+        "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
+    }
+    if not asked.get("cluster"):
+        options["workers"] = workers
+    used = options | asked
+    if algorithm == "appo":  # room for every actor's rollout and the one in its queue
+        options["split.max_lag"] = max(64, 2 * used["algo.epochs"] * used["algo.minibatches"] * max(workers, cores))
+    line = (
+        f"{workers} x {copies} environments, rollouts of {steps} steps, {used['algo.epochs']} epochs, learning rate "
+        f"{used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
+    )
+    return options, [line]
+
+
+def _short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
+    """A3C, IMPALA and n-step Q-learning: one update for each rollout."""
+    if facts.images or facts.two_players:
+        return {}, []
+    options: Options = {"algo.learning_rate": 2e-3}
+    if algorithm == "nstep_q":
+        options["algo.explore_steps"] = min(20_000, _budget(asked) // 5)
+    elif not asked.get("algo.hindsight"):
+        options["algo.gae_lambda" if algorithm == "a3c" else "algo.trace_lambda"] = 0.9
+    return options, []
+
+
+def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
+    """Fewer updates for each step as the budget grows; rewards are normalized, so they are about 0.1 in size."""
+    budget = _budget(asked)
+    recurrent = asked.get("net.core", "none") != "none"
+    her = facts.goals and asked.get("replay.hindsight") != "none" and not recurrent and asked.get("algo.n_step", 1) == 1
+    options: Options = {"replay.hindsight": "auto"} if her else {}
+    if not facts.images and not facts.two_players:
+        options |= {"algo.learning_rate": 1e-3, "replay.batch": 128}
+    if algorithm != "dqn":
+        if asked.get("normalize_rewards", True) and "reward_scale" not in asked and algorithm != "td3":
+            options["algo.initial_temperature"] = 0.05
+        if not facts.goals:
+            options["replay.hindsight"] = "none"
+        return options, []
+    options |= {"algo.explore_steps": min(100_000, budget // 5), "algo.n_step": 1 if her else 3}
+    if ("replay.hindsight" in asked and asked["replay.hindsight"] != "none") or facts.two_players:
+        options["algo.n_step"] = 1
+    if not facts.images and not facts.two_players:
+        options |= {
+            "workers": 1, "replay.kind": "uniform", "replay.samples_per_insert": 16.0, "algo.huber": False,
+            "algo.learning_rate_schedule": "linear", "algo.explore_end": 0.02,
+        }  # fmt: skip
+        if not {"algo.target_every", "algo.tau"} & set(asked):
+            options |= {"algo.target_every": 1, "algo.tau": 0.02}
+        if {"replay.alpha", "replay.beta"} & set(asked):
+            del options["replay.kind"]
+    return options, []

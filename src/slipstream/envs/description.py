@@ -1,0 +1,276 @@
+"""What a network, a learner and an export need to know of an environment. A run stores it, so they open none."""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass, field, replace
+from functools import cached_property
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.config import arguments
+from slipstream.envs.goals import has_goals
+from slipstream.envs.hierarchy import Levels, TwoLevels
+from slipstream.envs.multi_agent.policy_mapping import Part
+from slipstream.envs.multi_agent.rows import Agents, Seen
+from slipstream.envs.spaces import Actions, Observations, actions, is_text, observations
+from slipstream.nets.distributions import Head
+
+Space = spaces.Space[Any]
+
+
+@dataclass(frozen=True)
+class Team:
+    """The agents of a multi-agent environment, or the levels of a hierarchical agent.
+
+    Attributes:
+        spaces: observation and action space of each agent.
+        groups: the networks; agents of one group share its parameters.
+        network: index of each agent's group.
+        levels: `hierarchy.every` and `hierarchy.reach`.
+    """
+
+    ids: tuple[Any, ...]
+    spaces: tuple[tuple[Space, Space], ...]
+    seen: Seen
+    groups: tuple[Part, ...]
+    network: tuple[int, ...]
+    levels: tuple[int, float] | None = None
+
+
+@dataclass(frozen=True)
+class Description:
+    """An environment without the environment.
+
+    Attributes:
+        observation_space: of a multi-agent environment, that of its first agent; `action_space` likewise.
+        shape: of an encoded observation, which has `dtype`.
+        head: the policy's distribution over actions.
+        images_apart: images in a Dict or Tuple stay images.
+        offset, scale: see `Observations`.
+        stack: frames in an observation.
+        reward_clip: rewards are clipped to [-1, 1] for learning.
+        two_players: a zero-sum game in which the players take turns.
+        relabels: it is goal-conditioned and can be asked for the rewards of other goals.
+        info: shapes of the entries of `info` that are kept for `compute_reward`.
+    """
+
+    observation_space: Space
+    action_space: Space
+    shape: tuple[int, ...]
+    dtype: np.dtype[Any]
+    head: Head
+    images_apart: bool = False
+    offset: tuple[float, ...] = ()
+    scale: tuple[float, ...] = ()
+    stack: int = 1
+    reward_clip: bool = False
+    two_players: bool = False
+    relabels: bool = False
+    info: dict[str, tuple[int, ...]] = field(default_factory=dict)
+    team: Team | None = None
+
+    @cached_property
+    def encoder(self) -> Observations:
+        """How a single agent's observations are encoded."""
+        return replace(observations(self.observation_space, self.images_apart), offset=self.offset, scale=self.scale)
+
+    @cached_property
+    def decoder(self) -> Actions:
+        """How a single agent's raw actions become the environment's."""
+        return actions(self.action_space)
+
+    @property
+    def agents(self) -> int:
+        """Rows of each copy."""
+        return 1 if self.team is None else len(self.team.ids)
+
+    @property
+    def groups(self) -> tuple[Part, ...]:
+        """What each network sees and does."""
+        return (Part("", self.shape, 0, self.head),) if self.team is None else self.team.groups
+
+    @property
+    def goals(self) -> bool:
+        """Whether a single agent observes `achieved_goal` and `desired_goal`."""
+        return self.team is None and has_goals(self)
+
+    @property
+    def info_width(self) -> int:
+        """Numbers that are kept of each step's `info`."""
+        return sum(int(np.prod(shape)) for shape in self.info.values())
+
+    def fits(self, other: Description) -> bool:
+        """Whether a policy for this environment can act in the other."""
+        return (self.shape, self.dtype, self.head) == (other.shape, other.dtype, other.head)
+
+    def __str__(self) -> str:
+        agents = f" for each of {self.agents} agents" if self.team is not None and not self.team.levels else ""
+        return f"observations {self.observation_space} and actions {self.action_space}{agents}"
+
+    def stand_in(self) -> Agents:
+        """Rows of one copy of a `team` that has nothing but spaces: enough to encode observations and actions."""
+        assert self.team is not None
+        team, seeds = self.team, np.random.SeedSequence(0)
+        if team.levels:
+            spaces_only: Any = SimpleNamespace(
+                observation_space=self.observation_space, action_space=self.action_space, metadata={}
+            )
+            levels = TwoLevels(spaces_only, *team.levels)
+            made: Agents = Levels(lambda: levels, 1, seeds, 0, team.seen)
+        else:
+            of = dict(zip(team.ids, team.spaces, strict=True))
+            parallel = SimpleNamespace(
+                possible_agents=team.ids, observation_space=lambda a: of[a][0], action_space=lambda a: of[a][1]
+            )
+            made = Agents(lambda: parallel, 1, seeds, 0, team.seen)
+        made.parts, made.head = team.groups, self.head
+        return made
+
+    def to_dict(self) -> dict[str, Any]:
+        """As JSON holds it."""
+        plain = {name: getattr(self, name) for name in PLAIN}
+        return {
+            "observation_space": space_to_dict(self.observation_space),
+            "action_space": space_to_dict(self.action_space),
+            "dtype": str(self.dtype),
+            "head": asdict(self.head),
+            "team": None if self.team is None else _team_to_dict(self.team),
+            **arguments.encode(plain),
+        }
+
+    @staticmethod
+    def from_dict(data: dict[str, Any]) -> Description:
+        """The reverse of `to_dict`."""
+        return Description(
+            observation_space=space_from_dict(data["observation_space"]),
+            action_space=space_from_dict(data["action_space"]),
+            dtype=np.dtype(data["dtype"]),
+            head=_head(data["head"]),
+            team=None if data["team"] is None else _team_from_dict(data["team"]),
+            **{name: arguments.decode(data[name]) for name in PLAIN},
+        )
+
+
+PLAIN = ("shape", "images_apart", "offset", "scale", "stack", "reward_clip", "two_players", "relabels", "info")
+
+
+def describe(env: Any) -> Description:
+    """The description of a batch of environments of any family; a description is its own."""
+    if isinstance(env, Description):
+        return env
+    form = {"shape": tuple(map(int, env.shape)), "dtype": np.dtype(env.dtype), "head": env.head}
+    if isinstance(env, Agents):
+        each = tuple((e.space, d.space) for e, d in zip(env.encoders, env.decoders, strict=True))
+        team = Team(tuple(env.ids), each, env.seen, env.parts, tuple(env.network.tolist()))
+        if not isinstance(env, Levels):
+            return Description(*each[0], team=team, **form)
+        level = env.level
+        team = replace(team, levels=(level.every, float(level.reach)))
+        return Description(level.env.observation_space, level.env.action_space, team=team, **form)
+    kept = getattr(env, "kept_info", None)
+    return Description(
+        env.encoder.space,
+        env.decoder.space,
+        images_apart=env.encoder.parts is not None,
+        offset=env.encoder.offset,
+        scale=env.encoder.scale,
+        stack=int(getattr(env, "stack", 1)),
+        reward_clip=bool(getattr(env, "reward_clip", False)),
+        two_players=hasattr(env, "player"),
+        relabels=has_goals(env) and hasattr(env, "envs"),
+        info={} if kept is None else kept.shapes,
+        **form,
+    )
+
+
+def _head(data: dict[str, Any]) -> Head:
+    return Head(**{**data, "sizes": tuple(data["sizes"])})
+
+
+def _team_to_dict(team: Team) -> dict[str, Any]:
+    kinds: list[Any] = []  # a thousand vehicles have one
+    known: dict[tuple[int, int], int] = {}
+    for seen, done in team.spaces:
+        if (id(seen), id(done)) not in known:
+            kind = [space_to_dict(seen), space_to_dict(done)]
+            kinds += [] if kind in kinds else [kind]
+            known[id(seen), id(done)] = kinds.index(kind)
+    try:
+        ids = arguments.encode(list(team.ids))
+    except arguments.Unstorable:
+        ids = None
+    return {
+        "ids": ids,
+        "kinds": kinds,
+        "kind": [known[id(seen), id(done)] for seen, done in team.spaces],
+        "seen": asdict(team.seen),
+        "groups": [[g.name, list(map(int, g.shape)), g.own, asdict(g.head)] for g in team.groups],
+        "network": list(team.network),
+        "levels": team.levels,
+    }
+
+
+def _team_from_dict(data: dict[str, Any]) -> Team:
+    kinds = [(space_from_dict(seen), space_from_dict(done)) for seen, done in data["kinds"]]
+    return Team(
+        ids=tuple(arguments.decode(data["ids"])),
+        spaces=tuple(kinds[i] for i in data["kind"]),
+        seen=Seen(**data["seen"]),
+        groups=tuple(Part(name, tuple(shape), own, _head(head)) for name, shape, own, head in data["groups"]),
+        network=tuple(data["network"]),
+        levels=None if data["levels"] is None else (data["levels"][0], data["levels"][1]),
+    )
+
+
+def stored(parts: dict[str, Any]) -> Description | None:
+    """The description among a run's parts; None in older formats, and where agents' ids could not be written."""
+    data = parts.get("environment")
+    return None if data is None or (data["team"] and data["team"]["ids"] is None) else Description.from_dict(data)
+
+
+def space_to_dict(space: Space) -> dict[str, Any]:
+    """A supported space as JSON holds it."""
+    if isinstance(space, spaces.Dict):
+        return {"dict": [[arguments.encode(k), space_to_dict(part)] for k, part in space.spaces.items()]}
+    if isinstance(space, spaces.Tuple):
+        return {"tuple": [space_to_dict(part) for part in space.spaces]}
+    if isinstance(space, spaces.Discrete):
+        return {"n": int(space.n), "start": int(space.start)}
+    if isinstance(space, spaces.MultiDiscrete):
+        return {"nvec": space.nvec.tolist(), "start": space.start.tolist(), "dtype": str(space.dtype)}
+    if isinstance(space, spaces.MultiBinary):
+        return {"binary": list(space.shape)}
+    if is_text(space):
+        return {"text": getattr(space, "max_length", 1_000)}
+    assert isinstance(space, spaces.Box)
+    # as text: JSON has no infinity
+    low, high = ([str(v) for v in _distinct(bound).tolist()] for bound in (space.low, space.high))
+    return {"low": low, "high": high, "shape": list(space.shape), "dtype": str(space.dtype)}
+
+
+def _distinct(bound: Any) -> Any:
+    flat = bound.ravel().astype(np.uint8 if bound.dtype == bool else bound.dtype)
+    return flat[:1] if (flat == flat[:1]).all() else flat
+
+
+def space_from_dict(data: dict[str, Any]) -> Space:
+    """The reverse of `space_to_dict`."""
+    if "dict" in data:
+        return spaces.Dict([(arguments.decode(k), space_from_dict(part)) for k, part in data["dict"]])
+    if "tuple" in data:
+        return spaces.Tuple([space_from_dict(part) for part in data["tuple"]])
+    if "n" in data:
+        return spaces.Discrete(data["n"], start=data["start"])
+    if "nvec" in data:
+        return spaces.MultiDiscrete(data["nvec"], data["dtype"], start=data["start"])
+    if "binary" in data:
+        return spaces.MultiBinary(data["binary"][0] if len(data["binary"]) == 1 else data["binary"])
+    if "text" in data:
+        return spaces.Text(data["text"])
+    dtype, shape = np.dtype(data["dtype"]), tuple(data["shape"])
+    number = float if dtype.kind == "f" else int
+    low, high = (np.resize(np.array([number(v) for v in data[end]], dtype), shape) for end in ("low", "high"))
+    return spaces.Box(low, high, shape, dtype.type)

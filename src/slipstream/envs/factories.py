@@ -1,0 +1,161 @@
+"""Classes and functions that make one environment: found by name, given their `env_index`, kept from sharing one."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import inspect
+import threading
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import gymnasium as gym
+
+from slipstream.config.registry import import_file
+from slipstream.envs import instances
+from slipstream.errors import ConfigError, nearest
+
+INDEX = "env_index"
+_row: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappers between a batch and its factory
+_open: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()  # in use in this process, by id
+_lock = threading.Lock()
+
+
+def for_row(build: Callable[[], Any], row: int) -> Any:
+    """Make the environment at index `row` of a batch."""
+    token = _row.set(row)
+    try:
+        return build()
+    finally:
+        _row.reset(token)
+
+
+def release(env: Any) -> bool:
+    """Note that an environment is out of use; returns whether it is ours to close."""
+    inner = instances.innermost(env)
+    _open.pop(id(inner), None)
+    return not getattr(inner, "__dict__", {}).pop(instances.BORROWED, False)
+
+
+def takes_index(factory: Any) -> bool:
+    """Whether a class or function has a parameter `env_index`; of ours, whether what it stands for has."""
+    with suppress(Exception):  # no signature, or a module that cannot be imported: making it says so
+        target = factory.target() if type(factory).__module__.startswith("slipstream.") else factory
+        return takes_index(target) if target is not factory else INDEX in inspect.signature(target).parameters
+    return False
+
+
+class Distinct:
+    """A factory whose environments each have their own `env_index` and are never the same object."""
+
+    def __init__(self, factory: Callable[..., Any], first_index: int, exclusive: bool) -> None:
+        """`exclusive`: the environment exists once, so it is never copied."""
+        self.factory, self.first_index, self.exclusive = factory, first_index, exclusive
+        self.indexed = takes_index(factory)
+        self.__name__: str = getattr(factory, "__name__", None) or str(factory)
+
+    def __call__(self, **kwargs: Any) -> Any:
+        """One environment.
+
+        Raises:
+            ConfigError: the factory returns no single environment, or one that is in use and cannot be copied.
+        """
+        index = {INDEX: self.first_index + _row.get()} if self.indexed else {}
+        made = self.factory(**index | kwargs)
+        instances.refuse_vectorized(made)
+        if not instances.is_instance(made):
+            raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")
+        with _lock:
+            if id(instances.innermost(made)) in _open and not self.exclusive:
+                made = self._copy(made)
+            with suppress(TypeError):  # a class with __slots__
+                _open[id(instances.innermost(made))] = instances.innermost(made)
+        return made
+
+    def _copy(self, env: Any) -> Any:
+        try:
+            return instances.copy_of(instances.snapshot(env))
+        except Exception as e:
+            raise ConfigError(
+                f"env: {self} returns the same object on every call, and it cannot be copied ({e}). Make a new "
+                "environment in each call, or train with workers=1, copies=1"
+            ) from None
+
+    def __str__(self) -> str:
+        return self.__name__
+
+
+def is_file(name: str) -> bool:
+    """Whether a name is `path/to/file.py:NAME`, or only the file."""
+    return name.endswith(".py") or name.rpartition(":")[0].endswith(".py")
+
+
+@functools.lru_cache(32)
+def _imported(path: str, changed: int) -> ModuleType:
+    return import_file("env", path)
+
+
+def module_of(place: str, name: str) -> ModuleType:
+    """The module of a file or dotted name, for the environment `name`; raises ConfigError where there is none."""
+    if place.endswith(".py"):
+        path = Path(place).expanduser().resolve()
+        try:
+            return _imported(str(path), path.stat().st_mtime_ns)
+        except OSError as e:
+            raise ConfigError(f"env: {place}: {e.strerror}. A run's commands take --env FILE.py:NAME") from None
+    try:
+        return importlib.import_module(place)
+    except (ImportError, TypeError, ValueError) as e:  # a relative or an empty name
+        raise ConfigError(f"env: cannot import module {place!r} of {name!r}: {e}") from None
+    except Exception as e:
+        raise ConfigError(f"env: importing {place!r} of {name!r} raised {type(e).__name__}: {e}") from e
+
+
+def environments_in(module: ModuleType) -> list[str]:
+    """Names of the environment classes that a module defines."""
+    own = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
+    return [name for name, c in own.items() if hasattr(c, "step") and hasattr(c, "reset")]
+
+
+class Named:
+    """The class, function, object or registered id that `module:NAME` or `file.py:NAME` names.
+
+    Only the name travels to other processes, which import it themselves.
+    """
+
+    def __init__(self, text: str) -> None:
+        """Raises ConfigError where there is no such thing."""
+        place, _, name = (text, "", "") if text.endswith(".py") else text.rpartition(":")
+        self.place = str(Path(place).expanduser().resolve()) if place.endswith(".py") else place
+        self.__name__, self.text = name, f"{self.place}:{name}"
+        self.target(place)
+
+    def target(self, shown: str = "") -> Any:
+        """What is named; of an id its `gym.Maker`."""
+        from slipstream.envs.gym import Maker
+
+        module, name = module_of(shown or self.place, self.text), self.__name__
+        with suppress(AttributeError):
+            found = functools.reduce(getattr, name.split("."), module)
+            if callable(found) or instances.is_instance(found):
+                return found
+            raise ConfigError(f"env: {name} of {self.place} is no class, function or environment")
+        if name in gym.registry:
+            return Maker(name)
+        there = environments_in(module)
+        hints = " or ".join(f"{shown or self.place}:{n}" for n in nearest(name, there, cutoff=0.0))
+        problem = f"has no {name!r}" if name else "is a file; add the name of a class or function in it"
+        raise ConfigError(f"env: {shown or self.place} {problem}." + (f" Did you mean {hints}?" if hints else ""))
+
+    def __call__(self, **kwargs: Any) -> Any:
+        """One environment."""
+        found = self.target()
+        return instances.Instance(found)(**kwargs) if instances.is_instance(found) else found(**kwargs)
+
+    def __str__(self) -> str:
+        return self.text

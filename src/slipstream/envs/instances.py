@@ -1,0 +1,152 @@
+"""An environment that is given as an object: it is copied where that is possible, and borrowed where it is not."""
+
+from __future__ import annotations
+
+import inspect
+import io
+import pickle
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import cloudpickle
+import gymnasium as gym
+from gymnasium.utils import EzPickle
+
+from slipstream.envs.multi_agent.pettingzoo_envs import many
+from slipstream.errors import ConfigError
+
+BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
+
+
+def is_instance(thing: Any) -> bool:
+    """Whether something is an environment, and not a class or function that makes one."""
+    return not inspect.isclass(thing) and (hasattr(thing, "step") and hasattr(thing, "reset"))
+
+
+def innermost(env: Any) -> Any:
+    """An environment without its wrappers."""
+    return getattr(env, "unwrapped", env)
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Copies an environment's attributes, where `EzPickle` would construct it again and lose what was changed since.
+
+    With `hollow`, attributes that cannot be copied (connections, devices) are left out and no constructor runs.
+    """
+
+    def __init__(self, file: io.BytesIO, hollow: bool, states: dict[int, Any]) -> None:
+        super().__init__(file)
+        self.hollow, self.states = hollow, states
+
+    def reducer_override(self, obj: Any) -> Any:
+        if not (isinstance(obj, EzPickle) or (self.hollow and isinstance(obj, gym.Env))):
+            return super().reducer_override(obj)
+        if id(obj) not in self.states:
+            self.states[id(obj)] = {}  # for attributes that refer back to it
+            self.states[id(obj)] = {name: value for name, value in vars(obj).items() if self._copies(value)}
+        state = self.states[id(obj)]
+        if self.hollow or not state or len(state) == len(vars(obj)):
+            return object.__new__, (type(obj),), state, None, None, _set_attributes
+        construct = partial(type(obj), *vars(obj)["_ezpickle_args"], **vars(obj)["_ezpickle_kwargs"])
+        return construct, (), state, None, None, _set_attributes
+
+    def _copies(self, value: Any) -> bool:
+        with suppress(Exception):
+            _Pickler(io.BytesIO(), self.hollow, self.states).dump(value)
+            return True
+        return False
+
+
+def _set_attributes(obj: Any, state: dict[str, Any]) -> None:
+    vars(obj).update({name: value for name, value in state.items() if name != BORROWED})
+
+
+def snapshot(env: Any, hollow: bool = False) -> bytes:
+    """An environment as bytes that travel between the processes of a run; raises whatever pickle raises."""
+    data = io.BytesIO()
+    _Pickler(data, hollow, {}).dump(env)
+    return data.getvalue()
+
+
+def copy_of(data: bytes) -> Any:
+    """A new environment from a `snapshot`."""
+    env = pickle.loads(data)
+    vars(innermost(env)).pop(BORROWED, None)
+    return env
+
+
+class Instance:
+    """A factory of environments from one object. The object itself is stepped only where it is `borrowed`."""
+
+    def __init__(self, env: Any, borrow: bool = False) -> None:
+        """Raises ConfigError where it is a vectorized environment."""
+        refuse_vectorized(env)
+        spec = getattr(env, "spec", None) if not many(env) else None
+        self.__name__: str = getattr(spec, "id", None) or type(innermost(env)).__name__
+        self.env, self.data, self.why_borrowed = env, b"", ""
+        if not borrow:
+            try:
+                self.data = snapshot(env)
+            except Exception as e:
+                self.why_borrowed = f"the {self.__name__} object cannot be copied ({e})"
+
+    @property
+    def borrowed(self) -> bool:
+        """Whether there is only the object itself."""
+        return not self.data
+
+    def __call__(self, **kwargs: Any) -> Any:
+        """A copy, or the object. Raises ConfigError for arguments other than `render_mode`."""
+        mode = kwargs.pop("render_mode", None)
+        if kwargs:
+            raise ConfigError(
+                f"env_kwargs: {', '.join(kwargs)} cannot be given to an environment that is already made; pass its "
+                "class or a function that makes it"
+            )
+        if self.borrowed:
+            setattr(innermost(self.env), BORROWED, True)
+            return self.env
+        made = copy_of(self.data)
+        if mode is not None:
+            innermost(made).render_mode = mode
+        return made
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) if self.borrowed else {**vars(self), "env": None}
+
+    def __str__(self) -> str:
+        return self.__name__
+
+
+def refuse_vectorized(env: Any) -> None:
+    """Raise ConfigError where an environment is a batch of them, Gymnasium's or Stable-Baselines3's."""
+    if isinstance(env, gym.vector.VectorEnv) or hasattr(type(env), "step_async"):
+        raise ConfigError(
+            f"env: {type(env).__name__} is a vectorized environment; give a single one, or a function that makes one. "
+            "Slipstream runs `workers` x `copies` of it"
+        )
+
+
+def behind(factory: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
+    """The existing environment that a function such as `lambda: env` returns; None where it makes new ones."""
+    if not inspect.isfunction(factory):
+        return None
+    try:
+        names = inspect.getclosurevars(factory)
+    except ValueError:  # a variable that has no value yet
+        return None
+    reachable = [*names.nonlocals.values(), *names.globals.values(), *(factory.__defaults__ or ())]
+    existing = [innermost(thing) for thing in reachable if not inspect.ismodule(thing) and is_instance(thing)]
+    if not existing or kwargs:
+        return None
+    try:
+        made = factory()
+    except Exception:  # it is raised again, and explained, where the run makes its environment
+        return None
+    if any(innermost(made) is env for env in existing):
+        return made
+    with suppress(Exception):
+        made.close()
+    return None

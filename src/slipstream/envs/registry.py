@@ -1,0 +1,257 @@
+"""From whatever names an environment to the family that makes it. Every command finds environments here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any, cast
+
+import gymnasium
+import numpy as np
+
+from slipstream.envs import atari, envpool_envs, factories, gym, hierarchy, instances, traffic
+from slipstream.envs.board_games import rows as boards
+from slipstream.envs.copies import Copies
+from slipstream.envs.factories import Distinct, Named
+from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
+from slipstream.envs.multi_agent import rows as agents
+from slipstream.envs.time_limit import Shortened
+from slipstream.envs.traffic import scenes
+from slipstream.errors import ConfigError
+from slipstream.rollout import Environment
+
+Factory = Callable[..., Any]
+Rendered = tuple[Copies | agents.Agents, float | None]  # one environment that renders, and its frames a second
+ATARI_FPS = 60.0  # of the console, of which an environment step is `frame_skip` frames
+
+
+@dataclass(frozen=True)
+class Request:
+    """A batch of environments to make.
+
+    Attributes:
+        env: a name, or a factory of single environments.
+        failures: times that one which raised is replaced.
+        seen: what the networks of a multi-agent environment see.
+        images_apart: images in a Dict or Tuple stay images.
+        first_index: `env_index` of the first one.
+        exclusive: the environment exists once.
+        time_limit: steps after which episodes are truncated; 0: none but its own.
+        levels: `hierarchy.every` and `hierarchy.reach`, for a hierarchical agent.
+        discrete: the algorithm needs discrete actions, which traffic can offer.
+    """
+
+    env: str | Factory
+    copies: int
+    seeds: np.random.SeedSequence
+    kwargs: dict[str, Any] = field(default_factory=dict)
+    failures: int = 0
+    seen: agents.Seen = agents.Seen()  # noqa: RUF009
+    images_apart: bool = False
+    first_index: int = 0
+    exclusive: bool = False
+    time_limit: int = 0
+    levels: tuple[int, float] | None = None
+    discrete: bool = False
+
+    @property
+    def name(self) -> str:
+        """For messages."""
+        return self.env if isinstance(self.env, str) else name_of(self.env)
+
+
+@dataclass(frozen=True)
+class Family:
+    """One kind of environment.
+
+    Attributes:
+        owns: whether a name or factory is of this kind.
+        check: raises ConfigError where a name does not exist, or needs something that is not installed.
+        render: one environment that renders in a mode.
+        wraps: whether it takes a request's `time_limit`.
+        episodes: of an evaluation, by default.
+        copies: the most in one process.
+    """
+
+    name: str
+    owns: Callable[[Any], bool]
+    check: Callable[[Any], object]
+    make: Callable[[Request], Environment]
+    render: Callable[[Request, str], Rendered]
+    wraps: bool = False
+    episodes: int = 100
+    copies: int | None = None
+
+
+def family_of(env: str | Factory) -> Family:
+    """The family of a name or factory."""
+    return next(family for family in FAMILIES if family.owns(env))
+
+
+def find(env: str) -> str:
+    """Look a name up before anything is started; returns it as a run stores it, a file by its absolute path.
+
+    Raises:
+        ConfigError: there is no such environment, or what it needs is not installed.
+    """
+    family_of(env).check(env)
+    return Named(env).text if is_python(env) else env
+
+
+def is_python(env: str | Factory) -> bool:
+    """Whether an environment is a class, function or object, or the name of one; these have no presets."""
+    return family_of(env).name == "python"
+
+
+def name_of(factory: Any) -> str:
+    """What a run calls an environment that is given in Python."""
+    if isinstance(factory, Named):
+        return factory.text
+    return getattr(factory, "__name__", None) or getattr(getattr(factory, "func", None), "__name__", "callable")
+
+
+def make(request: Request) -> Environment:
+    """The environments of a request.
+
+    Raises:
+        ConfigError: as the family does, or the request has options that the family does not take.
+    """
+    family = family_of(request.env)
+    if request.time_limit and not family.wraps:
+        raise _no_time_limit(request)
+    return make_single(request) if request.levels else family.make(request)
+
+
+def render(request: Request, mode: str) -> Rendered:
+    """One environment that renders in `mode`, `rgb_array` or `human`; raises ConfigError where it cannot."""
+    return family_of(request.env).render(replace(request, copies=1, failures=0), mode)
+
+
+def _no_time_limit(r: Request) -> ConfigError:
+    return ConfigError(
+        f"time_limit: {r.time_limit} is for Gymnasium environments of one agent, other than Atari's; for {r.name} set "
+        "it to 0, and give its own limit in env_kwargs"
+    )
+
+
+# -- Gymnasium ids, and classes and functions --------------------------------------------------------
+
+
+def _owns_python(env: Any) -> bool:
+    if not isinstance(env, str) or factories.is_file(env):
+        return True
+    place, _, name = env.rpartition(":")
+    if not place or name in gymnasium.registry:
+        return False
+    with suppress(ConfigError):  # Gymnasium's family says what is missing
+        module = factories.module_of(place, env)
+        return name not in gymnasium.registry and all(part.isidentifier() for part in name.split(".")) and (
+            hasattr(module, name.partition(".")[0]) or bool(factories.environments_in(module))
+        )  # fmt: skip
+    return False
+
+
+def factory_of(env: str | Factory) -> Factory:
+    """What makes single environments of a Gymnasium id, or of a class, function or its name."""
+    return env if not isinstance(env, str) else Named(env) if is_python(env) else gym.Maker(env)
+
+
+def _gymnasium(r: Request) -> Environment:
+    if r.time_limit or factories.takes_index(factory_of(r.env)):
+        return make_single(r)
+    return gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
+
+
+def make_single(r: Request) -> Environment:
+    """Environments that are made one by one; the first one tells whether they are multi-agent."""
+    one, several = agents.first(Distinct(factory_of(r.env), r.first_index, r.exclusive), r.kwargs)
+    if r.time_limit:
+        if several:
+            raise _no_time_limit(r)
+        one = Shortened(one, r.time_limit)
+    if r.levels:
+        return hierarchy.make(one, r.copies, r.seeds, r.kwargs, r.failures, *r.levels)
+    if several:
+        return agents.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
+    return gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
+
+
+def _render_single(r: Request, mode: str) -> Rendered:
+    return _with_render_mode(make_single, r, mode)
+
+
+def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: str) -> Rendered:
+    """Make it once to learn how it renders, and again with `render_mode` unless it renders so already."""
+    rows = cast(Copies, make(r))
+    first = rows.envs[0]
+    about = getattr(first, "metadata", None) or {}
+    modes, fps = list(about.get("render_modes") or ()), about.get("render_fps")
+    if getattr(first, "render_mode", None) == mode:
+        return rows, fps
+    rows.close()
+    by_gymnasium = mode == "human" and "rgb_array" in modes and family_of(r.env).name == "gymnasium"
+    if not (mode in modes or by_gymnasium):
+        what = "pictures" if mode == "rgb_array" else "a window"
+        raise ConfigError(f"env: {r.name} does not render {what} ({mode!r}); its render_modes are {modes}")
+    remedy = f"env: let the maker of {r.name!r} take render_mode, or give one that makes it with render_mode={mode!r}"
+    if isinstance(r.env, instances.Instance) and r.env.borrowed:
+        raise ConfigError(remedy)
+    try:
+        return cast(Copies, make(replace(r, kwargs={**r.kwargs, "render_mode": mode}))), fps
+    except ConfigError as e:
+        raise ConfigError(remedy) if "'render_mode'" in str(e) and is_python(r.env) else e from None
+
+
+# -- the other families ------------------------------------------------------------------------------
+
+
+def _plain(make: Callable[..., Any]) -> Callable[[Request], Environment]:
+    return lambda r: cast(Environment, make(r.env, r.copies, r.seeds, r.kwargs, r.failures))
+
+
+def _traffic(r: Request) -> Environment:
+    return traffic.make(r.name, r.seeds, {"choices": r.discrete} | r.kwargs, r.failures, r.seen)
+
+
+def _pettingzoo(r: Request) -> Environment:
+    factory = pettingzoo_envs.find(r.name)
+    if factories.takes_index(factory):
+        return make_single(replace(r, env=factory))
+    return simple_spread.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
+
+
+def _render_atari(r: Request, mode: str) -> Rendered:
+    """Whole games behind Gymnasium's wrappers, which give the observations of the vectorized environment."""
+    kwargs = atari.drawn(r.kwargs, mode)
+    return cast(Copies, atari.make(r.name, 1, r.seeds, kwargs, 0)), ATARI_FPS / kwargs.get("frame_skip", 4)
+
+
+def _render_envpool(r: Request, mode: str) -> Rendered:
+    name = r.name.removeprefix(envpool_envs.PREFIX)
+    try:
+        gym.find(name)
+    except ConfigError:
+        raise ConfigError(f"env: {r.name} is drawn by Gymnasium's of the same name, and there is none") from None
+    return _render_single(replace(r, env=name, kwargs={}), mode)
+
+
+def _render_board(r: Request, mode: str) -> Rendered:
+    raise ConfigError(f"env: {r.name} is a board game, which does not render; `slipstream play RUN` shows a game")
+
+
+FAMILIES = (  # the first that owns a name makes it
+    Family(
+        "traffic", scenes.owns, scenes.find, _traffic, lambda r, mode: _with_render_mode(_traffic, r, mode),
+        episodes=5, copies=1,
+    ),
+    Family("atari", atari.owns, gym.find, _plain(atari.make), _render_atari),
+    Family("board game", boards.owns, boards.load, _plain(boards.make), _render_board),
+    Family("envpool", envpool_envs.owns, envpool_envs.load, _plain(envpool_envs.make), _render_envpool),
+    Family(
+        "pettingzoo", agents.owns, pettingzoo_envs.find, _pettingzoo,
+        lambda r, mode: _with_render_mode(_pettingzoo, r, mode),
+    ),
+    Family("python", _owns_python, factory_of, make_single, _render_single, wraps=True),
+    Family("gymnasium", lambda env: True, gym.find, _gymnasium, _render_single, wraps=True),
+)  # fmt: skip

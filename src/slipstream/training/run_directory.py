@@ -1,0 +1,62 @@
+"""The directory of a new run: made under a free name, and removed again if the run fails before its first step."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from slipstream.config.registry import short_name
+from slipstream.config.run import Run
+from slipstream.errors import ConfigError, shell_word
+
+OURS = (
+    ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
+    "schedule.bin", "parameters.bin", "summary.json", "demonstrations.npz", "lower.safetensors",
+    "arguments", "checkpoints", "pool", "tensorboard", "workers",
+)  # fmt: skip
+
+
+def discard(directory: Path, made: bool) -> None:
+    """Remove what a run without a step has written; the directory too, if the run `made` it and it is empty then."""
+    for path in [path for pattern in OURS for path in directory.glob(pattern)]:
+        with suppress(OSError):
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+    if made:
+        with suppress(OSError):
+            directory.rmdir()
+
+
+def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
+    """A new run directory; two runs of one second never share one.
+
+    Raises:
+        ConfigError: the directory named is in use or cannot be made.
+    """
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", run.env.split(":")[-1])
+    base = (
+        Path(wanted)
+        if wanted
+        else Path("runs") / f"{name}-{short_name(run.algorithm)}-{time.strftime('%Y%m%d-%H%M%S')}"
+    )
+    for n in range(1, 1000):
+        path = base if n == 1 else base.with_name(f"{base.name}-{n}")
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.mkdir()
+            return path
+        except FileExistsError:
+            if wanted and not path.is_dir():
+                raise ConfigError(f"run: {path} is a file") from None
+            if wanted and any(path.iterdir()):
+                raise ConfigError(
+                    f"run: {path} is not empty; `slipstream resume {shell_word(path)}` goes on with it"
+                ) from None
+            if wanted:
+                return path
+        except OSError as e:
+            raise ConfigError(f"run: cannot make {path}: {e.strerror}") from None
+    raise ConfigError(f"run: no free name like {base}")

@@ -1,0 +1,57 @@
+"""The warning of a run whose return is still that of random play after half of its budget."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Sequence
+
+from slipstream.config.run import Run
+from slipstream.errors import shell_word
+
+EPISODES = 10  # on each side of the comparison, at least
+EARLY = 0.1  # fraction of the budget whose episodes stand for random play where none was measured
+LEAST_STEPS = 5_000  # below which a run is not expected to have learned
+
+
+class StillRandom:
+    """Compares the newest episodes with random play, once."""
+
+    def __init__(self, run: Run, random_returns: Sequence[float]) -> None:
+        self.run, self.random = run, list(random_returns)
+        self.over = run.total_steps < LEAST_STEPS
+
+    def poll(self, steps: int, returns: Sequence[float], episodes: int) -> str | None:
+        """The warning, if it is due; `returns` are those of the newest of the run's `episodes`."""
+        if self.over:
+            return None
+        budget = self.run.total_steps
+        if len(self.random) < EPISODES <= episodes and steps <= EARLY * budget:
+            self.random += list(returns)[: 2 * EPISODES]
+        if steps < budget / 2 or episodes < 2 * EPISODES:
+            return None
+        self.over = True
+        now = list(returns)[-min(episodes // 2, len(returns)) :]
+        if min(len(now), len(self.random)) < EPISODES:
+            return None
+        error = math.sqrt(sum(statistics.variance(side) / len(side) for side in (now, self.random)))
+        mean, random = statistics.fmean(now), statistics.fmean(self.random)
+        if mean > random + error:
+            return None
+        return (
+            f"after {steps:,} of {budget:,} steps the mean return is {mean:.4g}, and that of random play {random:.4g}. "
+            f"Likely causes: {'; '.join(self._causes(now))}. `slipstream check {shell_word(self.run.env)}` examines "
+            "the environment"
+        )
+
+    def _causes(self, now: list[float]) -> list[str]:
+        run, everything = self.run, [*now, *self.random]
+        sparse = everything.count(statistics.mode(everything)) > 0.9 * len(everything)
+        causes = {
+            "rewards are sparse (try --explore counts or rnd, or shape them)": sparse and run.explore == "none",
+            "the reward does not depend on the actions": True,
+            "observations lack what the decision depends on (try --net.core lstm)": run.net.core == "none",
+            "rewards are not normalized (--normalize-rewards)": not run.normalize_rewards,
+            "the budget is too small (--total-steps)": True,
+        }
+        return [cause for cause, applies in causes.items() if applies]
