@@ -50,7 +50,13 @@ Turn = Callable[[], None]
 def rollouts(count: int, seed: int) -> tuple[dict[str, Any], list[Rollout]]:
     """Arrays and contents of rollouts of random numbers, with episodes of 50 steps."""
     arrays = shapes(
-        SimpleNamespace(shape=(OBS,), head=Head("categorical", (ACTIONS,))), T, B, 0, 1, np.float32, behaviour=False
+        SimpleNamespace(shape=(OBS,), head=Head("categorical", (ACTIONS,)), two_players=False, info_width=0),
+        T,
+        B,
+        0,
+        1,
+        np.float32,
+        behaviour=False,
     )
     rng, made = np.random.default_rng(seed), []
     for _ in range(count):

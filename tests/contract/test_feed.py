@@ -31,7 +31,7 @@ class Table:
 
     def __init__(self, folder, workers=2, stack=1, shape=(3,), moments=0, **split) -> None:
         self.run = check_run(run_from_dict({"algorithm": "impala", "workers": workers, "copies": B, "split": split}))
-        env = SimpleNamespace(shape=shape, head=HEAD)
+        env = SimpleNamespace(shape=shape, head=HEAD, two_players=False, info_width=0)
         self.arrays = shapes(env, T, B, 2, stack, np.uint8 if stack > 1 else np.float32, behaviour=True)
         self.stack, self.shape, self.sizes = stack, shape, (moments,) if moments else ()
         layout = Layout(

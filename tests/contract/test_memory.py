@@ -36,7 +36,12 @@ class World:
         self.T, self.B, self.stack, self.who, self.ends, self.masked = T, B, stack, who, ends, masked
         self.rng = np.random.default_rng((seed, who))
         self.shape = shape or ((4,) if stack == 1 else (1, 2, 2))
-        env = SimpleNamespace(shape=(stack * self.shape[0], *self.shape[1:]), head=Head("categorical", (ACTIONS,)))
+        env = SimpleNamespace(
+            shape=(stack * self.shape[0], *self.shape[1:]),
+            head=Head("categorical", (ACTIONS,)),
+            two_players=False,
+            info_width=0,
+        )
         if flip:
             env.player = 0
         self.arrays = shapes(env, T, B, state, stack, np.uint8, behaviour=False)
@@ -449,7 +454,7 @@ def test_memory_goes_to_other_actors(memory, seed, before, after, stack, rollout
 
 def test_a_million_frames_of_atari_fit():
     """84 x 84 bytes each, stacked four: below 8 GiB with everything else (stored whole they would be 53)."""
-    env = SimpleNamespace(shape=(4, 84, 84), head=Head("categorical", (18,)))
+    env = SimpleNamespace(shape=(4, 84, 84), head=Head("categorical", (18,)), two_players=False, info_width=0)
     row = row_of(shapes(env, 20, 8, 0, 4, np.uint8, behaviour=False), 4, 18)
     assert 1_000_000 * 84 * 84 < size(row, 8, 1_000_000 // 64) < 8 * 2**30
 

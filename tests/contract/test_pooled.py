@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.envs import envpool_envs, find
+from slipstream.envs import envpool_envs
+from slipstream.envs.registry import find
 from slipstream.envs.vector_env import Native
 
 

@@ -1,13 +1,14 @@
 """A program written against an earlier version keeps working: names, arguments, attributes and flags are still there.
 
-tests/data/public-b0a9f86.json lists what that commit offered. A list of another version is written by
-`PYTHONPATH=ITS/src python tests/contract/test_public.py > FILE`.
+tests/data/public-COMMIT.json lists what a released commit offered. A list of another version is written by
+`PYTHONPATH=ITS/src python tests/contract/test_public.py > FILE`, and then moved there.
 """
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import importlib
 import inspect
 import io
@@ -22,17 +23,21 @@ import pytest
 
 import slipstream as ss
 
-BEFORE = json.loads((Path(__file__).parents[1] / "data" / "public-b0a9f86.json").read_text())
+RELEASED = {
+    f.stem[7:]: json.loads(f.read_text()) for f in sorted((Path(__file__).parents[1] / "data").glob("public-*"))
+}
 DOCUMENTED = [
     "errors:SlipstreamError", "errors:ConfigError", "errors:RunFailed", "errors:Interrupted",
     "returns:gae", "returns:vtrace", "returns:n_step_returns", "returns:explained_variance",
     "rollout:Rollout", "rollout:Step", "rollout:Environment", "schedule:Shape", "schedule:scheduled",
     "nets.policy:Policy", "nets.heads:log_prob_and_entropy", "watch.budget:budget",
+    "algos.dqn:explore", "algos.dqn:target_update",
 ]  # fmt: skip
 COMMANDS = [
     "eval", "watch", "export", "replay", "trace", "diff", "compare", "tune-workers", "report", "dashboard", "arena",
-    "play", "envs", "algos", "doctor",
+    "play", "envs", "algos", "doctor", "search", "federate",
     *(f"train CartPole-v1 --algorithm {a}" for a in ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo")),
+    *(f"train Pendulum-v1 --algorithm {a}" for a in ("sac", "td3", "tqc")),
 ]  # fmt: skip
 
 
@@ -61,6 +66,7 @@ def positions() -> dict[str, list[str]]:
     return {name: list(c.__match_args__) for name, c in classes.items() if hasattr(c, "__match_args__")}
 
 
+@functools.cache
 def flags(command: str) -> list[str]:
     """All options in the help of a command."""
     said = io.TextIOWrapper(io.BytesIO(), "utf-8")  # the command line sets how it writes
@@ -89,29 +95,42 @@ def assert_kept(name: str, before: Any, now: Any) -> None:
         assert set(before) <= set(shape_of(now)), f"{name} lacks {sorted(set(before) - set(shape_of(now)))}"
 
 
-@pytest.mark.parametrize("name", BEFORE["api"])
-def test_names_of_the_package(name: str) -> None:
+def offered_in(section: str) -> Any:
+    """A test for each entry of a section of each released commit's list."""
+    entries = [
+        pytest.param(name, before, id=f"{commit}-{name}")
+        for commit, offered in RELEASED.items()
+        for name, before in offered[section].items()
+    ]
+    return pytest.mark.parametrize(("name", "before"), entries)
+
+
+def test_both_released_commits_are_listed() -> None:
+    assert set(RELEASED) >= {"b0a9f86", "13d0cc3"}
+
+
+@offered_in("api")
+def test_names_of_the_package(name: str, before: Any) -> None:
     assert name in ss.__all__
-    assert_kept(name, BEFORE["api"][name], getattr(ss, name))
+    assert_kept(name, before, getattr(ss, name))
 
 
-@pytest.mark.parametrize("name", BEFORE["imports"])
-def test_documented_imports(name: str) -> None:
-    assert_kept(name, BEFORE["imports"][name], imported(name))
+@offered_in("imports")
+def test_documented_imports(name: str, before: Any) -> None:
+    assert_kept(name, before, imported(name))
 
 
-@pytest.mark.parametrize("name", BEFORE["positions"])
-def test_fields_keep_their_positions(name: str) -> None:
+@offered_in("positions")
+def test_fields_keep_their_positions(name: str, before: list[str]) -> None:
     """A new one comes last, or is `kw_only`."""
-    before = BEFORE["positions"][name]
     assert positions()[name][: len(before)] == before
 
 
-@pytest.mark.parametrize("command", BEFORE["flags"])
-def test_flags(command: str) -> None:
+@offered_in("flags")
+def test_flags(name: str, before: list[str]) -> None:
     """Each field of a configuration is one of `train`."""
-    assert BEFORE["flags"][command]
-    assert set(BEFORE["flags"][command]) <= set(flags(command))
+    assert before
+    assert set(before) <= set(flags(name))
 
 
 if __name__ == "__main__":

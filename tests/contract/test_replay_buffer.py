@@ -370,7 +370,7 @@ class Coder:
     """Rollouts in which every number says whose they are: (actor, column, life of the worker, step)."""
 
     def __init__(self, T: int, B: int, width: int, actor: int = 0, life: int = 0) -> None:
-        env = SimpleNamespace(shape=(4 * width,), head=Head("categorical", (ACTIONS,)))
+        env = SimpleNamespace(shape=(4 * width,), head=Head("categorical", (ACTIONS,)), two_players=False, info_width=0)
         arrays = shapes(env, T, B, 0, 1, np.float32, behaviour=False)
         self.row, self.now, self.T = row_of(arrays, 1, ACTIONS), 0, T
         self.r = r = Rollout(**{n: np.zeros(s, d) for n, (s, d) in arrays.items()}, samples=T * B)

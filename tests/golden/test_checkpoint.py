@@ -15,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import helpers
+from slipstream.config.files import FORMAT
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Loaded, found, newest, read_part, save_checkpoint, write_file, write_part
@@ -171,8 +172,8 @@ def test_json_that_is_no_state_is_passed_over(run):
 
 def test_another_format_is_named(run):
     file = found(run)[-1] / "state.json"
-    file.write_text(file.read_text().replace('"format": 2', '"format": 99'))
-    with pytest.raises(ConfigError, match="format 99, this version reads up to 2"):
+    file.write_text(file.read_text().replace(f'"format": {FORMAT}', '"format": 99'))
+    with pytest.raises(ConfigError, match=f"format 99, this version reads up to {FORMAT}"):
         Loaded(file.parent)
     assert newest(run).state["steps"] == 1234
 

@@ -33,7 +33,7 @@ from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent import rows as multi_agent
 from slipstream.envs.traffic import scenes
 from slipstream.errors import ConfigError, SlipstreamError, nearest, unknown
-from slipstream.training.train import chosen
+from slipstream.training.configure import chosen
 
 
 def other(hint: Any, value: Any) -> Any:
@@ -44,7 +44,7 @@ def other(hint: Any, value: Any) -> Any:
     if origin in (typing.Union, types.UnionType):
         return other(next(a for a in args if a is not type(None)), value)
     if origin is tuple:
-        return (*value, other(args[0], value[-1]))
+        return (*value, other(args[0], value[-1] if value else None))
     if origin is dict:
         return {"size": 3, "inner": {"a": [1, 2.5], "b": None}, "name": "x"}
     return {bool: lambda: not value, int: lambda: (value or 0) + 1, str: lambda: "other"}.get(

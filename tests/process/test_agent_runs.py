@@ -113,9 +113,9 @@ def test_pettingzoo_by_name(
         "pettingzoo:simple_spread_v4": "Did you mean pettingzoo:mpe/simple_spread_v4",
     }
     for env, said in refused.items():
-        assert cli.run(["train", env, "--run", str(tmp_path / "refused"), *common]) == 2
+        assert cli.run(["train", env, "--policies", "shared", "--run", str(tmp_path / "refused"), *common]) == 2
         assert said in capsys.readouterr().err
-    assert cli.run(["train", name, "--policies", "per-agent", "--run", str(tmp_path / "r"), *common]) == 0
+    assert cli.run(["train", name, "--run", str(tmp_path / "r"), *common]) == 0
     capsys.readouterr()
     assert cli.run(["eval", str(tmp_path / "r"), "--episodes", "2", "--json"]) == 0
     told = json.loads(capsys.readouterr().out)

@@ -252,7 +252,7 @@ def test_refused(arguments: list[str], words: list[str], here: Path, capfd: pyte
 
 FLAGS = (
     "record", "check-reads", "rule.staleness-scaling", "normalize-observations", "normalize-rewards",
-    "watch.tensorboard", "algo.normalize-advantages", "trace", "net.centre",
+    "watch.tensorboard", "algo.normalize-advantages", "trace", "net.centre", "unit-invariant",
 )  # fmt: skip
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (

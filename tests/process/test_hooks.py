@@ -182,7 +182,7 @@ def test_a_failed_evaluation_costs_nothing_else(tmp_path: Path) -> None:
     (tmp_path / "place").mkdir()
     result = ss.train(
         lambda: OnlyTwo(str(tmp_path / "place")), run=tmp_path / "r", total_steps=3000, evaluate_every=1000,
-        **{**QUICK, "workers": 1, "copies": 1},
+        **{**QUICK, "workers": 1, "copies": 1, "exclusive": False}, options=ss.Run(),
     )  # fmt: skip
     assert result.steps >= 3000
     assert "the device is in use" in (tmp_path / "r" / "log.jsonl").read_text()

@@ -146,7 +146,9 @@ def test_ctrl_c_and_resume_from_the_command_line(tmp_path: Path) -> None:
 @pytest.mark.parametrize("fault", ["nan reward", pytest.param("nan observation", marks=pytest.mark.slow)])
 def test_experience_that_is_not_finite_is_dropped_kept_and_counted(fault: str, tmp_path: Path) -> None:
     marker = tmp_path / "marker"
-    run = train(tmp_path / "r", **SPLIT, env_kwargs={"fault": fault, "marker": str(marker)}, total_steps=3_000)
+    run = train(
+        tmp_path / "r", **SPLIT, env_kwargs={"fault": fault, "marker": str(marker)}, total_steps=3_000, options=ss.Run()
+    )
     assert run.error is None
     assert run.summary["nonfinite_gradients"] == 1
     assert list((run.directory / "bad").glob("worker*.npz"))

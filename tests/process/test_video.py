@@ -403,7 +403,7 @@ def test_pictures_of_every_kind(shape: tuple[int, ...]) -> None:
     assert np.array_equal(stage.picture(Env(), "x"), np.full((6, 5, 3), 7))
 
 
-@pytest.mark.parametrize("drawn", [None, "text", np.zeros((4, 4, 3)), []])
+@pytest.mark.parametrize("drawn", [None, "text", np.zeros((4, 4, 2)), []])
 def test_what_is_no_picture(drawn: Any) -> None:
     class Env:
         def render(self) -> Any:

@@ -20,6 +20,7 @@ from slipstream.store.layout import Word
 
 ENDLESS = 10**9
 BAD: dict[str, Any] = {"env": "bad_envs:Bad-v0", "workers": 1, "copies": 2, "algo.rollout_steps": 5}
+WHOLE = {"options": ss.Run()}  # nothing is derived, so no random play meets a fault before a worker does
 
 
 def assert_counts_agree(outcome: Outcome, kills: int, rollout: int = 5 * 2) -> None:
@@ -215,14 +216,14 @@ def test_exception_reaches_the_terminal(tmp_path: Path) -> None:
     for word in ("worker ", "copy ", "step 7", "boom at step 7", "bad_envs.py"):
         assert word in done.err
     assert done.err.count("Traceback") == 1  # that of the environment, none of ours
-    assert ss.load(tmp_path / "r").checkpoint.exists()
+    assert not (tmp_path / "r").exists()  # no step was learned from
 
 
 def test_ends_of_the_process_are_named(tmp_path: Path) -> None:
     """A library calls exit(3), then exit(0), then crashes: each is an end that was not asked for."""
     run = train(
         tmp_path / "r", **BAD, env_kwargs={"fault": "exit, exit well, segfault", "marker": str(tmp_path / "m")},
-        total_steps=10_000, limits={"max_restarts": 2},
+        total_steps=10_000, limits={"max_restarts": 2}, **WHOLE,
     )  # fmt: skip
     assert isinstance(run.error, ss.RunFailed), run
     messages = [line["message"] for line in run.log("worker 0 ended")]
@@ -236,7 +237,7 @@ def test_ends_of_the_process_are_named(tmp_path: Path) -> None:
 
 def test_environment_that_raises_once_is_made_anew(tmp_path: Path) -> None:
     kwargs = {"fault": "raise", "marker": str(tmp_path / "once")}
-    run = train(tmp_path / "r", **BAD, env_kwargs=kwargs, total_steps=400, backend="thread")
+    run = train(tmp_path / "r", **BAD, env_kwargs=kwargs, total_steps=400, backend="thread", **WHOLE)
     assert run.error is None
     assert run.summary["environment_failures"] == 1
     assert run.summary["restarts"] == 0
@@ -246,13 +247,30 @@ def test_environment_that_raises_once_is_made_anew(tmp_path: Path) -> None:
     assert "boom at step 7" in line["message"]
 
 
+@pytest.mark.parametrize(("fault", "said"), [("raise", "boom"), ("segfault", "did not finish"), ("nan reward", "NaN")])
+def test_a_fault_in_random_play_is_a_warning(fault: str, said: str, tmp_path: Path) -> None:
+    run = train(tmp_path / "r", **BAD, env_kwargs={"fault": fault, "marker": str(tmp_path / "m")}, total_steps=400)
+    assert run.error is None
+    (line,) = run.log("see `slipstream check`")
+    assert said in line["message"]
+
+
 # -- numbers that are none ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("fault", ["nan reward", "inf reward", "nan observation"])
 def test_not_finite_once(fault: str, tmp_path: Path) -> None:
     kwargs = {"fault": fault, "at": 20, "marker": str(tmp_path / "once")}  # at the end of an episode
-    run = train(tmp_path / "r", **BAD, env_kwargs=kwargs, total_steps=2000, normalize_rewards=True, backend="thread")
+    run = train(
+        tmp_path / "r",
+        **BAD,
+        env_kwargs=kwargs,
+        total_steps=2000,
+        normalize_rewards=True,
+        backend="thread",
+        unit_invariant=True,
+        **WHOLE,
+    )
     assert run.error is None
     assert run.summary["nonfinite_gradients"] == 1
     assert np.isfinite(run.summary["mean_return"])

@@ -211,11 +211,8 @@ def _figures(m: dict[str, Any]) -> list[str]:
 
 def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     d, speed = played.description, played.steps / max(played.seconds, 1e-9)
-    if played.failures:
-        text = (
-            f"the environment raised {len(played.failures)} times: {' '.join(played.failures[0].split(chr(10))[-2:])}"
-        )
-        yield Problem("error", text.strip(), "handle every action of the action space, or mask the invalid ones")
+    if played.raised:
+        yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:
         yield Problem("error", played.not_finite, "return finite numbers; rollouts with NaN are not learned from")
     for text in filter(None, (feature.outside() for feature in played.features)):

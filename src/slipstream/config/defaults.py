@@ -17,7 +17,6 @@ Options = dict[str, Any]
 Derived = tuple[Options, list[str]]  # and the reasons, as lines for the user
 TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc")
 ENVIRONMENTS = 8  # of all workers together
-MINIBATCHES = 4  # of a batch
 
 
 @dataclass(frozen=True)
@@ -37,7 +36,7 @@ class Facts:
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
         conflict: why two copies cannot be open at once; empty if nothing speaks against it.
         returns: of the episodes of random play.
-        warnings: observations outside their space.
+        warnings: what went wrong in random play.
         most_copies: in one process, where its family has a limit.
     """
 
@@ -71,7 +70,7 @@ def implied(asked: Options) -> tuple[str | None, str]:
     of_a3c = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters("a3c"))}
     if others := [name for name in hyper if name not in of_a3c]:
         return "ppo", f"since {others[0]} is given"
-    rule = [name for name in asked if name in ("update", "compress") or name.startswith("rule.")]
+    rule = [name for name in asked if name in ("update", "compress", "hierarchy.every") or name.startswith("rule.")]
     if named := rule or hyper:
         return "a3c", f"since {named[0]} is given without an algorithm (name ppo for the usual default)"
     return None, ""
@@ -94,6 +93,8 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
 
 def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: bool = False) -> Derived:
     """The options that lie under `asked`. An algorithm of the user's keeps its own hyperparameters."""
+    if asked.get("hierarchy.every"):  # its sub-goals are in raw units, and a trained lower level must fit
+        return {}, ["a hierarchical agent has the algorithm's own defaults"]
     steps = [_normalization(facts, asked, own_torso or "." in asked.get("net.torso", "")), _agents(facts, asked)]
     if algorithm in TUNED:
         steps += [_discount(facts, asked), _network(algorithm, facts, asked, own_torso)]
@@ -141,20 +142,23 @@ def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
 
 
 def _agents(facts: Facts, asked: Options) -> Derived:
-    if facts.agents == 1 or asked.get("hierarchy.every") or "policies" in asked:
+    if facts.agents == 1 or "policies" in asked:
         return {}, []
     how = "share one network" if facts.policies == "shared" else f"differ in their spaces: policies {facts.policies}"
     return {"policies": facts.policies}, [f"{facts.agents} agents {how}"]
 
 
 def _discount(facts: Facts, asked: Options) -> Derived:
-    """gamma = 1 - 2 / horizon within 0.98 and 0.995; where nothing terminates, at most 0.98 for continuous control."""
+    """gamma = 1 - 2 / horizon within [0.98, 0.995].
+
+    With continuous actions it is at most 0.99, and 0.98 where no episode ends early: then no failure lies far ahead.
+    """
     if facts.horizon is None or facts.two_players:
-        gamma, why = 0.99, "the length of an episode varies"
+        gamma, why = 0.99, "episodes vary in length"
     else:
-        gamma, why = round(min(0.995, max(0.98, 1 - 2 / facts.horizon)), 3), f"episodes of {facts.horizon:,} steps"
-        if facts.actions == "gaussian" and not facts.terminates:
-            gamma, why = 0.98, f"{why} that do not end early"
+        most = 0.995 if facts.actions != "gaussian" else 0.99 if facts.terminates else 0.98
+        gamma = round(min(most, max(0.98, 1 - 2 / facts.horizon)), 3)
+        why = f"episodes of {'up to ' if facts.terminates else ''}{facts.horizon:,} steps"
     return {"algo.gamma": gamma}, [] if "algo.gamma" in asked else [f"gamma {gamma}: {why}"]
 
 
@@ -162,8 +166,11 @@ def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> D
     options: Options = {}
     if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
         wide = 128 if find_algorithm(algorithm).REPLAY or facts.features > 12 else 64
-        # with one update for each rollout, ReLUs at 0 (a constant observation) would leave only the biases to learn
-        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if algorithm in ("a3c", "impala") else "relu"}
+        # tanh where ReLU is unreliable: with few updates (a constant observation leaves its units at 0), and for
+        # continuous actions that must avoid a termination
+        balances = algorithm in ("ppo", "appo") and facts.actions == "gaussian" and facts.terminates
+        smooth = balances or algorithm in ("a3c", "impala")
+        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if smooth else "relu"}
     if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
         options["net.log_std"] = -0.7
     return options, []
@@ -184,15 +191,15 @@ def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
     )
     rows = copies * facts.agents
     steps = max(1, asked.get("algo.rollout_steps", max(16, batch // (workers * rows))))
-    minibatch = min(256, batch // MINIBATCHES)
+    minibatch = max(min(256, batch // 4), batch // 8)
     meet = workers if asked.get("update") == "sync" else 1  # their minibatches are then one
     options: Options = {
         "copies": copies,
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows // 32)),
         "algo.epochs": 4 if facts.images else 10,
-        "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, 1 / math.sqrt(budget)):.1g}"),
-        "algo.gae_lambda": 0.95 if facts.images else 0.9 if facts.terminates or facts.actions != "gaussian" else 0.8,
+        "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, 0.8 / math.sqrt(budget)):.1g}"),
+        "algo.gae_lambda": 0.95 if facts.images else 0.8 if (facts.horizon or math.inf) <= 200 else 0.9,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
     if not asked.get("cluster"):
@@ -230,8 +237,6 @@ def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
     if algorithm != "dqn":
         if asked.get("normalize_rewards", True) and "reward_scale" not in asked and algorithm != "td3":
             options["algo.initial_temperature"] = 0.05
-        if not facts.goals:
-            options["replay.hindsight"] = "none"
         return options, []
     options |= {"algo.explore_steps": min(100_000, budget // 5), "algo.n_step": 1 if her else 3}
     if ("replay.hindsight" in asked and asked["replay.hindsight"] != "none") or facts.two_players:

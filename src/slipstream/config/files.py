@@ -34,7 +34,7 @@ def run_from_dict(values: dict[str, Any], base: Run | None = None) -> Run:
     values = {**values, "algorithm": whole_name(algorithm)}
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
     hyper = hyperparameters(algorithm)
-    algo = base.algo if isinstance(base.algo, hyper) else hyper()
+    algo = base.algo if type(base.algo) is hyper else hyper()
     return typing.cast(Run, overlay(dataclasses.replace(base, algo=algo), values, ""))
 
 

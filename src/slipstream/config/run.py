@@ -42,7 +42,7 @@ class Run:
     copies: int = 8
     """Environment copies stepped inside each worker."""
     exclusive: bool | None = field(default=None, kw_only=True)
-    """The environment can be open only once, as a robot can: evaluations and videos take turns with training. none:
+    """The environment can be open only once, as a robot can; evaluations and videos take turns with training. none:
     yes, where workers and copies are both given as 1."""
     backend: Literal["process", "thread"] = "process"
     """Run workers as processes or as threads of this one."""
@@ -86,15 +86,15 @@ class Run:
     normalize_epsilon: float = field(default=0.0, kw_only=True)
     """Added to that deviation, in squares, so that what hardly varies stays small."""
     observation_offset: tuple[float, ...] = field(default=(), kw_only=True)
-    """Subtracted from each feature in float64, before observations become float32. It is derived for features that
+    """Subtracted from each feature in float64, before observations become float32; it is derived for features that
     float32 would round, and for features beside images."""
     observation_scale: tuple[float, ...] = field(default=(), kw_only=True)
     """Multiplies each feature after observation_offset is subtracted."""
     normalize_rewards: bool = False
     """Divide rewards by the running standard deviation of the discounted return."""
     unit_invariant: bool = field(default=False, kw_only=True)
-    """Normalization has no threshold with a unit, and the first rollout and the first reward are normalized too: the
-    same run results from observations and rewards of any scale."""
+    """Normalization does not depend on units; it has no absolute threshold, and covers the first rollout and the first
+    reward too."""
     reward_scale: float = 1.0
     """Rewards are multiplied by this for learning, beside any clipping and normalization; returns are reported as they
     were. Where returns are large, a critic of tanh units saturates on its way to them."""
@@ -105,7 +105,7 @@ class Run:
     """`explore`: how much it counts; 0: as usual. What a first visit is worth (usually 0.1), weight of errors beside
     rewards (0.5), or the ensemble's deviations that are added to values (1)."""
     hindsight_info: bool | None = field(default=None, kw_only=True)
-    """HER passes each step's info to compute_reward. no: an empty one, as in runs that were begun without this option.
+    """HER passes each step's info to compute_reward; no: an empty one, as in runs that were begun without this option.
     none: yes, for new runs."""
     record: bool = True
     """Write schedule.bin, from which the run can be executed again bit for bit."""
@@ -207,7 +207,8 @@ class Run:
         """The same for a run that begins now: what older runs do without is on, unless this one says no."""
         given = vars(self.net)
         on: dict[str, Any] = {name: given[name] is not False for name in ("parts", "background", "fast_lstm", "sparse")}
-        return replace(self, net=replace(self.net, **on), hindsight_info=self.hindsight_info is not False)
+        net, info = replace(self.net, **on), self.hindsight_info is not False
+        return replace(self, net=net, hindsight_info=info, exclusive=bool(self.exclusive))
 
     def with_learners(self, cores: int) -> Run:
         """The same with as many learners as pay on so many cores, where `replay.learners` leaves that open."""

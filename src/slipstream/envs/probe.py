@@ -76,6 +76,12 @@ class RandomPlay:
     failures: list[str] = field(default_factory=list)
 
     @property
+    def raised(self) -> str:
+        """How often the environment raised, and what first, in words; empty if it did not."""
+        first = self.failures[0].strip().splitlines()[-1] if self.failures else ""
+        return first and f"the environment raised {len(self.failures)} times in random play, first {first}"
+
+    @property
     def horizon(self) -> int | None:
         """The length of an episode that does not end early; None where random play cannot tell."""
         if self.truncated:

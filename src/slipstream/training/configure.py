@@ -111,16 +111,14 @@ def configure(
         first = run_from_dict(nested({**asked, "env": name, "algorithm": defaults.implied(asked)[0] or "ppo"}))
     if given.env is None:
         first = replace(first, env=registry.find(first.env))
-    first = separated(first.as_new(), given)
+    first = separated(first, given)
     constrained, reasons = _constraints(first, given, asked if base is None else {**vars(first), **asked}, asked)
-    first = replace(first, **constrained)
+    first = replace(first, **constrained).as_new()
     if base is not None or known:
         return Configuration(first, tuple(reasons))
     asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
     limit = registry.family_of(given.env or first.env).copies
-    # what is examined has the actions of the environment, whatever the algorithm makes of them
-    plain = run_from_dict({"algorithm": "ppo", "copies": min(first.copies, limit or first.copies)}, first)
-    plain = replace(plain, observation_offset=(), observation_scale=())
+    plain = replace(first, copies=min(first.copies, limit or first.copies), observation_offset=(), observation_scale=())
     facts = examine(plain, given) if examine is not None else probing.facts(plain, given, launcher)
     return _derived(first, replace(facts, most_copies=limit), asked | constrained, given, reasons)
 
@@ -166,7 +164,7 @@ def _unsendable(given: Given) -> str:
 
 def _derived(first: Run, facts: Facts, asked: dict[str, Any], given: Given, reasons: list[str]) -> Configuration:
     """The user's options over the first derived configuration that they fit."""
-    warnings = [f"{text}; correct the observation space" for text in facts.warnings]
+    warnings = [f"{text}; see `slipstream check`" for text in facts.warnings]
     if facts.conflict and not {"workers", "copies", "population", "cluster"} & set(asked):
         asked |= {"workers": 1, "copies": 1, "exclusive": True}
         warnings.append(f"{facts.conflict}. Training uses one environment; see `slipstream check`")

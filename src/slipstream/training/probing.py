@@ -70,7 +70,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
     bytes_ = d.dtype == np.uint8
     offset, scale = _affine(played) if not d.goals else ((), ())
     return Facts(
-        actions=d.head.kind,
+        actions=d.head.kind if d.head.choices else "gaussian",
         bounded=all(bounded(box).all() for box in boxes),
         features=int(np.prod(d.shape)),
         bytes=bytes_,
@@ -85,7 +85,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         scale=scale,
         conflict=conflict,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
-        warnings=tuple(filter(None, (feature.outside() for feature in played.features)))[:3],
+        warnings=tuple(filter(None, [played.raised, played.not_finite, *(f.outside() for f in played.features)]))[:3],
     )
 
 
@@ -142,16 +142,18 @@ def facts(run: Run, given: Given, launcher: Launcher | None = None) -> Facts:
     """
     with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
         room = Path(place)
-        file = room / "facts.json"
+        file, failed = room / "facts.json", []
         pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
         try:
             pool.start(0, examine, run, given, file)
             wait_for(pool, room, run.limits.hang_seconds, lambda: None)
-        except RunFailed:
+        except RunFailed as e:
             if not file.exists():  # a step that raises, crashes or hangs is left to training, which restarts workers
                 raise
+            failed = [f"random play before training did not finish: {str(e).splitlines()[0]}"]
         finally:
             pool.close(keep=True)
         values = json.loads(file.read_text(encoding="utf-8"))
+    values["warnings"] += failed
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     return Facts(**values)

@@ -191,7 +191,7 @@ def train_command(left: Left) -> str:
     if algorithm != preset_for(env).get("algorithm", Run.algorithm):
         words += ["--algorithm", algorithm]
     for name, value in left.options.items():
-        if name in ("env", "algorithm") or (name, value) == ("exclusive", False) or preset.get(name, math.nan) == value:
+        if name in ("env", "algorithm") or preset.get(name, math.nan) == value:
             continue
         words.append(f"--{name.replace('_', '-')}")
         words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _many(value) else [value])
