@@ -110,9 +110,7 @@ def row(name: str, values: Iterable[float], form: str = ".2f", more: str = "") -
 
 def scores(kinds: list[type], steps: int, seeds: int, **options: Any) -> None:
     """A table of scores."""
-    print(
-        f"\n{steps:,} steps{''.join(f', {name} {value}' for name, value in options.items())}: score of each seed, median"
-    )
+    print(f"\n{steps:,} steps{f', {options}' if options else ''}: score of each seed, median")
     medians = []
     for kind in kinds:
         measure = lambda run, kind=kind: score(kind, by_policy(ss.load(run)))  # noqa: E731

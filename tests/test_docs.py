@@ -57,6 +57,7 @@ LATER = {
     "videos/",
     "report.html",
     "given.json",
+    "arguments/",
     "environments.json",
     "best.yaml",
     "population.json",

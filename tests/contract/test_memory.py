@@ -42,8 +42,7 @@ class World:
             two_players=False,
             info_width=0,
         )
-        if flip:
-            env.player = 0
+        env.two_players = flip
         self.arrays = shapes(env, T, B, state, stack, np.uint8, behaviour=False)
         self.now, self.turns = 0, turns
         self.starts, self.resets = [np.ones(B, bool)], np.zeros(B, bool)

@@ -252,9 +252,8 @@ def each_its_own(source: NDArray[Any], target: NDArray[Any], size: int) -> NDArr
 
 def is_policy(path: Path) -> bool:
     """Whether a path is a file with a policy alone: a past version in a run's pool, or the best one it has had."""
-    return path.is_file() and (path.name == BEST or path.suffix == ".safetensors") and path.resolve().parent.name in (
-        "pool", "checkpoints",
-    )  # fmt: skip
+    named = path.name.partition("-until-")[0] == BEST or path.suffix == ".safetensors"
+    return path.is_file() and named and path.resolve().parent.name in ("pool", "checkpoints")
 
 
 @dataclass
