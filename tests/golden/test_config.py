@@ -109,9 +109,9 @@ def test_all_options_at_once_survive_yaml(tmp_path):
 def test_a_newer_format_is_refused(tmp_path):
     save_config(run_from_dict({}), tmp_path / "run.yaml")
     text = (tmp_path / "run.yaml").read_text()
-    assert "format: 2" in text
-    (tmp_path / "run.yaml").write_text(text.replace("format: 2", "format: 3"))
-    with pytest.raises(ConfigError, match=r"format 3.* reads up to 2"):
+    assert "format: 3" in text
+    (tmp_path / "run.yaml").write_text(text.replace("format: 3", "format: 4"))
+    with pytest.raises(ConfigError, match=r"format 4.* reads up to 3"):
         load_config(tmp_path / "run.yaml")
 
 
@@ -155,7 +155,7 @@ def test_an_unknown_name_is_refused_with_the_nearest(values, said):
     assert e.value.exit_code == 2
 
 
-@pytest.mark.parametrize("name", [n for n, _ in FIELDS if n != "env_kwargs"])
+@pytest.mark.parametrize("name", [n for n, _ in FIELDS if not n.endswith("env_kwargs")])
 def test_a_value_of_the_wrong_type_is_refused_by_name(name):
     with pytest.raises(ConfigError, match=name.replace(".", r"\.")):
         run_from_dict(nested({name: ["x", {}]}))
@@ -300,7 +300,8 @@ def test_a2c_is_a3c_under_sync():
             refused()
 
 
-def test_the_discount_of_a_preset_is_for_its_own_turns():
+def test_the_discount_of_a_preset_is_for_its_own_turns(monkeypatch):
+    monkeypatch.setattr("slipstream.envs.registry.find", str)  # the mazes need not be installed
     maze = "PointMaze_Large-v3"
     own = preset_for(maze)
     gamma, every = own["algo"]["gamma"], own["hierarchy"]["every"]

@@ -51,7 +51,7 @@ def make(
     """A run directory as a finished run leaves it; `options` over the preset."""
     directory.mkdir(parents=True)
     base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1", (options or {}).get("algorithm"))})
-    save_config(check_run(run_from_dict({"workers": 2, **(options or {})}, base)), directory / "config.yaml")
+    save_config(check_run(run_from_dict({"workers": 2, **(options or {})}, base).as_new()), directory / "config.yaml")
     (directory / "metrics.jsonl").write_text("".join(line(100 * i, float(i)) for i in range(1, lines + 1)))
     (directory / "summary.json").write_text(json.dumps({"steps": 100 * lines, "solved_at": None}))
     said = [{"time": 1e9, "clock": i, "worker": None, "level": "info", "message": "x", **m} for i, m in enumerate(log)]

@@ -97,8 +97,8 @@ def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, 
     kwargs = {"folder": tmp_path, **options.get("env_kwargs", {})}
     found: list[int] = []
     run = ss.train(
-        Robot, workers=1, copies=1, total_steps=1200 if options else 4000, evaluate_every=500, evaluate_episodes=2, show="none",
-        on_evaluation=lambda _, e: found.append(e["steps"]), **{**options, "env_kwargs": kwargs},
+        Robot, workers=1, copies=1, total_steps=1200 if options else 4000, evaluate_every=500, evaluate_episodes=2,
+        show="none", on_evaluation=lambda _, e: found.append(e["steps"]), **{**options, "env_kwargs": kwargs},
     )  # fmt: skip
     assert len(found) >= 2
     assert run.steps >= 1200

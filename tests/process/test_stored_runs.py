@@ -68,7 +68,12 @@ def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: st
         stored = copied(RELEASED[commit] / name, tmp_path)
         assert ss.evaluate(stored, episodes=20).returns == found["returns"], name
         recorded = stored if found["replays"] else tmp_path / name
-        ss.resume(recorded, total_steps=checkpoint.newest(recorded).state["steps"] + 300, show="none")
+        ss.resume(
+            recorded,
+            total_steps=checkpoint.newest(recorded).state["steps"] + 300,
+            show="none",
+            watch={"keep_checkpoints": 9},
+        )
         again = ss.replay(recorded)  # bit for bit: what that commit recorded, and what this one added
         assert (again.identical, again.compared_with_checkpoint, again.checkpoints >= 2) == (True, True, True), name
 

@@ -73,7 +73,7 @@ def request_of(env: Any, torso: Any, settings: dict[str, Any], base: Run | None)
         settings["algorithm"] = algorithm
     options = {**(vars(base) if base is not None else {}), **settings}
     borrow = exists_once(options) and settings.get("backend") != "process"
-    given = given_now(env, torso, nested(options).get("env_kwargs"), borrow)
+    given = given_now(env, torso, nested(settings).get("env_kwargs", options.get("env_kwargs")), borrow)
     if given.env is not None:
         return registry.name_of(given.env), given
     return env or (Run.env if base is None else base.env), given
