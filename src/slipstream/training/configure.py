@@ -15,7 +15,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.machine import usable_cores
-from slipstream.config.presets import has_preset, preset_for, preset_under
+from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
 from slipstream.config.registry import spec_of, spelled_out
 from slipstream.config.run import Given, Run
 from slipstream.config.values import flat, nested
@@ -36,14 +36,12 @@ class Configuration:
         reasons: lines that say what was derived, and why.
         warnings: what is wrong with the environment, but does not keep it from being trained.
         random_returns: of the episodes of random play, where there was any.
-        examined: the environment was examined, and the configuration derived from it.
     """
 
     run: Run
     reasons: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     random_returns: tuple[float, ...] = ()
-    examined: bool = False
 
 
 def exists_once(options: dict[str, Any]) -> bool:
@@ -108,6 +106,7 @@ def configure(
             values.pop("workers", None)  # that are best on one machine
         first = run_from_dict(nested(asked), run_from_dict({"env": name, **values}))
     else:
+        asked = {**(left_to_derive(name) if preset and given.env is None else {}), **asked}
         first = run_from_dict(nested({**asked, "env": name, "algorithm": defaults.implied(asked)[0] or "ppo"}))
     if given.env is None:
         first = replace(first, env=registry.find(first.env))
@@ -186,7 +185,7 @@ def _derived(first: Run, facts: Facts, asked: dict[str, Any], given: Given, reas
         for layer in (below, above, asked):
             run = run_from_dict(nested({k: v for k, v in flat(layer).items() if k != "algorithm"}), run)
         lines = [f"configuration derived from the environment: {algorithm}, {why}", *(f"  {s}" for s in said)]
-        found.append(Configuration(run.as_new(), (*reasons, *lines), tuple(warnings), facts.returns, True))
+        found.append(Configuration(run.as_new(), (*reasons, *lines), tuple(warnings), facts.returns))
         with suppress(ConfigError):
             check_run(found[-1].run)
             return found[-1]

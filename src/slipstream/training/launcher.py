@@ -176,6 +176,13 @@ def acquire() -> Launcher:
     return Launcher()
 
 
+def reclaim(launcher: Launcher | None) -> Launcher | None:
+    """A launcher that a pool has had and kept, for its owner's next pool; None if it has ended."""
+    if launcher is None or _kept.get(threading.get_ident()) is not launcher:
+        return None if launcher is None or launcher.closed else launcher
+    return _kept.pop(threading.get_ident())
+
+
 def forget() -> None:
     """Have done with the launchers that are kept."""
     while _kept:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,7 +14,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.files import run_from_dict
+from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Given, Run
 from slipstream.envs import description, infos
 from slipstream.envs.hierarchy import Levels
@@ -202,10 +204,21 @@ def load(
         raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
     loaded = checkpoint.policy_of(_named(Path(run), which) if which else Path(run))
     options = run_from_dict(loaded.state["config"])
+    if loaded.state.get("format", 1) < 3:
+        options = _with_integer_keys(options, checkpoint.home(Path(run)))
     given = given_again(run, env, torso, bool(options.exclusive))
     if trainer(checkpoint.home(Path(run))) is not None:  # its own environments are open
         given = replace(given, first_index=indices(options)["video" if Path(run).name == FILMED else "end"])
     return Policy(with_arguments(options, given, Path(run), env_kwargs), given, loaded)
+
+
+def _with_integer_keys(options: Run, directory: Path) -> Run:
+    """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
+    with suppress(ConfigError, TypeError):
+        kwargs = load_config(directory / "config.yaml").env_kwargs
+        if json.loads(json.dumps(kwargs)) == options.env_kwargs:
+            return replace(options, env_kwargs=kwargs)
+    return options
 
 
 def _named(run: Path, name: str) -> Path:

@@ -20,7 +20,7 @@ from slipstream.store import checkpoint
 from slipstream.training.configure import chosen, configure, request_of
 from slipstream.training.given import given_again, separated, with_arguments, write_given
 from slipstream.training.hooks import Hooks
-from slipstream.training.launcher import Launcher
+from slipstream.training.launcher import Launcher, reclaim
 from slipstream.training.run_directory import discard, make_directory
 from slipstream.training.session import Result, Session
 from slipstream.watch import notify as notifying
@@ -115,7 +115,6 @@ def begin(
     """The session of a new run, as `train` is asked for it; nothing is trained yet."""
     name, given = request_of(env, torso, settings, options)
     made = configure(name, given, settings, preset=preset, base=options, launcher=launcher)
-    launcher = None if made.examined else launcher  # then it is kept for whoever asks next
     ready = check_run(_spread(made.run))
     if ready.workers == "auto":
         ready = _auto(ready, given)
@@ -127,7 +126,7 @@ def begin(
         from slipstream.training.population import Population
 
         return Population(ready, given, directory, show, hooks)
-    session = Session(ready, given, directory, show, launcher, hooks)
+    session = Session(ready, given, directory, show, reclaim(launcher), hooks)
     session.new, session.configuration = new, made
     return session
 

@@ -44,6 +44,12 @@ def has_preset(env: str, algorithm: str | None = None) -> bool:
     return options is not None and (not options.get("derived") or algorithm in options)
 
 
+def left_to_derive(env: str) -> dict[str, Any]:
+    """Algorithm and budget of a preset with `derived: true`, whose other options are no better than derived ones."""
+    options = _matching(_presets(), env) or {}
+    return {name: options[name] for name in ("algorithm", "total_steps")} if options.get("derived") else {}
+
+
 def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) -> dict[str, Any]:
     """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
     given = flat(dict(options))

@@ -1,8 +1,8 @@
 """What the derived configuration learns, with no option but the number of steps.
 
-    python benchmarks/defaults.py [--parts workers small long race public mujoco] [--seeds N] [--module workaday]
+    python benchmarks/defaults/measure.py [--parts workers small long race public mujoco] [--seeds N] [--module workaday]
 
-On the environments of own_envs/ a score of 0 is random play and 1 the environment's hand-written rule, over the same
+On the environments of this folder a score of 0 is random play and 1 the environment's hand-written rule, over the same
 100 episodes. On public environments, trained with --no-preset, 1 is the return of a tuned configuration.
 
 workers: 100,000 steps with 1, 2 and 8 workers. small: 20,000 steps. long: 1,000,000 steps.
@@ -24,7 +24,7 @@ from typing import Any
 
 import gymnasium as gym
 import numpy as np
-from gymnasium.vector.utils import concatenate, create_empty_array
+from gymnasium.vector.utils import batch_space, concatenate, create_empty_array, iterate
 
 import slipstream as ss
 from slipstream.config.machine import this_machine, usable_cores
@@ -76,7 +76,8 @@ def by_policy(policy: ss.Policy) -> Choose:
     def choose(envs: list[Any], seen: list[Any]) -> Any:
         space = envs[0].observation_space
         batch = concatenate(space, seen, create_empty_array(space, len(seen)))
-        return policy.act(batch, action_mask=masks_of(envs), batched=True)
+        actions = policy.act(batch, action_mask=masks_of(envs), batched=True)
+        return iterate(batch_space(envs[0].action_space, len(envs)), actions)
 
     return choose
 
@@ -194,11 +195,12 @@ def main() -> None:
     parts = ["workers", "small", "long", "race", "public", "mujoco"]
     parser.add_argument("--parts", nargs="+", choices=parts, default=parts)
     parser.add_argument("--seeds", type=int, default=5, help="mujoco takes at most 3")
-    parser.add_argument("--module", default="workaday", help="a file of own_envs/")
+    parser.add_argument("--module", default="workaday", help="a file of this folder: workaday, industry or held_out")
     parser.add_argument("--workers", type=int, nargs="+", default=[1, 2, 8], help="of the part workers")
+    parser.add_argument("--only", default="", help="of the public environments, those whose ids contain this")
     a = parser.parse_args()
     warnings.simplefilter("ignore")
-    kinds = importlib.import_module(f"own_envs.{a.module}").ALL
+    kinds = importlib.import_module(a.module).ALL
     print(f"{usable_cores()} cores;", ", ".join(f"{name} {value}" for name, value in this_machine().items()))
     for part in a.parts:
         for workers in a.workers if part == "workers" else ():
@@ -208,7 +210,8 @@ def main() -> None:
         if part == "race":
             race(kinds, a.seeds)
         if part in ("public", "mujoco"):
-            public(*((PUBLIC, a.seeds, EPISODES) if part == "public" else (MUJOCO, min(3, a.seeds), 20)))
+            table, seeds, episodes = (PUBLIC, a.seeds, EPISODES) if part == "public" else (MUJOCO, min(3, a.seeds), 20)
+            public({name: task for name, task in table.items() if a.only in name}, seeds, episodes)
 
 
 if __name__ == "__main__":
