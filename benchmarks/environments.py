@@ -51,7 +51,7 @@ TASKS = [
     Task("CartPole-v1", 475, "500 (A2C, 500 k)"),
     Task(HIDDEN, 400, "-", label="CartPoleHidden-v1, LSTM"),
     Task(HIDDEN, 150, "-", above=False, options=("--net.core", "none"), label="CartPoleHidden-v1, MLP"),
-    Task("Pendulum-v1", -200, "-172 (PPO, 100 k)", label="Pendulum-v1, PPO (its preset)"),
+    Task("Pendulum-v1", -200, "-172 (PPO, 100 k)", label="Pendulum-v1, PPO"),
     Task("Acrobot-v1", -90, "-83 (A2C, 500 k)"),
     Task("LunarLander-v3", 200, "156 (A2C, 200 k), 242 (PPO, 1 M)", label="LunarLander-v3, PPO (its preset)"),
     Task("CartPole-v1", 475, "500 (PPO, 100 k)", options=PPO, label="CartPole-v1, PPO"),

@@ -192,13 +192,14 @@ def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
     rows = copies * facts.agents
     steps = max(1, asked.get("algo.rollout_steps", max(16, batch // (workers * rows))))
     minibatch = max(min(256, batch // 4), batch // 8)
+    rate = 0.8 if facts.actions == "gaussian" else 1.3
     meet = workers if asked.get("update") == "sync" else 1  # their minibatches are then one
     options: Options = {
         "copies": copies,
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows // 32)),
         "algo.epochs": 4 if facts.images else 10,
-        "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, 0.8 / math.sqrt(budget)):.1g}"),
+        "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, rate / math.sqrt(budget)):.1g}"),
         "algo.gae_lambda": 0.95 if facts.images else 0.8 if (facts.horizon or math.inf) <= 200 else 0.9,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }

@@ -1,5 +1,6 @@
 # Classic control. Keys are environment ids (several with the same options: separated by spaces). What is below the
-# name of an algorithm is laid over the rest when that algorithm is asked for; `algo` outside is A3C's.
+# name of an algorithm is laid over the rest when that algorithm is asked for; `algo` outside is A3C's. With
+# `derived: true` only the algorithms with a section have a preset; the configuration of the others is derived.
 CartPole-v1 slipstream/CartPoleVaried-v1:
   copies: 8
   total_steps: 500_000
@@ -159,19 +160,10 @@ Acrobot-v1:
       gae_lambda: 0.95
       learning_rate: 1.0e-3
 Pendulum-v1:
+  derived: true
   algorithm: ppo
-  update: sync
-  copies: 4
   total_steps: 200_000
-  normalize_observations: true
   normalize_rewards: true
-  algo:
-    rollout_steps: 256
-    epochs: 10
-    minibatches: 16
-    gamma: 0.9
-    gae_lambda: 0.95
-    learning_rate: 1.0e-3
   sac: &pendulum
     total_steps: 20_000
     update: lock
