@@ -1,6 +1,6 @@
 """What the derived configuration learns, with no option but the number of steps.
 
-    python benchmarks/defaults/measure.py [--parts workers small long race public mujoco] [--seeds N] [--module workaday]
+    python benchmarks/defaults/measure.py [--parts workers small long race public mujoco] [--seeds N]
 
 On the environments of this folder a score of 0 is random play and 1 the environment's hand-written rule, over the same
 100 episodes. On public environments, trained with --no-preset, 1 is the return of a tuned configuration.
