@@ -53,7 +53,7 @@ TASKS = [
     Task(HIDDEN, 150, "-", above=False, options=("--net.core", "none"), label="CartPoleHidden-v1, MLP"),
     Task("Pendulum-v1", -200, "-172 (PPO, 100 k)", label="Pendulum-v1, PPO"),
     Task("Acrobot-v1", -90, "-83 (A2C, 500 k)"),
-    Task("LunarLander-v3", 200, "156 (A2C, 200 k), 242 (PPO, 1 M)", label="LunarLander-v3, PPO (its preset)"),
+    Task("LunarLander-v3", 200, "156 (A2C, 200 k), 242 (PPO, 1 M)", label="LunarLander-v3, PPO"),
     Task("CartPole-v1", 475, "500 (PPO, 100 k)", options=PPO, label="CartPole-v1, PPO"),
     Task("Pendulum-v1", -200, "-163 (A2C, 1 M)", options=("--algorithm", "a3c"), label="Pendulum-v1, A3C"),
     Task("Acrobot-v1", -90, "-74 (PPO, 1 M)", options=PPO, label="Acrobot-v1, PPO"),

@@ -88,7 +88,7 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
         found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
     if asked.get("exclusive"):
         found.append(("appo", "so that the only environment is not held up by learning"))
-    return [*found, ("ppo", "asynchronous")]
+    return [*found, ("ppo", "the default")]
 
 
 def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: bool = False) -> Derived:
@@ -192,15 +192,20 @@ def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
     rows = copies * facts.agents
     steps = max(1, asked.get("algo.rollout_steps", max(16, batch // (workers * rows))))
     minibatch = max(min(256, batch // 4), batch // 8)
+    short = (facts.horizon or math.inf) <= 200
+    gae_lambda = 0.95 if facts.images or (facts.horizon and facts.terminates and not short) else 0.8 if short else 0.9
     rate = 0.8 if facts.actions == "gaussian" else 1.3
-    meet = workers if asked.get("update") == "sync" else 1  # their minibatches are then one
+    # a long rollout is many updates behind when it is learned from, which costs return on balancing tasks
+    update = asked.get("update", "sync" if algorithm == "ppo" and batch >= 2048 else "lock")
+    meet = workers if update == "sync" else 1  # their minibatches are then one
     options: Options = {
+        "update": update,
         "copies": copies,
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows // 32)),
         "algo.epochs": 4 if facts.images else 10,
         "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, rate / math.sqrt(budget)):.1g}"),
-        "algo.gae_lambda": 0.95 if facts.images else 0.8 if (facts.horizon or math.inf) <= 200 else 0.9,
+        "algo.gae_lambda": gae_lambda,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
     if not asked.get("cluster"):
@@ -209,8 +214,8 @@ def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
     if algorithm == "appo":  # room for every actor's rollout and the one in its queue
         options["split.max_lag"] = max(64, 2 * used["algo.epochs"] * used["algo.minibatches"] * max(workers, cores))
     line = (
-        f"{workers} x {copies} environments, rollouts of {steps} steps, {used['algo.epochs']} epochs, learning rate "
-        f"{used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
+        f"{workers} x {copies} environments under {update}, rollouts of {steps} steps, {used['algo.epochs']} epochs, "
+        f"learning rate {used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
     )
     return options, [line]
 

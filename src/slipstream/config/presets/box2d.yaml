@@ -1,19 +1,10 @@
 # Box2D (extra box2d). See classic.yaml for the form.
 LunarLander-v3:
+  derived: true
   algorithm: ppo
-  update: sync
-  copies: 8
   total_steps: 400_000
   normalize_observations: true
   normalize_rewards: true
-  algo:
-    rollout_steps: 128
-    epochs: 8
-    minibatches: 16
-    gamma: 0.99
-    gae_lambda: 0.95
-    learning_rate: 1.0e-3
-    entropy: 0.003
   dqn:
     workers: 1
     update: lock
