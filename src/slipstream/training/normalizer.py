@@ -40,7 +40,7 @@ class Normalizer:
     ) -> None:  # fmt: skip
         """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
 
-        `novelty`: what is known of what is new comes and goes with the statistics. `invariant`: see
+        `novelty`: the state of the exploration bonus, kept with the statistics. `invariant`: see
         `Run.unit_invariant`.
         """
         self.invariant = invariant

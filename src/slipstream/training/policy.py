@@ -81,15 +81,15 @@ class Policy:
         """Actions for the environment.
 
         Args:
-            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Of many agents: a dictionary
+            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary
                 of what those observe that are there, as PettingZoo's environments give it. With `hierarchy.every`
                 `reset` says where an episode begins.
             deterministic: the best action, else a sample: where values are learned, one in 20 at random.
-            action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; of many agents a dictionary.
+            action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
             batched: whether `obs` is a batch; found out by its shape if not given.
 
         Returns:
-            An action the environment takes, or `B` of them; of many agents a dictionary.
+            An action the environment takes, or `B` of them; multi-agent: a dictionary.
 
         Raises:
             ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
