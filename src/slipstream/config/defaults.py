@@ -195,8 +195,8 @@ def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
     short = (facts.horizon or math.inf) <= 200
     gae_lambda = 0.95 if facts.images or (facts.horizon and facts.terminates and not short) else 0.8 if short else 0.9
     rate = 0.8 if facts.actions == "gaussian" else 1.3
-    # a long rollout is many updates behind when it is learned from, which costs return on balancing tasks
-    update = asked.get("update", "sync" if algorithm == "ppo" and batch >= 2048 else "lock")
+    # under an asynchronous rule a rollout is dozens of updates stale by its last epoch, and some seeds collapse
+    update = asked.get("update", "sync" if algorithm == "ppo" else "lock")
     meet = workers if update == "sync" else 1  # their minibatches are then one
     options: Options = {
         "update": update,
