@@ -4,9 +4,9 @@ PYTHON ?= python3
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
-EXTRAS := dev,box2d,atari,mujoco,openspiel,pettingzoo,minari,minigrid,federated,sumo
+EXTRAS := dev,box2d,atari,mujoco,openspiel,pettingzoo,minari,minigrid,federated,sumo,robotics,mlflow,wandb
 
-.PHONY: demo test evidence lint browser bench clean
+.PHONY: demo test test-lowest evidence lint browser bench clean
 
 # uv takes seconds where pip takes minutes. It reads none of pip's settings, so where it finds nothing pip is asked.
 # Nothing is compiled here: of 20,000 files most are never imported.
@@ -40,6 +40,7 @@ lint: $(VENV)/.dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	MYPY_NUM_WORKERS=2 $(BIN)/mypy
+	MYPY_NUM_WORKERS=2 $(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/lint-imports
 
 # One process more than there are cores, as tests wait, too. Many kill, stop and time processes on a machine that is busy
@@ -57,11 +58,28 @@ evidence: $(VENV)/.dev  # learning and compiling, which take longer
 	$(PYTEST) -m slow
 
 browser:  # for the tests that open a page in one; without it they are skipped
-	@command -v chromium >/dev/null || [ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null || (timeout 300 sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium' >/dev/null 2>&1) || true
+	@command -v chromium >/dev/null || [ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null || { \
+	echo "Installing Chromium with apt-get, for the tests of the report page"; \
+	timeout 300 sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium' >/dev/null 2>&1 || \
+	echo "Chromium could not be installed; those tests are skipped"; }
+
+# The lowest versions that pyproject.toml allows, in an environment of their own (about 6 GB: torch 2.4 brings CUDA).
+# The second group of extras needs a newer Gymnasium and Ray than the first, so it is installed and tested afterwards.
+LOWEST := .venv-lowest
+LOWEST_INSTALL := $(LOWEST)/bin/uv pip install -q --python $(LOWEST)/bin/python
+LOWEST_EXTRAS := classic,compare,video,export,notebook,search,atari,mujoco,openspiel,pettingzoo,minari,minigrid,mlflow,wandb,cluster
+LOWEST_PYTEST := OMP_NUM_THREADS=1 $(LOWEST)/bin/python -m pytest -n 2 --dist worksteal
+test-lowest:
+	rm -rf $(LOWEST) && $(PYTHON) -m venv $(LOWEST) && $(LOWEST)/bin/pip install -q --disable-pip-version-check uv
+	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS)]'
+	$(LOWEST_INSTALL) pytest pytest-timeout pytest-xdist hypothesis
+	$(LOWEST_PYTEST) $$(grep -v '^#' tests/lowest.txt)
+	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS),robotics,federated]'
+	$(LOWEST_PYTEST) -m "slow or not slow" tests/contract/test_federated.py tests/contract/test_robot_arms.py
 
 bench: $(VENV)/.dev
 	@$(call install,-e '.[bench]')
 	$(BIN)/python benchmarks/cartpole.py
 
 clean:
-	rm -rf $(VENV) build *.egg-info src/*.egg-info
+	rm -rf $(VENV) $(LOWEST) build *.egg-info src/*.egg-info

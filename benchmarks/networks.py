@@ -79,7 +79,7 @@ def policy_of(torso: str, core: str, kind: str) -> tuple[Any, Any, float]:
     begun = time.perf_counter()
     said = configure(policy, "bfloat16" if kind == "bfloat16" else "float32", kind == "compiled")
     if kind == "compiled" and not policy.compiled:
-        raise SystemExit(said)
+        raise SystemExit(said[-1][1])
     return policy, gradient, time.perf_counter() - begun
 
 

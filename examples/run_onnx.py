@@ -8,10 +8,13 @@ Works for networks with a memory too. Gymnasium is only for the environment, of 
 from __future__ import annotations
 
 import json
+import os
 import sys
 
 import gymnasium as gym
 import numpy as np
+
+os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # ONNX Runtime reports to its maker otherwise
 import onnxruntime
 
 session = onnxruntime.InferenceSession(sys.argv[1])

@@ -9,6 +9,9 @@ import pytest
 import torch
 from hypothesis import HealthCheck, settings
 
+from slipstream.config import telemetry
+
+os.environ.update(telemetry.OFF)
 gc.set_threshold(50_000, 20, 100)  # thousands of tests are collected, and none of them is garbage
 torch.set_num_threads(1)
 os.environ.setdefault("SLIPSTREAM_STANDBY", "60")  # one process imports torch, and is there for all tests

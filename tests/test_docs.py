@@ -35,7 +35,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Rule, Split, Watch
 from slipstream.config.registry import hyperparameters, names
 from slipstream.config.run import Run
-from slipstream.config.values import read_yaml
+from slipstream.config.yaml_files import read_yaml
 from slipstream.store.counters import RING, Counter
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize

@@ -24,6 +24,11 @@ def _interrupt(number: int, frame: Any) -> None:
 
 def main() -> None:
     """Run the command line."""
+    if sys.platform == "win32":
+        from slipstream.errors import WINDOWS
+
+        print(f"slipstream: {WINDOWS}", file=sys.stderr)
+        sys.exit(2)
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, _leave)
     gc.set_threshold(50_000, 20, 100)  # looking for garbage among what is imported takes 0.3 s

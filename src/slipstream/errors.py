@@ -34,6 +34,7 @@ class Interrupted(SlipstreamError):
     exit_code = 130
 
 
+WINDOWS = "Windows is not supported; use WSL2 (https://learn.microsoft.com/windows/wsl/install)"
 LIMITS = {
     errno.EMFILE: "more files than a process may have open here (`ulimit -n`)",
     errno.ENFILE: "more files than the whole system may have open (fs.file-max)",

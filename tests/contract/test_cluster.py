@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import signal
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -21,6 +23,7 @@ from test_memory import World
 
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
+from slipstream.commands.search.on_cluster import capacity
 from slipstream.config.run import Rule
 from slipstream.store.checkpoint import newest
 from slipstream.store.contribution import Contribution
@@ -29,6 +32,7 @@ from slipstream.store.layout import LINE, Word
 from slipstream.store.optimizer import Stepper, state_layout
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each, stats_of, stats_size
+from slipstream.training.cluster import connection
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, Source
 from slipstream.training.cluster.pool import spread
@@ -210,7 +214,7 @@ def nodes() -> Iterator[Any]:
         monkeypatch.setenv("RAY_worker_niceness", "0")  # else other tests that work meanwhile starve it
         monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
         cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 1, "include_dashboard": False})
-        cluster.add_node(num_cpus=1)
+        cluster.add_node(num_cpus=1, num_gpus=1)  # Ray takes its word for the GPU
         try:
             yield cluster
         finally:
@@ -234,6 +238,42 @@ def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch
     wrong = ["--cluster", nodes.address, "--env-kwargs", "{nonsense: 1}"]
     with pytest.raises(ss.ConfigError, match=r"all of the first \d trials failed.*nonsense"):
         search(replace(asked, trials=9, out="t"), wrong, said.append)
+
+
+def test_a_machine_that_is_no_node_is_refused_at_once(nodes: Any) -> None:
+    """Another machine differs from this one in that it has none of the nodes' sockets."""
+    code = f"from slipstream.training.cluster.connection import connect; connect({nodes.address!r})"
+    sockets = [Path(node.raylet_socket_name) for node in nodes.list_all_nodes()]
+    hidden = [socket.rename(socket.with_name(f"hidden-{socket.name}")) for socket in sockets]
+    try:
+        done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=50, check=False)
+    finally:
+        for place, socket in zip(hidden, sockets, strict=True):
+            place.rename(socket)
+    assert "this machine is not a node" in done.stderr
+    assert "--cluster ray://127.0.0.1:10001" in done.stderr
+
+
+def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_path: Path) -> None:
+    import ray
+
+    assert capacity(nodes.address, "cpu") == (2, 1, 0)
+    assert capacity(nodes.address, "cuda") == (1, 1, 1)
+    assert [len(connection.cores(gpus)) for gpus in (0, 1, 2)] == [2, 2, 1]
+    for algorithm, device, gpus in (("a3c", "cpu", 0), ("a3c", "cuda", 1), ("ppo", "cuda:1", 2), ("impala", "cuda", 0)):
+        assert connection.gpus_of_workers(ss.Run(algorithm=algorithm, device=device)) == gpus
+    free: list[float] = []
+
+    def look(progress: Any) -> None:
+        free.append(ray.available_resources().get("GPU", 0))
+        if not free[-1]:
+            progress.stop()
+
+    with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
+        monkeypatch.setattr(connection, "gpus_of_workers", lambda run: 1)
+        options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
+        ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=look, **options)
+    assert free[-1] == 0
 
 
 class Calm(gym.Wrapper[Any, Any, Any, Any]):
@@ -303,9 +343,6 @@ def test_a_run_goes_on_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
 
 
 def test_nothing_is_imported_that_is_not_used() -> None:
-    import subprocess
-    import sys
-
     code = "import slipstream.training.session, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"
 

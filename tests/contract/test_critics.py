@@ -14,6 +14,7 @@ from gymnasium import spaces
 
 import slipstream as ss
 from slipstream.algos import sac, td3, tqc
+from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
 from slipstream.envs.robot_joints import positions_and_velocities
 from slipstream.errors import ConfigError
@@ -62,7 +63,8 @@ def batch(version: int = 0) -> Batch:
         (sac, {}), (sac, {"critics": 4, "chosen": 2}), (sac, {"temperature": 0.3}), (sac, {"target_entropy": 1.0}),
         (sac, {"lowest_reward": -0.1, "highest_reward": 0.0, "gamma": 0.5}), (td3, {}), (td3, {"critics": 3}),
         (td3, {"action_cost": 0.5}),
-        (tqc, {"quantiles": 5}), (tqc, {"quantiles": 3, "dropped": 0, "critics": 3}),
+        (tqc, {"quantiles": 5}), (tqc, {"quantiles": 5, "mean_of_critics": True}),
+        (tqc, {"quantiles": 3, "dropped": 0, "critics": 3}),
     ],
 )  # fmt: skip
 def test_without_autograd_the_gradient_is_the_same(
@@ -84,6 +86,17 @@ def test_without_autograd_the_gradient_is_the_same(
         assert np.abs(wanted).max() > 0.01
         np.testing.assert_allclose(gradient, wanted, atol=1e-5)
         assert found == pytest.approx(terms, abs=1e-4)
+
+
+def test_the_actor_of_tqc_maximizes_the_mean_of_all_quantiles_of_all_critics() -> None:
+    """Kuznetsov et al. 2020, eq. 12. A stored run without the option keeps the smallest critic."""
+    stored = run_from_dict({"algorithm": "tqc", "algo": {"temperature": 1e-9, "quantiles": 3}})
+    policy = network(tqc, stored.algo)
+    with torch.no_grad():
+        policy.weights[-1].zero_()
+        policy.biases[-1][:, 0] = torch.tensor([[1.0, 2.0, 3.0], [10.0, 20.0, 30.0]])
+    for run, value in ((stored.as_new(), 11.0), (stored, 2.0)):
+        assert tqc.loss(run.algo, policy, batch(), 0, 1, policy)[1]["policy_loss"] == pytest.approx(-value)
 
 
 SETTLED = [(0.4, 0.3), (0.5, 0.0), (0.0, 0.5), (1.0, 0.0), (0.0, 1.0), (0.0, 0.0)]

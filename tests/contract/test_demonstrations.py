@@ -112,3 +112,20 @@ def test_what_is_refused(tmp_path: Path) -> None:
     ):  # fmt: skip
         with pytest.raises(ss.ConfigError, match=words):
             keep(str(source), tmp_path / "run", seen, taken)
+
+
+def test_rewards_of_atari_demonstrations_are_clipped_as_the_actors_are(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pytest.importorskip("ale_py")
+    made = Episodes(0)
+    made.end(np.zeros((4, 4, 84, 84), np.uint8), np.zeros(3, np.int64), np.float32([200, -30, 0.5]), True)
+    made.save(tmp_path / "d.npz")
+    rewards, mix = [], Demonstrations.mix
+    monkeypatch.setattr(Demonstrations, "mix", lambda self, *args: rewards.append(self.reward) or mix(self, *args))
+    replay = {"demonstrations": str(tmp_path / "d.npz"), "start": 64, "capacity": 2_000, "batch": 8, "learners": 1}
+    ss.train(
+        "PongNoFrameskip-v4", algorithm="dqn", algo={"n_step": 1}, replay=replay, total_steps=150, workers=1, copies=2,
+        backend="thread", run=tmp_path / "run", show="none",
+    )  # fmt: skip
+    assert rewards[0].tolist() == [1, -1, 0.5]

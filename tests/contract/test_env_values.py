@@ -20,7 +20,7 @@ from hypothesis.extra import numpy as arrays
 import slipstream as ss
 from own_envs import Reach
 from slipstream.config import arguments
-from slipstream.config.values import to_yaml
+from slipstream.config.yaml_files import to_yaml
 from slipstream.envs import infos
 from slipstream.envs.description import space_from_dict, space_to_dict
 from slipstream.envs.goals import goals_in, info_needed

@@ -420,7 +420,7 @@ def test_named_segments_go_when_closed(tmp_path):
 
 def test_sweep_removes_those_of_dead_processes_alone(tmp_path):
     mine = Segment.create(4096, [str(tmp_path)], nameless=False)
-    for stranger in ("slipstream-notes-x", "slipstream-1-init", "other-99999999-x"):
+    for stranger in ("slipstream-notes-x", "slipstream-1-init", "other-99999999-x", "slipstream-99999999-notes.txt"):
         (tmp_path / stranger).write_text("")
     dead = run("spawn", [("leave_segment", {"place": str(tmp_path)})])[0]["path"]
     assert os.path.exists(dead)

@@ -10,14 +10,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import gymnasium as gym
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
 from slipstream.watch.log import Log, read
-from slipstream.watch.trackers import Trackers
+from slipstream.watch.trackers import Trackers, mlflow_name
 
 LINES = [{"steps": 100 * i, "loss": 1 / i, "return": None, "worker_steps_per_second": [5.0, i]} for i in range(1, 5)]
 
@@ -106,6 +109,41 @@ def test_mlflow_gets_the_curves_of_tensorboard(place: str, tmp_path: Path, monke
     assert run.data.params["algo.gamma"] == "0.99"
     found = client.get_metric_history(run.info.run_id, "loss/total")
     assert sorted((m.step, m.value) for m in found) == [(100 * i, 1 / i) for i in range(1, 5)]
+
+
+def test_mlflow_takes_any_metric_name_and_knows_how_the_run_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mlflow = pytest.importorskip("mlflow", reason="needs the extra mlflow")
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", f"file://{tmp_path}/mlruns")
+    monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")
+    info = {"cost (€)": 1.0, "cost [€]": 2.0, "#jobs": 3.0, "../a//b": 4.0}
+
+    class Informative(gym.Wrapper[Any, Any, Any, Any]):
+        def step(self, action: Any) -> Any:
+            return *self.env.step(action)[:4], dict(info)
+
+    def fail(progress: ss.Progress) -> None:
+        if progress.steps > 1_000:
+            raise ZeroDivisionError
+
+    monkeypatch.setattr("slipstream.watch.writer.PATIENCE", 120.0)
+    with pytest.raises(ZeroDivisionError):
+        ss.train(
+            lambda: Informative(gym.make("CartPole-v1")), algorithm="a3c", workers=1, backend="thread", show="none",
+            run=tmp_path / "run", watch={"mlflow": "experiment"}, on_update=fail,
+        )  # fmt: skip
+    client = mlflow.MlflowClient()
+    (run,) = client.search_runs([client.get_experiment_by_name("experiment").experiment_id])
+    assert run.info.status == "FAILED"
+    assert sorted(v for name, v in run.data.metrics.items() if name.startswith("environment/")) == [1, 2, 3, 4]
+
+
+@given(st.text(), st.integers(0, 300))
+def test_mlflow_accepts_every_name(text: str, padding: int) -> None:
+    validation = pytest.importorskip("mlflow.utils.validation", reason="needs the extra mlflow")
+    validation._validate_metric(mlflow_name(f"environment/{text}{'é' * padding}"), 1.0, 0, 0)
+    assert mlflow_name("loss/total") == "loss/total"
 
 
 BROKEN = {

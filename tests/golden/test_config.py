@@ -26,7 +26,8 @@ from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import preset_for, preset_under
 from slipstream.config.registry import PACKAGE, find_rule, hyperparameters, names
 from slipstream.config.run import Run
-from slipstream.config.values import nested, read_yaml
+from slipstream.config.values import nested
+from slipstream.config.yaml_files import read_yaml
 from slipstream.envs.board_games import rows as board_games
 from slipstream.envs.gym import find
 from slipstream.envs.multi_agent import pettingzoo_envs

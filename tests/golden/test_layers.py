@@ -178,7 +178,7 @@ def test_bfloat16_learns_nearly_the_same(torso: str, core: str) -> None:
     policy = network(torso, core=core, core_size=32)
     obs, starts = images(policy.shape, torch.uint8, 6, 4), torch.rand(6, 4) < 0.2
     full = learn(policy, obs, starts)
-    assert precision.configure(policy, "bfloat16", compile=False) is None or not native_bfloat16()
+    assert precision.configure(policy, "bfloat16", compile=False) == [] or not native_bfloat16()
     half = learn(policy, obs, starts)
     for a, b in zip(half, full, strict=True):
         assert a.dtype == torch.float32
@@ -221,12 +221,11 @@ def test_compiled_learning_equals_plain(tmp_path: Any, monkeypatch: pytest.Monke
 
     monkeypatch.setenv("TORCHINDUCTOR_CACHE_DIR", str(tmp_path))
     torch.manual_seed(0)
-    policy, other = network("a3c", core="lstm", core_size=16), network("a3c", core="lstm", core_size=16)
+    policy, other = (network("a3c", core="lstm", core_size=16, background=True) for _ in range(2))
     names = [name for name, _ in policy.named_parameters()]
     weights, gradient = flatten(policy)
     weights_of_other, _ = flatten(other)
-    said = precision.configure(policy, "float32", compile=True)
-    assert said is not None
+    ((_, said),) = precision.configure(policy, "float32", compile=True)
     assert "was compiled in" in said
     assert [name for name, _ in policy.named_parameters()] == names
     assert not gradient.any()
@@ -256,8 +255,18 @@ def test_what_cannot_be_compiled_runs_as_it_is(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(torch, "compile", lambda f: none)
     policy, other = network(), network()
     said = precision.configure(policy, "float32", compile=True)
-    assert said == "the learner's network is not compiled, which only costs time: No working C++ compiler"
+    assert said == [
+        ("warning", "compile: the learner's network is not compiled, which only costs time: No working C++ compiler")
+    ]
     obs = images(policy.shape, torch.uint8, 2, 2)
     for a, b in zip(learn(policy, obs), learn(other, obs), strict=True):
         assert torch.equal(a, b)
-    assert precision.configure(other, "float32", compile=False) is None
+    assert precision.configure(other, "float32", compile=False) == []
+
+
+def test_a_parameter_without_gradient_does_not_prevent_compilation(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(torch, "compile", lambda f: f)
+    policy = network("a3c", background=True)
+    assert not policy.torso.background.requires_grad
+    ((level, _),) = precision.configure(policy, "float32", compile=True)
+    assert (level, list(policy.compiled)) == ("info", ["torso"])

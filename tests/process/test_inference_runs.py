@@ -5,17 +5,23 @@ from __future__ import annotations
 import os
 import signal
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import torch
 from harness import Live, resume, train, until
 from test_split import LEARNER, SPLIT, assert_every_rollout_counts_once
 
 import slipstream as ss
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import Given
 from slipstream.nets import device
 from slipstream.store.counters import Counter
+from slipstream.training import factory
+from slipstream.training.policy_copy import PolicyCopy
 
 SERVER = 3  # its seat, after the learner's
 ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}
@@ -74,9 +80,9 @@ def test_a_whole_run_goes_the_way_to_a_gpu(tmp_path: Path, monkeypatch: pytest.M
     """As threads, which can be told that the processor is the GPU they are to use."""
     filled, fill = [], device.DeviceCopy.fill
 
-    def counted(twin: device.DeviceCopy) -> None:
+    def counted(twin: device.DeviceCopy, version: int = -1) -> None:
         filled.append(twin)
-        fill(twin)
+        fill(twin, version)
 
     monkeypatch.setattr(device, "there", lambda name: torch.device("cpu"))
     monkeypatch.setattr(device.DeviceCopy, "fill", counted)
@@ -85,6 +91,48 @@ def test_a_whole_run_goes_the_way_to_a_gpu(tmp_path: Path, monkeypatch: pytest.M
     assert len(set(filled)) == 2  # the learner's and the server's
     assert len(filled) > run.summary["updates"] > 100
     assert run.summary["inference_batch_mean"] > 1
+
+
+def test_the_target_network_is_copied_to_the_device_only_when_it_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copies: dict[device.DeviceCopy, int] = {}
+    fill = device.DeviceCopy.fill
+
+    def counted(twin: device.DeviceCopy, version: int = -1) -> None:
+        twin.gradient[-1] = 1  # a copy zeroes it
+        fill(twin, version)
+        copies[twin] = copies.get(twin, 0) + int(twin.gradient[-1] == 0)
+        assert torch.equal(twin.weights, twin.home)
+
+    monkeypatch.setattr(device, "there", lambda name: torch.device("cpu"))
+    monkeypatch.setattr(device.DeviceCopy, "fill", counted)
+    run = ss.train(
+        "CartPole-v1", algorithm="dqn", backend="thread", device="cuda", total_steps=2_000, run=tmp_path / "r",
+        algo={"target_every": 20, "tau": 1.0}, replay={"start": 200, "learners": 1}, show="none",
+    )  # fmt: skip
+    online, target = copies.values()
+    assert run.summary["restarts"] == 0
+    assert online > 60
+    assert 2 <= target <= run.updates / 20 + 2
+
+
+def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise pinning makes a CUDA context on GPU 0. Torch's calls are recorded, as there may be no GPU."""
+    calls: list[str] = []
+    zeros = torch.zeros
+
+    def recorded(*size: int, pin_memory: bool = False, **options: Any) -> torch.Tensor:
+        calls.extend(["pin"] * pin_memory)
+        return zeros(*size, **options)
+
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
+    monkeypatch.setattr(torch.cuda, "set_device", lambda chosen: calls.append(str(chosen)))
+    monkeypatch.setattr(torch, "zeros", recorded)
+    run = run_from_dict({"algorithm": "dqn", "device": "cuda:1"})
+    with closing(factory.environment(run, Given(), 1, np.random.SeedSequence(0))) as env:
+        PolicyCopy(run, Given(), env, learns=True)
+    assert calls == ["cuda:1", *["pin"] * 4]  # weights and gradients of the online and the target network
 
 
 def test_without_a_gpu_one_line_says_so(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ import re
 import signal
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -55,7 +56,7 @@ def test_a_search_finds_what_is_good_and_goes_on(tmp_path: Path) -> None:
 def test_the_preset_is_never_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So that what comes out is at least that, also where others begin better."""
     base, metric = run_from_dict({"total_steps": 100}), Metric()
-    work = Search(open_study(tmp_path, {}, metric, 0), base, ranges_of(base, {}), metric, tmp_path, print)
+    work = Search(open_study(tmp_path, {}, metric), base, ranges_of(base, {}), metric, tmp_path, print)
     others, said = threading.Event(), {}
 
     def trained(options: Any, name: str, judge: Any) -> Any:
@@ -70,6 +71,43 @@ def test_the_preset_is_never_given_up(tmp_path: Path, monkeypatch: pytest.Monkey
     assert said["0000"] == ["", "", ""]
     assert said["0001"] == ["", "", ""]
     assert "hopeless" in said["0002"][0]
+
+
+def instant(directory: Path, trained: Any = None) -> Search:
+    """A search as a new process opens it, whose trials take no time."""
+    base, metric = run_from_dict({"total_steps": 100}), Metric()
+    work = Search(open_study(directory, {}, metric), base, ranges_of(base, {}), metric, directory, lambda line: None)
+    result = SimpleNamespace(mean_return=1.0, seconds=1.0, steps=100)
+    vars(work)["_train"] = lambda options, name, judge: (trained and trained(work, name, judge), result)[1]
+    return work
+
+
+def test_a_resumed_search_repeats_no_trial(tmp_path: Path) -> None:
+    for total in (4, 8):
+        instant(tmp_path).carry_out(total, 1, 0)
+    assert len({str(t.params) for t in trials(tmp_path)}) == len(trials(tmp_path)) == 8
+
+
+def test_two_searches_at_once_share_the_trials(tmp_path: Path) -> None:
+    both = [instant(tmp_path, lambda *_: time.sleep(0.05)) for _ in range(2)]
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(lambda work: work.carry_out(8, 2, 0), both))
+    found = trials(tmp_path)
+    assert len({str(t.params) for t in found}) == len(found) == 8
+    assert sum("known" in t.user_attrs for t in found) == 1
+
+
+def test_the_trial_of_the_preset_is_run_again_after_a_kill(tmp_path: Path) -> None:
+    killed = instant(tmp_path)
+    started = killed._start(4)
+    assert started is not None
+    other = killed._start(4)
+    assert other is not None
+    with other[2]:
+        killed._try(*other[:2], float("inf"))
+    started[2].close()  # as the kernel does
+    instant(tmp_path).carry_out(3, 1, 0)
+    assert ["known" in t.user_attrs for t in trials(tmp_path) if "value" in t.user_attrs] == [False, True, False]
 
 
 def test_a_search_that_is_stopped(tmp_path: Path) -> None:

@@ -234,12 +234,13 @@ def differentiate(
 
 def differentiate_with(
     hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, target: ActorCriticDerivative,
-    critics_slope: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]],
+    critics_slope: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]], average: bool = False,
 ) -> dict[str, float]:  # fmt: skip
     """The same for critics that learn what `critics_slope` says.
 
     That is given their values `[critics, N, quantiles]`, those of the next actions by the target critics, and the cost
     `[N]` of these actions' entropy; it returns the derivative of the critics' loss by the first, and its terms.
+    `average` is as in `improve`.
     """
     alpha, n, obs, following = temperature(hyper, net), batch.samples, batch.obs, batch.following
     params = net.act(np.concatenate([following, obs]))
@@ -252,7 +253,7 @@ def differentiate_with(
     slopes[:, :n], terms = critics_slope(judged[:, :n], later, alpha * cost)
 
     means, share = judged[:, n:].mean(-1), np.float32(-1 / (n * judged.shape[-1]))
-    if hyper.chosen:
+    if average or hyper.chosen:
         value = means.mean(0)
         slopes[:, n:] = share / len(means)
     else:
@@ -289,11 +290,11 @@ def draw(params: Array, noise: Array) -> tuple[Array, Array, Array]:
 
 
 def improve(
-    hyper: Hyperparameters, policy: ActorCritic, batch: Batch, alpha: float, noise: Tensor
+    hyper: Hyperparameters, policy: ActorCritic, batch: Batch, alpha: float, noise: Tensor, average: bool = False
 ) -> tuple[Tensor, dict[str, float]]:
     """The policy's loss, the mean of alpha log pi(a|s) - Q(s, a) (eq. 9), with that of the temperature (eq. 18).
 
-    Q is the least of the critics, or the mean of all where each target is of some of them.
+    Q is the minimum over the critics; it is their mean with `average` (TQC) or `chosen` (REDQ).
     """
     import torch
 
@@ -302,7 +303,7 @@ def improve(
     obs = torch.from_numpy(batch.obs)
     action, log_prob = draw(policy.parameters_of(obs), noise)
     judged = policy.judge(obs, action, frozen=True).mean(-1)
-    actor_loss = (alpha * log_prob - (judged.mean(0) if hyper.chosen else judged.amin(0))).mean()
+    actor_loss = (alpha * log_prob - (judged.mean(0) if average or hyper.chosen else judged.amin(0))).mean()
     entropy = -log_prob.detach().mean()
     total = actor_loss
     if not hyper.temperature and policy.log_temperature is not None:

@@ -26,6 +26,7 @@ from slipstream.algos.sac import (
     temperature,
 )  # fmt: skip
 from slipstream.config.contracts import Critics
+from slipstream.config.options import on_in_new_runs
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.returns import explained_variance
@@ -52,6 +53,8 @@ class Hyperparameters(sac.Hyperparameters):
     """Quantiles of the return that each critic gives."""
     dropped: int = 2
     """Of the quantiles of each critic how many, the greatest of all together, are left out of the target."""
+    mean_of_critics: bool | None = on_in_new_runs()
+    """The actor maximizes the mean of all quantiles of all critics (eq. 12), not the smallest critic's mean."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -94,7 +97,7 @@ def loss(
     critic_loss = (heads.quantile_loss(q, y.expand(len(q), -1, -1)) * weight).mean(1).sum()
     expected, mean = q.detach().mean(-1), y.mean(-1)
     batch.set_errors((expected - mean).abs().mean(0).numpy())
-    actor_loss, terms = improve(hyper, policy, batch, alpha, now)
+    actor_loss, terms = improve(hyper, policy, batch, alpha, now, bool(hyper.mean_of_critics))
     return critic_loss + actor_loss, {
         "loss": critic_loss.item(),
         "value_loss": critic_loss.item(),
@@ -123,7 +126,7 @@ def differentiate(
             "explained_variance": explained_variance(expected[0], mean),
         }
 
-    return differentiate_with(hyper, net, batch, target, critics_slope)
+    return differentiate_with(hyper, net, batch, target, critics_slope, bool(hyper.mean_of_critics))
 
 
 def quantile_huber(q: Array, y: Array, weight: Array) -> tuple[float, Array]:

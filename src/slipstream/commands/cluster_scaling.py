@@ -39,7 +39,7 @@ def measure_link(calls: int = 50) -> Link:
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    from slipstream.training.cluster.pool import cores
+    from slipstream.training.cluster.connection import cores
 
     others = [node for node in cores() if node]
     if not others:

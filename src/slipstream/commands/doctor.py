@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.machine import installed, usable_cores
-from slipstream.store import parameters
+from slipstream.store.shared_memory import usual_places
 
 
 def examine() -> list[dict[str, Any]]:
@@ -120,7 +120,7 @@ def _store() -> dict[str, Any]:
 
     try:
         layout = Layout(1024, state_layout("adam", 1024), 0, 1)
-        segment = Segment.create(layout.regions()[1], ["/dev/shm", "/tmp"])
+        segment = Segment.create(layout.regions()[1], usual_places())
         initialize(segment.path, layout, np.zeros(1024, np.float32))
         handle = Store(segment.path, 0)
         stepper = Stepper(handle, "adam", 1e-8, 0.99)
@@ -131,7 +131,7 @@ def _store() -> dict[str, Any]:
         got = handle.read(snapshot)
         handle.close()
         segment.close()
-        good = got == 1 and bool(np.allclose(snapshot.weights, -0.5, atol=1e-5)) and not parameters.sweep()
+        good = got == 1 and bool(np.allclose(snapshot.weights, -0.5, atol=1e-5))
         return {
             "name": "parameter store",
             "ok": good,

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import tyro
-import yaml
 
 from slipstream.commands.arguments import OptionalEnvName
 from slipstream.config import defaults
@@ -22,6 +21,7 @@ from slipstream.config.presets import has_preset, preset_for
 from slipstream.config.registry import hyperparameters, names, spelled_out
 from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, OTHER_NAMES, flat
+from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, nearest
 
 OF_THE_COMMAND = {"preset": True, "run": None, "config": None, "show": "auto", "notify": "", "json": False}
@@ -34,9 +34,9 @@ def yaml_option(kind: type, asked: str) -> Any:
 
     def parse(texts: list[str]) -> Any:
         try:
-            value = yaml.safe_load(texts[0])
-        except yaml.YAMLError:
-            raise ValueError(asked) from None
+            value = parse_yaml(texts[0], asked)
+        except ConfigError as e:
+            raise ValueError(str(e)) from None
         if not isinstance(value, kind):
             raise ValueError(asked)
         return value

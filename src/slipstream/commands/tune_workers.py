@@ -247,9 +247,9 @@ def command(options: Options, train: Callable[..., Any], run: Run, tell: Callabl
     """Tune, saying every line as it comes; returns what --json prints."""
     cores = usable_cores()
     if run.cluster:
-        from slipstream.training.cluster.pool import connect
+        from slipstream.training.cluster.connection import connect, gpus_of_workers
 
-        cores = connect(run.cluster)
+        cores = connect(run.cluster, gpus_of_workers(run))
     counts = worker_counts(options.max_workers, cores)
     settings = len(counts) * len(set(options.copies)) * options.repeats
     steps = getattr(run.algo, "rollout_steps", None)

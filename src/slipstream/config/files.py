@@ -12,7 +12,8 @@ from typing import Any
 from slipstream.config import arguments
 from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, coerce, flat, overlay, read_yaml, to_yaml
+from slipstream.config.values import KWARGS, coerce, flat, overlay
+from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError
 
 FORMAT = 3
@@ -93,7 +94,8 @@ def read_config(path: str | Path) -> dict[str, Any]:
     Raises:
         ConfigError: no such file, no YAML, or of a newer format.
     """
-    values = read_yaml(path)
+    of_a_run = Path(path).name == "config.yaml" and Path(path).with_name("log.jsonl").exists()
+    values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
     check_format(values.pop("format", 1), path)
     return values
 

@@ -6,6 +6,7 @@ import functools
 import math
 import os
 import platform
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib import metadata
@@ -93,10 +94,9 @@ def _group_quotas() -> list[float]:
 
 def usable_cores() -> int:
     """Cores this process may use: the least of its affinity and its cgroups' quotas, at least 1."""
-    try:
+    cores = os.cpu_count() or 1
+    if sys.platform == "linux":
         cores = len(os.sched_getaffinity(0))
-    except AttributeError:  # not on macOS
-        cores = os.cpu_count() or 1
     return max(1, min([cores, *(math.floor(q) for q in _group_quotas())]))
 
 

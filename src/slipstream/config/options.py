@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, replace
 from importlib.util import find_spec
-from typing import Literal
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from slipstream.errors import ConfigError
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
+Group = TypeVar("Group", bound="DataclassInstance")
+
+
+def on_in_new_runs() -> Any:
+    """A compatibility switch: `Run.as_new` turns it on, and a stored run without it computes as when it was stored."""
+    return field(default=None, kw_only=True, metadata={"compatibility": True})
+
+
+def switched_on(options: Group) -> Group:
+    """A copy of a dataclass whose compatibility switches are on unless they are False."""
+    names = [f.name for f in fields(options) if f.metadata.get("compatibility")]
+    return replace(options, **{name: getattr(options, name) is not False for name in names})
 
 
 @dataclass(frozen=True)
@@ -17,29 +33,31 @@ class Net:
     """`mlp`, `nature`, `nips`, `a3c`, `impala` (convolutions), `small` (for pictures below 36 pixels a side), `codes`
     (for those whose bytes are codes, as MiniGrid's), or `package.module.Torso`: a callable from observation shape to
     nn.Module with `out_features`. auto: nature or small for images, else mlp."""
-    parts: bool | None = field(default=None, kw_only=True)
+    parts: bool | None = on_in_new_runs()
     """Pictures among the parts of an observation go through convolutions, and the rest through the MLP; small pictures
     go through small ones. no: all are joined as numbers, as in runs that were begun without this option. none: yes,
     for new runs."""
     centre: bool = True
     """Convolutions take images less each channel's own mean, so that what moves is not drowned by a bright ground."""
-    background: bool | None = field(default=None, kw_only=True)
+    background: bool | None = on_in_new_runs()
     """Convolutions take images less the picture that a run begins with; so they learn from what changes. no: as in runs
     that were begun without this option. none: yes, for new runs."""
     hidden: tuple[int, ...] = (64, 64)
     """Widths of the MLP's layers."""
     activation: Literal["tanh", "relu", "silu"] = "tanh"
     """Activation of the MLP. With silu small networks learn by autograd, which is slower; not so in sac, td3, tqc."""
-    sparse: bool | None = field(default=None, kw_only=True)
+    sparse: bool | None = on_in_new_runs()
     """In sac, td3 and tqc the products of an MLP skip ReLUs that are off; `slipstream doctor` says whether they can.
     no: dense products, as in runs that were begun without this option. none: yes, for new runs."""
+    standardize_rnd: bool | None = on_in_new_runs()
+    """RND standardizes its inputs by running statistics of its own, where observations are not normalized."""
     relative_goals: bool = field(default=False, kw_only=True)
     """With goals: in the place of `achieved_goal` the MLP sees the way from it to `desired_goal`."""
     core: Literal["none", "lstm", "attention"] = "none"
     """Memory between torso and heads; attention: over the LSTM's last outputs."""
     core_size: int = 64
     """Units of the core."""
-    fast_lstm: bool | None = field(default=None, kw_only=True)
+    fast_lstm: bool | None = on_in_new_runs()
     """An LSTM computes in NumPy on the CPU where that is faster; above all where episodes begin within rollouts. no: in
     torch, as in runs that were begun without this option, whose records so replay bit for bit. none: yes, for new
     runs."""
@@ -283,6 +301,8 @@ class Replay:
     """Episodes to learn from besides: a file of `slipstream eval --save`, or the name of a Minari data set."""
     demonstrated: float = field(default=0.25, kw_only=True)
     """`demonstrations`: that share of each batch."""
+    clip_demonstrations: bool | None = on_in_new_runs()
+    """The rewards of demonstrations are clipped where the environment's are."""
     learners: int = 1
     """Processes that learn, each from its own draws; 0: two, where there are two cores."""
     save_mib: int = 1024

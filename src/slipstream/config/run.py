@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal
 
 from slipstream.config.contracts import UpdateRule
-from slipstream.config.options import Chain
+from slipstream.config.options import Chain, on_in_new_runs, switched_on
 from slipstream.config.options import Hierarchy as Hierarchy
 from slipstream.config.options import Limits as Limits
 from slipstream.config.options import Net as Net
@@ -104,7 +104,7 @@ class Run:
     explore_bonus: float = field(default=0.0, kw_only=True)
     """`explore`: how much it counts; 0: as usual. What a first visit is worth (usually 0.1), weight of errors beside
     rewards (0.5), or the ensemble's deviations that are added to values (1)."""
-    hindsight_info: bool | None = field(default=None, kw_only=True)
+    hindsight_info: bool | None = on_in_new_runs()
     """HER passes each step's info to compute_reward; no: an empty one, as in runs that were begun without this option.
     none: yes, for new runs."""
     record: bool = True
@@ -205,10 +205,9 @@ class Run:
 
     def as_new(self) -> Run:
         """The same for a run that begins now: what older runs do without is on, unless this one says no."""
-        given = vars(self.net)
-        on: dict[str, Any] = {name: given[name] is not False for name in ("parts", "background", "fast_lstm", "sparse")}
-        net, info = replace(self.net, **on), self.hindsight_info is not False
-        return replace(self, net=net, hindsight_info=info, exclusive=bool(self.exclusive))
+        names = ("net", "algo", "replay") if self.has_replay else ("net", "algo")
+        groups = {name: switched_on(group) for name in names if (group := getattr(self, name))}
+        return replace(switched_on(self), **groups, exclusive=bool(self.exclusive))
 
     def with_learners(self, cores: int) -> Run:
         """The same with as many learners as pay on so many cores, where `replay.learners` leaves that open."""

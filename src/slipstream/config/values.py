@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import codecs
 import dataclasses
 import numbers
 import types
 import typing
 from pathlib import Path
 from typing import Any, Literal
-
-import yaml
 
 from slipstream.errors import ConfigError, unknown
 
@@ -140,86 +137,3 @@ def flat(values: dict[str, Any], where: str = "") -> dict[str, Any]:
         else:
             out[where + key] = value
     return out
-
-
-class _Once(yaml.constructor.SafeConstructor):
-    """Refuses a key that stands twice, of which the last would win in silence."""
-
-    def flatten_mapping(self, node: yaml.MappingNode) -> None:
-        """Take in what `<<` names, over which own keys win; raises ConstructorError where one of these comes again."""
-        if getattr(node, "flattened", False):  # its own keys and those taken in are one list by now
-            return
-        seen: dict[Any, int] = {}
-        for key_node, _ in node.value:
-            if not isinstance(key_node, yaml.ScalarNode) or key_node.tag == "tag:yaml.org,2002:merge":
-                continue
-            key = self.construct_object(key_node, deep=True)  # type: ignore[no-untyped-call]
-            if isinstance(key, str):
-                key = key.replace("-", "_").lower()
-            if key in seen:
-                problem = f"{key_node.value!r} stands there twice, first in line {seen[key]}"
-                raise yaml.constructor.ConstructorError(None, None, problem, key_node.start_mark)
-            seen[key] = key_node.start_mark.line + 1
-        vars(node)["flattened"] = True
-        super().flatten_mapping(node)  # type: ignore[no-untyped-call]
-
-
-class _Loader(_Once, yaml.SafeLoader):
-    """In Python, whose messages are the clearer ones."""
-
-
-class _FastLoader(_Once, getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """In C where PyYAML has it: ten times as fast."""
-
-
-def to_yaml(values: dict[str, Any]) -> str:
-    """Values as the text of a YAML file, in their order."""
-    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
-    return str(yaml.dump(values, Dumper=dumper, sort_keys=False))
-
-
-def read_yaml(path: str | Path) -> dict[str, Any]:
-    """A YAML file that holds a mapping.
-
-    Raises:
-        ConfigError: it cannot be read, or is no YAML; names the line.
-    """
-    try:
-        text = decoded(Path(path).read_bytes(), path)
-        try:
-            values = yaml.load(text, _FastLoader)
-        except yaml.YAMLError:
-            values = yaml.load(text, _Loader)
-    except OSError as e:
-        raise ConfigError(f"{path}: {e.strerror}") from None
-    except yaml.YAMLError as e:
-        mark = getattr(e, "problem_mark", None)
-        where = f", line {mark.line + 1}, column {mark.column + 1}" if mark is not None else ""
-        problem = getattr(e, "problem", None) or str(e).splitlines()[0]
-        hint = " (indent with spaces)" if "\\t" in problem else ""
-        raise ConfigError(f"{path}{where}: not YAML: {problem}{hint}") from None
-    if not isinstance(values, dict):
-        raise ConfigError(f"{path}: holds no options")
-    return values
-
-
-MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32",
-         codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}  # fmt: skip
-
-
-def decoded(data: bytes, path: str | Path) -> str:
-    """Text in the encoding that the file says it has; without a mark UTF-8, or UTF-16 where every second byte is 0.
-
-    Raises:
-        ConfigError: it is in another (a code page), of which nothing says which; names the line.
-    """
-    encoding = next((name for mark, name in MARKS.items() if data.startswith(mark)), "utf-8")
-    if encoding == "utf-8" and b"\0" in data[:200]:
-        encoding = "utf-16-le" if data[1:2] == b"\0" else "utf-16-be"
-    try:
-        return data.decode(encoding).replace("\u00a0", " ")  # spaces as word processors write them
-    except UnicodeDecodeError as e:
-        line = data[: e.start].count(b"\n") + 1
-        raise ConfigError(
-            f"{path}, line {line}: byte 0x{data[e.start]:02x} is not {encoding.upper()}; save the file as UTF-8"
-        ) from None

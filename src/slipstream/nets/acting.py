@@ -121,6 +121,7 @@ def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callabl
     """Parameters of one step computed on a device, and what brings it the policy's weights when they have changed."""
     if name == "cpu":
         return forward_for(policy)[0], lambda: None
+    device.select(name)
     twin = device.DeviceCopy(policy, device.there(name))
     return torch_forward(twin.network)[0], twin.fill
 

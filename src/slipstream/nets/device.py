@@ -32,9 +32,15 @@ def there(name: str) -> torch.device:
     return device
 
 
-def locked(name: str) -> bool:
-    """Whether what travels to the device called `name` should lie in memory that it copies from by itself."""
-    return there(name).type == "cuda"
+def select(name: str) -> bool:
+    """Make the device this thread's current one; returns whether memory that is copied to it should be pinned.
+
+    Pinning creates a CUDA context on the current device, which is otherwise GPU 0.
+    """
+    device = there(name)
+    if device.type == "cuda" and device.index is not None:
+        torch.cuda.set_device(device)
+    return device.type == "cuda"
 
 
 class DeviceCopy:
@@ -44,7 +50,7 @@ class DeviceCopy:
         """`home` has been flattened."""
         first: Any = next(home.parameters())
         self.home, self.home_gradient = (torch.empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
-        self.network = deepcopy(home)
+        self.network, self.version = deepcopy(home), -1
         self.weights, self.gradient = vectors(self.network, device)
 
         def bring(module: nn.Module, given: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -55,8 +61,11 @@ class DeviceCopy:
             one.register_forward_pre_hook(bring)
             one.register_forward_hook(_fetch)
 
-    def fill(self) -> None:
-        """Copy the weights there, and forget the gradient."""
+    def fill(self, version: int = -1) -> None:
+        """Copy the weights to the device and zero the gradient; nothing is done if it has this `version` already."""
+        if version == self.version != -1:
+            return
+        self.version = version
         self.weights.copy_(self.home, non_blocking=True)  # whatever is computed with them waits for it
         self.gradient.zero_()
 

@@ -73,12 +73,18 @@ class Policy(nn.Module):
                 "of the shared weights; use LayerNorm or none"
             )
 
-    def _another(self, parts: Parts | None) -> Any:
-        """A torso for the same observations, of a size that costs little."""
-        return make_torso(self.shape, replace(self.net, torso="auto", hidden=(128,), activation="relu"), None, parts)
+    def _another(self, parts: Parts | None, standardized: bool = False) -> Any:
+        """A small torso for the same observations; `standardized`: they come as floats of mean 0, images too."""
+        net = replace(self.net, torso="auto", hidden=(128,), activation="relu")
+        torso = make_torso(
+            self.shape, replace(net, centre=False, background=False) if standardized else net, None, parts
+        )
+        if isinstance(torso, Joined):
+            torso.standardized = standardized
+        return torso
 
     def _novelty(self, explore: str, parts: Parts | None) -> Novelty | None:
-        return Novelty(partial(self._another, parts)) if explore == "rnd" else None
+        return Novelty(partial(self._another, parts, bool(self.net.standardize_rnd))) if explore == "rnd" else None
 
     @property
     def own_torso(self) -> bool:

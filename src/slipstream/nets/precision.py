@@ -14,26 +14,26 @@ if TYPE_CHECKING:
 ROWS = 16  # of the batch that a network is compiled with
 
 
-def configure(policy: Policy | MultiPolicy, precision: str, compile: bool) -> str | None:
-    """Make a policy learn in `precision` and with compiled torsos; returns what the log should say of it.
+def configure(policy: Policy | MultiPolicy, precision: str, compile: bool) -> list[tuple[str, str]]:
+    """Make a policy learn in `precision` and with compiled torsos; returns the level and text of each log message.
 
     Compiling is done here, by a forward and backward over zeros that leaves gradients alone. Call it after `flatten`.
     """
     from slipstream.nets.multi_policy import MultiPolicy
 
     if isinstance(policy, MultiPolicy):
-        return "; ".join(filter(None, dict.fromkeys(configure(one, precision, compile) for one in policy.each))) or None
+        return list(dict.fromkeys(said for one in policy.each for said in configure(one, precision, compile)))
     said = []
     policy.precision = precision
     if precision == "bfloat16" and not (native := native_bfloat16()):
-        why = "unknown here" if native is None else "not done by this processor itself"
-        said.append(f"bfloat16 arithmetic is {why} and may be slower than float32")
+        why = "may not be native" if native is None else "is emulated"
+        said.append(("warning", f"precision: bfloat16 {why} on this CPU, and may be slower than float32"))
     if compile:
         said.append(_compile(policy))
-    return "; ".join(said) or None
+    return said
 
 
-def _compile(policy: Policy) -> str:
+def _compile(policy: Policy) -> tuple[str, str]:
     import torch._inductor.config as inductor
 
     inductor.compile_threads = 1  # else it starts processes of its own, which outlive a killed worker
@@ -44,8 +44,8 @@ def _compile(policy: Policy) -> str:
     except Exception as e:  # whatever it lacks: the same numbers come without it
         policy.compiled.clear()
         reason = " ".join(str(e).split("\n\n")[0].split()) or type(e).__name__
-        return f"the learner's network is not compiled, which only costs time: {reason[:300]}"
-    return f"the learner's network was compiled in {time.perf_counter() - begun:.1f} s"
+        return "warning", f"compile: the learner's network is not compiled, which only costs time: {reason[:300]}"
+    return "info", f"the learner's network was compiled in {time.perf_counter() - begun:.1f} s"
 
 
 def _rehearse(policy: Policy) -> None:
@@ -63,4 +63,5 @@ def _rehearse(policy: Policy) -> None:
     starts = torch.zeros(ROWS, 1, dtype=torch.bool, device=device)
     with torch.enable_grad():
         (params, value), _ = policy(obs, state, starts, carry=False)
-        torch.autograd.grad(params.sum() + value.sum(), list(policy.parameters()), allow_unused=True)
+        trained = [p for p in policy.parameters() if p.requires_grad]
+        torch.autograd.grad(params.sum() + value.sum(), trained, allow_unused=True)

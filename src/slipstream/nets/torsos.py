@@ -209,6 +209,8 @@ class Joined(nn.Module):
     They come as rows of bytes (`envs.spaces.Parts`), or as rows of floats in the same order, bytes as whole numbers.
     """
 
+    standardized = False  # rows are floats, and images are no whole numbers
+
     def __init__(self, parts: Parts, name: str, hidden: tuple[int, ...], activation: str) -> None:
         """`name`: the convolutions, of `PICTURES`."""
         super().__init__()
@@ -233,7 +235,8 @@ class Joined(nn.Module):
         at, found = self.parts.numbers * (4 if x.dtype == torch.uint8 else 1), []
         for shape in self.parts.pictures:
             size = math.prod(shape)
-            found.append(x[:, at : at + size].reshape(-1, *shape).to(torch.uint8))
+            image = x[:, at : at + size].reshape(-1, *shape)
+            found.append(image if self.standardized else image.to(torch.uint8))
             at += size
         return found
 

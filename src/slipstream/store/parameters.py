@@ -50,7 +50,7 @@ from slipstream.store.layout import (
 )
 from slipstream.store.recording import PACKED, Recorder, packed, piecewise
 from slipstream.store.shared_memory import Segment as Segment
-from slipstream.store.shared_memory import mapped
+from slipstream.store.shared_memory import mapped, usual_places
 from slipstream.store.shared_memory import sweep as sweep
 from slipstream.store.timing import Spans
 from slipstream.store.wakeup import Bell
@@ -119,7 +119,8 @@ def create(
     Raises:
         ConfigError: there is no room; `room` is where the store goes if it finds none elsewhere.
     """
-    sweep()
+    places = [*usual_places(), str(room)]
+    sweep(*places, *([place] if place else []))
     made: list[Segment] = []
     try:
         if place:
@@ -131,8 +132,7 @@ def create(
                     f"{e.strerror or e}; name a directory with room, or lower replay.capacity"
                 ) from None
             layout = replace(layout, apart=made[0].path)
-        places = ["/dev/shm", os.environ.get("TMPDIR", "/tmp"), str(room)]
-        made.insert(0, Segment.create(layout.regions()[1], [p for p in places if os.path.isdir(p)]))
+        made.insert(0, Segment.create(layout.regions()[1], places))
         initialize(made[0].path, layout, weights, moments)
     except BaseException:
         for segment in made:

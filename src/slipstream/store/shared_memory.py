@@ -2,20 +2,49 @@
 
 from __future__ import annotations
 
+import errno
 import mmap
 import os
+import re
+import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 from slipstream.errors import ConfigError
 
+NAME = re.compile(r"slipstream-(\d{1,9})-\w{8}\.segment")  # with the id of the process that made it
+ZEROS = 2**22  # bytes written at a time
+
+
+def allocate(fd: int, size: int) -> None:
+    """Give an empty file `size` bytes of storage: a write to a mapped hole on a full disk would kill the process.
+
+    Raises:
+        OSError: there is not enough space.
+    """
+    if sys.platform == "linux" and hasattr(os, "posix_fallocate"):
+        try:
+            os.posix_fallocate(fd, 0, size)
+            return
+        except OSError as e:
+            if e.errno not in (errno.EOPNOTSUPP, errno.EINVAL):  # a file system without it, such as ZFS
+                raise
+    zeros, written = memoryview(bytes(min(size, ZEROS))), 0
+    while written < size:
+        written += os.pwrite(fd, zeros[: size - written], written)
+
+
+def usual_places() -> list[str]:
+    """The directories for segments that this system has, the fastest first."""
+    return [place for place in ("/dev/shm", os.environ.get("TMPDIR") or "/tmp") if os.path.isdir(place)]
+
 
 class Segment:
     """Memory for a store, or for replay: a file in /dev/shm, or elsewhere where that is too small.
 
     On Linux it has no name after `create`: workers open it as `/proc/<pid>/fd/<n>` of the process that
-    made it, so nothing can be left behind by any crash.
+    made it, so no crash leaves anything behind. Elsewhere the next run removes what a killed one left (`sweep`).
     """
 
     def __init__(self, fd: int, path: str, place: str, name: str | None) -> None:
@@ -31,9 +60,9 @@ class Segment:
         free = os.statvfs(place).f_bavail * os.statvfs(place).f_frsize
         if free < size:
             raise OSError(f"{free / 2**20:.0f} MiB free")
-        fd, name = tempfile.mkstemp(prefix=f"slipstream-{os.getpid()}-", dir=place)
+        fd, name = tempfile.mkstemp(".segment", f"slipstream-{os.getpid()}-", place)
         try:
-            os.posix_fallocate(fd, 0, size)
+            allocate(fd, size)
         except BaseException:  # interrupted, too: a large file takes time where the system has to write it
             os.close(fd)
             os.unlink(name)
@@ -69,12 +98,11 @@ class Segment:
                 os.unlink(self.name)
 
 
-def sweep(place: str = "/dev/shm") -> list[str]:
-    """Remove named segments whose process is gone (only systems without /proc leave any)."""
+def sweep(*places: str) -> list[str]:
+    """Remove the segments in these directories whose process is gone; returns their paths."""
     gone = []
-    for file in Path(place).glob("slipstream-*-*"):
-        pid = file.name.split("-")[1]
-        if pid.isdigit() and not _alive(int(pid)):
+    for file in (file for place in places for file in Path(place).glob("slipstream-*.segment")):
+        if (name := NAME.fullmatch(file.name)) and not _alive(int(name[1])):
             with suppress(OSError):
                 file.unlink()
                 gone.append(str(file))

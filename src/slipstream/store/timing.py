@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.store.counters import Counter
+from slipstream.store.shared_memory import allocate
 
 SPAN = np.dtype(
     [
@@ -52,7 +53,7 @@ class Ring:
         size = HEADER + KEPT * SPAN.itemsize
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
         try:
-            os.posix_fallocate(fd, 0, size)
+            allocate(fd, size)
             self.memory = mmap.mmap(fd, size)
         except OSError:
             os.unlink(path)

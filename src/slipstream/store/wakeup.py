@@ -10,6 +10,7 @@ import os
 import select
 import socket
 import struct
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from time import perf_counter, sleep
@@ -51,7 +52,9 @@ class Bell:
         self.name = f"\0slipstream-{status.st_dev}-{status.st_ino}-"
         self.seats: dict[int, bytes] = {}  # addresses of those that were rung
         self.socket: socket.socket | None = None
-        with suppress(OSError, AttributeError):  # no such addresses here, or another handle has this seat's
+        if sys.platform != "linux":  # no abstract socket addresses
+            return
+        with suppress(OSError):  # another handle has this address
             self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
             # the kernel ends the wait: one call, where `poll` and then `recv` take half as long again
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("@ll", 0, int(1e6 * LONGEST)))

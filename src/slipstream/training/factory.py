@@ -42,6 +42,7 @@ from slipstream.training.environment import environment as environment
 from slipstream.training.exploration.counts import Counts
 from slipstream.training.exploration.places import Places, told_apart
 from slipstream.training.exploration.rnd import Distillation
+from slipstream.training.exploration.rnd_inputs import InputStatistics
 from slipstream.training.hindsight_rollouts import HindsightRollouts
 from slipstream.training.normalizer import Normalizer, Normalizers
 from slipstream.training.replay_buffer import demonstrations
@@ -165,7 +166,9 @@ def novelty_for(run: Run, env: Description) -> Counts | Distillation | None:
         hopes = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
         return Counts(env.encoder, width, run.bonus, env.head.outputs if hopes else 0)
     states = Places(env.encoder, width) if says_again(run, env) else None
-    return Distillation(run.bonus, find_algorithm(run.algorithm).BONUS, run.worker_count, states)
+    standardize = run.net.standardize_rnd and not run.normalize_observations
+    inputs = InputStatistics(env.shape, env.encoder.parts) if standardize else None
+    return Distillation(run.bonus, find_algorithm(run.algorithm).BONUS, run.worker_count, states, inputs)
 
 
 def says_again(run: Run, env: Description) -> bool:
@@ -178,7 +181,7 @@ def moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
     n = normalizer_for(run, env)
     count = len(n.each) if isinstance(n, Normalizers) else 1
     sizes = [s for s in (n.obs_size // count, stats_size(1) if n.reward else 0) for _ in range(count) if s]
-    return (*sizes, n.novelty.size) if n.novelty is not None else tuple(sizes)
+    return (*sizes, *n.novelty.sizes) if n.novelty is not None else tuple(sizes)
 
 
 def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes, int]:
@@ -224,9 +227,11 @@ def feed(context: WorkerContext, store: Store, env: Described, policy: Network) 
         sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
         shown: Demonstrations | None = None
         if run.replay.demonstrations:
-            decoder, hyper = describe(env).decoder, run.algo
-            file = context.home / demonstrations.FILE
-            shown = Demonstrations(file, decoder, run.replay.demonstrated, run.n_step, hyper.gamma, run.reward_scale)
+            described, file = describe(env), context.home / demonstrations.FILE
+            clip = described.reward_clip and bool(run.replay.clip_demonstrations)
+            shown = Demonstrations(
+                file, described.decoder, run.replay.demonstrated, run.n_step, run.algo.gamma, run.reward_scale, clip
+            )
         return ReplayBatches(
             run, store, memory, sampler, rng, moment_sizes(run, env), index, hindsight(run, env, memory), shown
         )

@@ -42,7 +42,7 @@ class Gradients:
         self.hindsight = factory.hindsight_rollouts(run, env)
         self.context, self.policy = context, policy
         self.flat_gradient = torch.from_numpy(policy.gradient)
-        self.learning = Learning(run, policy.network, policy.target, context.log)
+        self.learning = Learning(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
         self.compressor = factory.compressor(run, context.index, context.incarnation, len(policy.gradient))
         self.learned = lower_level.begin(policy.network) if run.hierarchy.frozen else len(policy.gradient)
         self.needs_read = run.rule_options.delay_compensation != "none"
@@ -183,13 +183,22 @@ class Gradients:
 class Learning:
     """An algorithm's loss and its derivative by a policy's weights, in the fastest way that policy has."""
 
-    def __init__(self, run: Run, policy: Network, target: Network | None, log: Callable[..., None]) -> None:
+    def __init__(
+        self,
+        run: Run,
+        policy: Network,
+        target: Network | None,
+        log: Callable[..., None],
+        target_version: Callable[[], int] = lambda: -1,
+    ) -> None:
+        """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
         self.run, self.algorithm = run, find_algorithm(run.algorithm)
         networks = [n for n in (policy, target) if n is not None]
         self.twins = [] if run.device == "cpu" else [device.DeviceCopy(n, device.there(run.device)) for n in networks]
         self.networks = [twin.network for twin in self.twins] or networks
-        if said := configure(self.networks[0], run.precision, run.compile):
-            log("info", said)
+        self.target_version = target_version
+        for level, text in configure(self.networks[0], run.precision, run.compile):
+            log(level, text)
         for follower in self.networks[1:]:  # the target network, which only evaluates
             configure(follower, run.precision, compile=False)
         # where critics judge actions, each network of many agents learns from its own transitions
@@ -244,8 +253,8 @@ class Learning:
 
     def network(self) -> Network:
         """The network that learns, with the weights as they are now."""
-        for twin in self.twins:
-            twin.fill()
+        for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
+            twin.fill(version)
         return self.networks[0]
 
     def differentiate(self, batch: Any, steps: int, new: dict[str, Any] | None = None) -> dict[str, float]:

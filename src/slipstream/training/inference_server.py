@@ -14,7 +14,7 @@ import torch
 
 from slipstream.config.run import Given, Run
 from slipstream.nets.acting import acting_on
-from slipstream.nets.device import locked
+from slipstream.nets.device import select
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Shapes, aligned
@@ -46,7 +46,7 @@ class Desk:
         for name in ("obs", "before", "starts"):
             shape, dtype = arrays[name]
             room = aligned((shape[0] * self.most, *shape[1:]), dtype)
-            self.room[name] = torch.from_numpy(room).pin_memory().numpy() if locked(run.device) else room
+            self.room[name] = torch.from_numpy(room).pin_memory().numpy() if select(run.device) else room
 
         self.pull()
 
@@ -98,7 +98,7 @@ def desk(run: Run, given: Given, store: Store) -> Desk:
     """The server's parts."""
     env = description_of(run, given)
     policy = factory.policy_for(run, given, env)
-    weights, _ = flatten(policy, locked(run.device))
+    weights, _ = flatten(policy, select(run.device))
     snapshot = Snapshot(weights, store.layout.moments)
     arrays = factory.question(run, env, policy)
     boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]

@@ -262,7 +262,7 @@ def main() -> None:
             channel, command = standby.serve(channel, parent, stays[0], float(stays[1]))
             ignore_signals()
             try:
-                served = [os.pidfd_open(command)]
+                served = [standby.pidfd(command)]
             except ProcessLookupError:  # it has not waited
                 os._exit(0)
     say(channel, {"ready": os.getpid(), "threads": threads(), "broken": broken is not None})

@@ -34,11 +34,12 @@ from slipstream.store import checkpoint
 from slipstream.training.environment import indices
 from slipstream.training.given import write_given
 from slipstream.training.hooks import Hooks, Progress
-from slipstream.training.run_lock import claim
+from slipstream.training.run_lock import claim, note_sigterm_handler
 from slipstream.training.session import Result, Session
 from slipstream.training.stop_signals import stop_signals
 from slipstream.training.train import finish, go_on
 from slipstream.watch import terminal
+from slipstream.watch.warnings import Warnings
 
 FILE = "population.json"
 SHARE = 0.25  # of the members give up their weights, and as many are copied
@@ -64,6 +65,7 @@ class Population:
         self.view = terminal.view("plain" if show == "auto" else show, title, run.total_steps, place)
         self.ranges = changeable(run)
         self.jobs = min(run.population, usable_cores())
+        self.warned: set[str] = set()
         self.over = threading.Event()
         self.results: dict[int, Result] = {}
         self.changed = None  # nobody changes options of all members
@@ -179,12 +181,16 @@ class Population:
             save_config(self.options(life), place / "config.yaml")
             write_given(place, self.given, self.base)
             session = Session(self.options(life), given, place, "none", None, hooks)
+        warnings = Warnings(place / "log.jsonl", self.warned)
         try:
             result = finish(session)
         except RunFailed as e:  # with options that are too bad to go on with
             self.view.say(f"member {life['member']} failed: {str(e).splitlines()[0]}")
             life["new"] = [life["steps"], None]
             return
+        finally:
+            for text in warnings.new():
+                self.view.warn(f"member {life['member']}, {text}")
         score = float(np.mean(returns)) if len(returns) >= ENOUGH else result.mean_return
         if self.over.is_set():
             return
@@ -286,6 +292,7 @@ def _left(place: Path, given: Given) -> tuple[Result, list[Any]]:
 def _alone(directory: Path) -> Iterator[None]:
     """Hold the directory: two processes in it would spoil it."""
     fd = claim(directory)
+    note_sigterm_handler(fd)
     try:
         yield
     finally:

@@ -95,9 +95,10 @@ class ProcessPool:
 
     def stopped(self, index: int) -> bool:
         """Whether a signal has stopped a worker (SIGSTOP), as far as the system tells."""
-        with suppress(OSError, IndexError):
-            stat = Path(f"/proc/{self.pid(index)}/stat").read_text(encoding="utf-8")
-            return stat.rpartition(")")[2].split()[0] == "T"
+        import psutil
+
+        with suppress(psutil.Error):
+            return (pid := self.pid(index)) is not None and psutil.Process(pid).status() == psutil.STATUS_STOPPED
         return False
 
     def dump(self, index: int) -> None:

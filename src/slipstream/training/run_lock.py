@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import fcntl
 import os
+import signal
+import threading
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
 from slipstream.errors import ConfigError
+
+HANDLER = "handles SIGTERM"  # after the process id, for systems without /proc
 
 
 def claim(directory: Path) -> int:
@@ -22,13 +26,20 @@ def claim(directory: Path) -> int:
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        owner = os.read(fd, 32).decode().strip()
+        owner = os.read(fd, 32).decode().partition("\n")[0]
         os.close(fd)
         raise ConfigError(f"{directory}: process {owner} trains in it; stop that first") from None
     with suppress(OSError):  # a full disk
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
     return fd
+
+
+def note_sigterm_handler(fd: int) -> None:
+    """Note in a claimed lock that SIGTERM ends the run cleanly, if the calling thread is the one that gets signals."""
+    if threading.current_thread() is threading.main_thread():
+        with suppress(OSError):
+            os.pwrite(fd, f"{os.getpid()}\n{HANDLER}".encode(), 0)
 
 
 def trainer(directory: Path) -> int | None:
@@ -38,9 +49,20 @@ def trainer(directory: Path) -> int | None:
     """
     file = directory / ".lock"
     with suppress(OSError, ValueError):
-        pid = int(file.read_text(encoding="utf-8"))
+        pid = int(file.read_text(encoding="utf-8").partition("\n")[0])
         return pid if _holds(pid, file) else None
     return None
+
+
+def handles_sigterm(directory: Path, pid: int) -> bool:
+    """Whether the process that trains has a handler for SIGTERM: a run outside the main thread installs none."""
+    with suppress(OSError):
+        for line in Path(f"/proc/{pid}/status").read_text(encoding="utf-8").splitlines():
+            if line.startswith("SigCgt:"):
+                return bool(int(line.split()[1], 16) >> (signal.SIGTERM - 1) & 1)
+    with suppress(OSError):
+        return HANDLER in (directory / ".lock").read_text(encoding="utf-8")
+    return False
 
 
 def _holds(pid: int, file: Path) -> bool:

@@ -37,7 +37,7 @@ from slipstream.training.preparing import prepare
 from slipstream.training.process_kinds import KINDS
 from slipstream.training.process_pool import ProcessPool, ThreadPool
 from slipstream.training.replay_buffer.buffer import refill
-from slipstream.training.run_lock import claim
+from slipstream.training.run_lock import claim, note_sigterm_handler
 from slipstream.training.self_play.pool import Pool
 from slipstream.training.stop_signals import stop_signals
 from slipstream.training.supervisor import Supervisor
@@ -46,7 +46,9 @@ from slipstream.watch.health import Health
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.random_play import StillRandom
+from slipstream.watch.trackers import Outcome
 from slipstream.watch.usage import Usage
+from slipstream.watch.warnings import Warnings
 from slipstream.watch.writer import Writer
 
 if TYPE_CHECKING:
@@ -106,6 +108,7 @@ class Session:
         self.earlier, self.first = 0.0, 0  # seconds of stretches before this one, and the steps they began with
         self.claim = claim(directory)
         self.log = Log(directory)
+        self.warnings = Warnings(self.log.path)
         self.usage = Usage(run.worker_count, run.hub_kinds)
         self.signals: list[str] = []  # by which somebody has asked for an end
         self.begun = time.perf_counter()
@@ -122,18 +125,25 @@ class Session:
         threads = self.options.backend == "thread"
         pool: ProcessPool | ThreadPool
         if self.options.cluster:
+            from slipstream.training.cluster.connection import gpus_of_workers
             from slipstream.training.cluster.pool import ClusterPool
 
-            pool = self.cluster = ClusterPool(self.directory, self.launcher, self.options.worker_count)
+            gpus = gpus_of_workers(self.options)
+            pool = self.cluster = ClusterPool(self.directory, self.launcher, self.options.worker_count, gpus)
         else:
             pool = ThreadPool(self.directory) if threads else ProcessPool(self.directory, self.launcher)
         self.pool = pool
+        outcome: Outcome = "failed"
         try:
             with stop_signals(self._again) as self.signals, one_thread() if threads else nullcontext():
+                note_sigterm_handler(self.claim)
                 self._build()
                 self._start(self.segments[0].path)
-                return self._live()
+                result = self._live()
+            outcome = "finished"
+            return result
         except BaseException as e:
+            outcome = "stopped" if isinstance(e, Interrupted | KeyboardInterrupt) else "failed"
             if not isinstance(e, Interrupted):
                 self.log("error", str(e), kind=type(e).__name__)
             raise
@@ -147,7 +157,9 @@ class Session:
             if hasattr(self, "view"):
                 self.view.close()
             if hasattr(self, "writer"):
-                self.writer.close(hurry=self.asked is not None)
+                self.writer.close(hurry=self.asked is not None, outcome=outcome)
+            if hasattr(self, "view"):
+                self._show_warnings()
             if hasattr(self, "store"):
                 self.store.close()
             for segment in self.segments:
@@ -296,6 +308,8 @@ class Session:
         self.writer = Writer(directory, run.watch, self.parts["pieces"], first, self.log)
         who = f"{run.workers} actors" if run.has_learner else f"{run.update}, {run.workers} workers"
         title = f"{run.env}  {short_name(run.algorithm)}, {who} x {run.copies} copies"
+        if self.before is not None:
+            self.warnings.shown = self.before.warnings.shown
         self.view = terminal.view(self.show_mode, title, run.total_steps, self.notebook)
         quiet = self.before is not None and not self.changes  # it has only taken turns with an evaluation
         if not quiet:
@@ -303,14 +317,13 @@ class Session:
         for said in [*self.configuration.reasons, *self.parts["said"]] if not quiet else ():
             self.view.say(said)
             self.log("info", said)
-        for warning in self.configuration.warnings:
+        for warning in [*self.configuration.warnings, *(() if quiet else self.parts["ignored"])]:
             self._warn(warning)
         for change in self.changes:
             self.view.say(f"changed: {change}")
             self.log("info", f"changed: {change}")
         for path, why in self.loaded.passed_over if self.loaded is not None else []:
-            self.view.say(f"passed over a damaged checkpoint: {why}")
-            self.log("warning", f"passed over a damaged checkpoint: {why}")
+            self._warn(f"passed over a damaged checkpoint: {why}")
             path.rename(path.with_name(f"damaged-{path.name}"))  # else it would count as the newest again
         if self.loaded is not None:
             if self.other_environment:
@@ -371,7 +384,6 @@ class Session:
                 self._watch()
                 steps = self.store.progress()[1]
                 if warning := self.still_random.poll(steps, episodes.returns, episodes.count):
-                    self.view.say(f"no progress: {warning}")
                     self.log("warning", warning, alarm="no progress")
                 turn = self.options.exclusive and any(s and s.due(steps) for s in (self.evaluator, self.filming))
                 if not self.options.exclusive:
@@ -461,8 +473,12 @@ class Session:
         self.enough = "to go on with other options"
 
     def _warn(self, text: str) -> None:
-        self.view.say(text)
         self.log("warning", text)
+        self._show_warnings()
+
+    def _show_warnings(self) -> None:
+        for text in self.warnings.new():
+            self.view.warn(text)
 
     def _tell(self, saved: Path | None = None) -> None:
         """Call the hooks for what has happened since the last call.
@@ -556,10 +572,10 @@ class Session:
         self.writer.write(m, self.store)
         self.supervisor.output()
         self._alarms(m)
+        self._show_warnings()
 
     def _alarms(self, metrics: dict[str, Any]) -> None:
         for name, text in self.health.look(metrics):
-            self.view.say(f"{name}: {text}")
             self.log("warning", text, alarm=name)
         full = bool(self.store.control[Word.DISK_FULL])
         if full and not self.disk_full:

@@ -36,6 +36,7 @@ IMPORTED = ("slipstream", "torch", "numpy", "gymnasium", "yaml", "cloudpickle", 
 PATIENCE = 3.0  # seconds for an answer; who waits gives it in milliseconds
 CREDENTIALS = struct.Struct("3i")  # process, user, group
 NUMBER = struct.Struct("i")  # of a process
+LINUX_ONLY = f"{VARIABLE} needs Linux"
 
 
 def seconds() -> float:
@@ -136,8 +137,17 @@ def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] 
 
 def _peer(channel: socket.socket) -> tuple[int, int]:
     """Process and user at the other end."""
+    if sys.platform != "linux":
+        raise OSError(LINUX_ONLY)
     process, user, _ = CREDENTIALS.unpack(channel.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size))
     return process, user
+
+
+def pidfd(pid: int) -> int:
+    """A descriptor that is readable once a process has ended."""
+    if sys.platform != "linux":
+        raise OSError(LINUX_ONLY)
+    return os.pidfd_open(pid)
 
 
 def _mask() -> int:
@@ -155,7 +165,7 @@ class Adopted:
         self.pid = pid
         self.returncode: int | None = None
         try:
-            self.handle = os.pidfd_open(pid)
+            self.handle = pidfd(pid)
         except ProcessLookupError:
             self.returncode = -signal.SIGKILL
 
@@ -173,7 +183,7 @@ class Adopted:
 
     def kill(self) -> None:
         """Kill it at once."""
-        if self.returncode is None:
+        if sys.platform == "linux" and self.returncode is None:
             with suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self.handle, signal.SIGKILL)
 
@@ -234,7 +244,7 @@ def _lives(place: Path) -> bool:
 def session() -> int | None:
     """A descriptor that is readable once the first process of this terminal session ends; None: it cannot be seen."""
     try:
-        leader = os.pidfd_open(os.getsid(0))
+        leader = pidfd(os.getsid(0))
     except OSError:
         return None
     if select.select([leader], [], [], 0)[0]:

@@ -79,12 +79,8 @@ def _layout(
         "parameters": sum(int(np.prod(p.shape)) for p in places),
         "pieces": [[p.name, list(p.shape), p.offset] for p in places],
         "moment_sizes": factory.moment_sizes(run, env),
-        "said": [
-            *scaled(run, described),
-            *notes,
-            *shortened(run),
-            *unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
-        ],
+        "said": [*scaled(run, described), *notes, *shortened(run)],
+        "ignored": unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
     }
     if isinstance(env, agents.Agents):
         parts["agents"] = env.names

@@ -217,10 +217,10 @@ def _spread(run: Run) -> Run:
     """With a cluster: join it, and take as many workers as it has cores where none are asked for."""
     if not run.cluster:
         return run
-    from slipstream.training.cluster.pool import connect
+    from slipstream.training.cluster.connection import connect, gpus_of_workers
 
     check_run(run)  # before anybody waits for a network
-    cores = connect(run.cluster)
+    cores = connect(run.cluster, gpus_of_workers(run))
     return run if run.workers else dataclasses.replace(run, workers=cores)
 
 

@@ -109,8 +109,8 @@ def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
     return "summary", kept
 
 
-def budget(directory: str | Path) -> dict[str, Any]:
-    """Where the time of a run went, as plain data.
+def budget(directory: str | Path, run: Run | None = None) -> dict[str, Any]:
+    """Where the time of a run went, as plain data; `run` takes the place of its stored configuration.
 
     Returns:
         `run`, `source` (`trace`: the spans that are kept, also of a run that goes on; `summary`: the whole run),
@@ -123,7 +123,7 @@ def budget(directory: str | Path) -> dict[str, Any]:
     directory = Path(directory)
     if not (directory / "config.yaml").exists():
         raise ConfigError(f"{directory}: no run there (a run directory has a config.yaml)")
-    run = load_config(directory / "config.yaml")
+    run = run or load_config(directory / "config.yaml")
     source, measured = _measured(directory, run)
     parts = [shares(seconds) for seconds in measured]
     workers = [

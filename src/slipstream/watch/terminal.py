@@ -86,6 +86,10 @@ class Plain:
         """Print a line."""
         print(text, file=self.stream, flush=True)
 
+    def warn(self, text: str) -> None:
+        """Print a warning."""
+        self.say(text)
+
     def close(self) -> None:
         """Nothing is open."""
 
@@ -144,13 +148,25 @@ class Live:
         """Print a line above the table."""
         self.console.print(text, highlight=False, markup=False)
 
+    def warn(self, text: str) -> None:
+        """Print a warning above the table."""
+        self.console.print(text, style="yellow", highlight=False, markup=False)
+
     def close(self) -> None:
         """Leave the last picture on the screen."""
         self.live.stop()
 
 
 class Silent:
-    """Shows nothing."""
+    """Shows nothing but warnings, and those only where it has a stream."""
+
+    def __init__(self, stream: TextIO | None = None) -> None:
+        self.stream = stream
+
+    def warn(self, text: str) -> None:
+        """Print a warning."""
+        if self.stream is not None:
+            print(text, file=self.stream, flush=True)
 
     def show(self, m: dict[str, Any], last: bool = False) -> None:
         """Nothing."""
@@ -208,7 +224,7 @@ def view(mode: str, title: str, total_steps: int, handle: Any = None) -> Plain |
         return Notebook(handle, title, total_steps)
     stream = sys.stderr if mode == "json" else sys.stdout
     if mode in ("none", "json"):
-        return Silent()
+        return Silent(stream if mode == "json" else None)
     if mode == "auto" and stream.isatty():
         return Live(stream, title, total_steps)
     return Plain(stream, total_steps)

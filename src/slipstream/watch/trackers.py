@@ -1,24 +1,27 @@
 """Weights & Biases and MLflow: a process beside the run reads `metrics.jsonl` and sends what is new.
 
 So training never waits for a tracker, and a tracker that does not answer misses nothing: it gets the lines later. The
-process has no other tie to the run than its standard input, which closes when the run ends, however it ends.
+process has no other tie to the run than its standard input: that says how the run ended, or just closes at a kill.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import secrets
 import select
 import signal
 import subprocess
 import sys
 import time
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any, cast
+from typing import IO, Any, Literal, cast
 
+from slipstream.config import telemetry
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.options import Watch
 from slipstream.config.run import Run
@@ -30,7 +33,8 @@ PATIENCE = 15.0  # seconds that the end of a run waits for what is still to be s
 HURRY = 2.0  # and where the user has stopped it
 AGAIN = 30.0  # seconds until a tracker that failed is tried again
 ORPHAN = 300  # seconds after which the process ends itself where the run was killed
-LONGEST = 250  # characters of a parameter's value: what MLflow's older servers take
+LONGEST = 250  # characters of a metric's name in MLflow, and of a parameter's value in its older servers
+Outcome = Literal["finished", "failed", "stopped"]
 
 
 class Trackers:
@@ -52,11 +56,11 @@ class Trackers:
                         start_new_session=True,  # Ctrl-C is for the run, which tells them to finish
                     )  # fmt: skip
 
-    def close(self, patience: float) -> None:
+    def close(self, patience: float, outcome: Outcome = "finished") -> None:
         """Let them send the rest; who needs longer than `patience` seconds is ended."""
         for process in self.processes.values():
-            with suppress(OSError):
-                cast(IO[bytes], process.stdin).close()
+            with suppress(OSError), cast(IO[bytes], process.stdin) as pipe:
+                pipe.write(outcome.encode())
         deadline = time.monotonic() + patience
         for name, process in self.processes.items():
             try:
@@ -88,9 +92,21 @@ class Wandb:
         for line in lines:
             self.run.log(points(line), step=line["steps"])
 
-    def close(self) -> None:
+    def close(self, outcome: Outcome) -> None:
         """Wait until everything has arrived."""
-        self.run.finish()
+        self.run.finish(exit_code={"finished": 0, "failed": 1, "stopped": 255}[outcome])
+
+
+def mlflow_name(tag: str) -> str:
+    """A metric's name as MLflow accepts it: few characters, a normalized path, a bounded length.
+
+    A name that had to change ends with a checksum of the original, so that two metrics never become one.
+    """
+    parts = (re.sub(r"[^\w.\- ]", "_", part).strip(". ") or "_" for part in tag.split("/"))
+    name = "/".join(parts)
+    if name == tag and len(name.encode()) <= LONGEST:
+        return name
+    return f"{name.encode()[: LONGEST - 9].decode(errors='ignore')}_{zlib.crc32(tag.encode(errors='replace')):08x}"
 
 
 class Mlflow:
@@ -119,11 +135,12 @@ class Mlflow:
 
         now = int(1000 * time.time())
         for line in lines:
-            self.client.log_batch(self.key, [Metric(k, v, now, line["steps"]) for k, v in points(line).items()])
+            metrics = [Metric(mlflow_name(tag), value, now, line["steps"]) for tag, value in points(line).items()]
+            self.client.log_batch(self.key, metrics)
 
-    def close(self) -> None:
-        """Mark the run as finished."""
-        self.client.set_terminated(self.key)
+    def close(self, outcome: Outcome) -> None:
+        """Set the run's status."""
+        self.client.set_terminated(self.key, {"finished": "FINISHED", "failed": "FAILED", "stopped": "KILLED"}[outcome])
 
 
 KINDS: dict[str, Callable[[Run, Path, str | None], Wandb | Mlflow]] = {"wandb": Wandb, "mlflow": Mlflow}
@@ -142,10 +159,10 @@ class Sender:
         self.lines: IO[bytes] = (directory / "metrics.jsonl").open("rb")
         self.waiting: list[dict[str, Any]] = []
 
-    def look(self, last: bool = False) -> None:
-        """Send what is new; a tracker that fails is tried again later, and the log says so once."""
+    def look(self, outcome: Outcome | None = None) -> None:
+        """Send what is new, and the `outcome` at the end. A tracker that fails is tried again; the log says so once."""
         self._read()
-        if time.monotonic() < self.next and not last:
+        if time.monotonic() < self.next and outcome is None:
             return
         try:
             if self.tracker is None:
@@ -155,8 +172,8 @@ class Sender:
                 self.tracker.send(self.waiting[:1])
                 self.known["steps"] = self.waiting.pop(0)["steps"]
                 self._remember()
-            if last:
-                self.tracker.close()
+            if outcome is not None:
+                self.tracker.close(outcome)
         except Exception as e:  # whatever a tracker or the way to it may raise
             self.next = time.monotonic() + AGAIN
             if not self.told:
@@ -182,11 +199,12 @@ class Sender:
 
 def main(name: str, directory: str) -> None:
     """The process: look every second until standard input closes, then send the rest."""
+    telemetry.opt_out()
     sender = Sender(name, Path(directory))
     while not select.select([sys.stdin], [], [], 1.0)[0]:
         sender.look()
     signal.alarm(ORPHAN)
-    sender.look(last=True)
+    sender.look(cast(Outcome, sys.stdin.read() or "stopped"))
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -100,7 +101,7 @@ def _spent(pid: int) -> tuple[float, int, int]:
         process = psutil.Process(pid)
         times = process.cpu_times()
         cpu = times.user + times.system
-        with suppress(AttributeError):  # not on every system
+        if sys.platform == "linux" and hasattr(process, "io_counters"):  # a kernel may be built without them
             disk = process.io_counters()
             read, written = disk.read_bytes, disk.write_bytes
     return cpu, read, written

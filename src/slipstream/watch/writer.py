@@ -18,7 +18,7 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.watch.append import Appender
 from slipstream.watch.log import Log
-from slipstream.watch.trackers import HURRY, PATIENCE, Trackers
+from slipstream.watch.trackers import HURRY, PATIENCE, Outcome, Trackers
 
 
 class Writer:
@@ -70,13 +70,13 @@ class Writer:
         store.control[Word.SAMPLE_WANTED] = 1
         self.events.counts("asynchrony/staleness", steps, store.rows[:, Counter.HISTOGRAM :].sum(0))
 
-    def close(self, hurry: bool) -> None:
+    def close(self, hurry: bool, outcome: Outcome = "finished") -> None:
         """Close the files. `hurry`: the user waits, trackers get little time for the rest."""
         self.metrics.close()
         if self.events is not None:
             with suppress(OSError):
                 self.events.close()
-        self.trackers.close(HURRY if hurry else PATIENCE)
+        self.trackers.close(HURRY if hurry else PATIENCE, outcome)
 
 
 def _cut(file: Path, first_step: int) -> None:

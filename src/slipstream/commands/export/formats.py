@@ -17,8 +17,10 @@ import torch
 from gymnasium import spaces
 from numpy.typing import NDArray
 from torch import Tensor, nn
+from torch.torch_version import TorchVersion
 
 from slipstream.commands.export.standalone import Standalone
+from slipstream.config import telemetry
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
@@ -28,6 +30,7 @@ from slipstream.training.normalizer import CLIP
 
 Array = NDArray[Any]
 Arrays = Sequence[Array]
+EXPORTER = "2.9"  # the first torch whose ONNX exporter is by default the one based on torch.export
 
 
 @dataclass(frozen=True)
@@ -53,6 +56,7 @@ def check(name: str) -> Format:
     Raises:
         ConfigError: a package is missing.
     """
+    telemetry.opt_out()
     for package in FORMATS[name].needs:
         try:
             importlib.import_module(package)
@@ -74,7 +78,10 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: di
     except Exception as e:  # of an exporter that meets something in a torso of the user's
         reason = next((line for line in str(e).splitlines() if line.strip()), type(e).__name__)
         other = "torchscript" if name != "torchscript" else "torch.export"
-        raise ConfigError(f"format: {name} cannot take this network, {other} may: {reason[:300]}") from e
+        other += f" or torch {EXPORTER} and later" if _old_torch() else ""
+        raise ConfigError(
+            f"format: {name} of torch {torch.__version__} cannot take this network, {other} may: {reason[:300]}"
+        ) from e
 
 
 # -- torch and ONNX --------------------------------------------------------------------------------
@@ -106,14 +113,35 @@ def _quiet() -> Iterator[None]:
 
 
 def _write_onnx(standalone: Standalone, path: Path, about: dict[str, Any]) -> None:
+    metadata = {key: value if isinstance(value, str) else json.dumps(value) for key, value in about.items()}
+    names = [i.name for i in standalone.inputs]
     with _quiet():
-        names = [i.name for i in standalone.inputs]
+        if _old_torch():
+            _trace_onnx(standalone, path, names, metadata)
+            return
         made: Any = torch.onnx.export(
             _program(standalone), (), dynamo=True, verbose=False, input_names=names, output_names=standalone.outputs
         )
-        for key, value in about.items():
-            made.model.metadata_props[key] = value if isinstance(value, str) else json.dumps(value)
+        made.model.metadata_props.update(metadata)
         made.save(path, external_data=False)
+
+
+def _old_torch() -> bool:
+    return bool(TorchVersion(torch.__version__) < EXPORTER)
+
+
+def _trace_onnx(standalone: Standalone, path: Path, names: list[str], metadata: dict[str, str]) -> None:
+    """By the TorchScript-based exporter."""
+    import onnx
+
+    batch = {name: {0: "batch"} for name in [*names, *standalone.outputs]}
+    torch.onnx.export(
+        standalone, _example(standalone), str(path), input_names=names, output_names=standalone.outputs,
+        dynamic_axes=batch, opset_version=17,
+    )  # fmt: skip
+    model = onnx.load(path)
+    onnx.helper.set_model_props(model, metadata)
+    onnx.save(model, path)
 
 
 def _read_onnx(path: Path) -> Callable[[Arrays], Arrays]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from slipstream.config import telemetry
 from slipstream.errors import ConfigError
 
+telemetry.opt_out()
 try:
     import ray  # noqa: F401  (Flower simulates by it)
     from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, MessageType, MetricRecord, RecordDict

@@ -6,12 +6,11 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
-import yaml
-
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.presets import preset_under
 from slipstream.config.registry import spelled_out
 from slipstream.config.run import Run
+from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, unknown
 
 
@@ -80,10 +79,7 @@ def yaml_value(name: str, text: Any, kind: type) -> Any:
     Raises:
         ConfigError: it is something else.
     """
-    try:
-        value = yaml.safe_load(text) if isinstance(text, str) else text
-    except yaml.YAMLError as e:
-        raise ConfigError(f"{name}: no YAML: {e}") from None
+    value = parse_yaml(text, name) if isinstance(text, str) else text
     if value is None:
         return kind()
     if not isinstance(value, kind):

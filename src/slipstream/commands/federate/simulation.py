@@ -77,8 +77,6 @@ def federate(
     if options is None and not (preset and given.env is None and uses_preset(name, settings.get("algorithm"))):
         settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has
     made = configure(name, given, settings, preset=preset, base=options).run
-    for quiet in ("FLWR_TELEMETRY_ENABLED", "RAY_USAGE_STATS_ENABLED"):  # whoever wants to tell them may
-        os.environ.setdefault(quiet, "0")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's 15 starves devices beside anything else that works
     from slipstream.commands.federate.client import app_of

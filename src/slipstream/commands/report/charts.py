@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.commands.compare.statistics import PHASES
-from slipstream.commands.report.run_files import Left
+from slipstream.commands.report.run_files import Left, outline
 from slipstream.errors import SlipstreamError
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.iqm import bootstrap, iqm
@@ -219,7 +219,7 @@ def phases(groups: Groups) -> Chart | None:
 def _budget(left: Left) -> dict[str, Any] | None:
     """Shares of each worker's time, where they are known: of a run that has ended or is traced."""
     with suppress(SlipstreamError, OSError, ValueError, LookupError, TypeError, AttributeError):  # damaged files
-        return budget(left.directory)
+        return budget(left.directory, outline(left))
     return None
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import suppress
+import sys
 from pathlib import Path
 
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import ask
-from slipstream.training.run_lock import trainer
+from slipstream.training.run_lock import handles_sigterm, trainer
 
 
 def _required(directory: Path) -> int:
@@ -19,15 +19,6 @@ def _required(directory: Path) -> int:
     return pid
 
 
-def _catches(pid: int, number: signal.Signals) -> bool:
-    """Whether a process has a handler for a signal: a run on a thread beside the main one installs none."""
-    with suppress(OSError):
-        for line in Path(f"/proc/{pid}/status").read_text(encoding="utf-8").splitlines():
-            if line.startswith("SigCgt:"):
-                return bool(int(line.split()[1], 16) >> (number - 1) & 1)
-    return True
-
-
 def stop(directory: Path) -> int:
     """Ask the process that trains in a directory to save a checkpoint and end; returns its number.
 
@@ -35,10 +26,10 @@ def stop(directory: Path) -> int:
         ConfigError: nobody trains there, or it belongs to somebody else.
     """
     pid = _required(directory)
-    if not _catches(pid, signal.SIGTERM):
+    if not handles_sigterm(directory, pid):
         raise ConfigError(f"{directory}: process {pid} is a program that SIGTERM would end at once; stop the run there")
     try:
-        if not hasattr(os, "pidfd_open"):
+        if sys.platform != "linux" or not hasattr(os, "pidfd_open"):
             os.kill(pid, signal.SIGTERM)
             return pid
         handle = os.pidfd_open(pid)  # stays with this process, whoever gets its number after it

@@ -13,10 +13,11 @@ from typing import Any
 
 from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report.metrics_file import Metrics
+from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
 from slipstream.config.presets import has_preset, preset_for, preset_under
 from slipstream.config.run import Run
-from slipstream.config.values import flat
+from slipstream.config.values import KWARGS, flat, nested
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
 from slipstream.training.run_lock import trainer
@@ -110,9 +111,28 @@ def _callables(directory: Path) -> list[str]:
     return []
 
 
+def built_in(option: str, name: object) -> bool:
+    """Whether an algorithm or update rule is Slipstream's own. Reports import no other: that would run a run's code."""
+    return name in registry.names(option)
+
+
+def outline(left: Left) -> Run:
+    """A run's options, with a built-in algorithm or rule that has the same processes in the place of a custom one."""
+    options = {name: value for name, value in left.options.items() if name not in KWARGS}
+    if not built_in("algorithm", options.get("algorithm")):
+        options = {name: value for name, value in options.items() if not name.startswith("algo.")}
+        replay, learner = (left.metrics.last(name) is not None for name in ("replay_size", "policy_lag_mean"))
+        options["algorithm"] = "dqn" if replay else "impala" if learner else "a3c"
+    if not built_in("update", options.get("update")):
+        options["update"] = "lock" if left.metrics.last("memory_server_mib") is None else "server"
+    return run_from_dict(nested(options))
+
+
 def standard(options: Options) -> tuple[Options, Options]:
     """What a run would be by its preset, and by the defaults of its algorithm; both empty if it is not known here."""
     env, algorithm = str(options.get("env")), str(options.get("algorithm"))
+    if not built_in("algorithm", algorithm):
+        return {}, {}
     try:
         given, default = (
             flat(run_to_dict(run_from_dict({**base, "env": env, "algorithm": algorithm}).as_new()))
@@ -168,7 +188,8 @@ def commands(left: Left) -> list[tuple[str, str]]:
     d = str(left.directory)
     again = []
     if not left.callables:  # no command holds what Python was given
-        if has_preset(left.option("env"), left.option("algorithm")) and not left.options.get("unit_invariant"):
+        preset = left.standard[0] and has_preset(left.option("env"), left.option("algorithm"))
+        if preset and not left.options.get("unit_invariant"):
             again.append(("Train the same again", train_command(left)))  # a derived one depends on the machine
         again.append(("The same from its file", shlex.join(["slipstream", "train", "--config", f"{d}/config.yaml"])))
     if (left.directory / "schedule.bin").exists():

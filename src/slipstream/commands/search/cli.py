@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import re
 import signal
 import sys
@@ -17,6 +18,7 @@ from slipstream.commands.arguments import EnvName
 from slipstream.commands.json_output import put
 from slipstream.commands.search import results
 from slipstream.commands.search.metrics import metric_of
+from slipstream.commands.search.on_cluster import capacity
 from slipstream.commands.search.study import Search, open_study
 from slipstream.commands.train_options import Mapping, train_options
 from slipstream.config.checks import check_run
@@ -25,7 +27,6 @@ from slipstream.config.registry import short_name
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import ranges_of
 from slipstream.errors import ConfigError, Interrupted, shell_word
-from slipstream.training.cluster.pool import connect
 
 
 @dataclass(frozen=True)
@@ -125,11 +126,11 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
         "env": base.env, "algorithm": base.algorithm, "metric": options.metric, "total steps": base.total_steps,
         "ranges": {n: list(vars(r).values()) for n, r in ranges.items()}, "options": more,
     }  # fmt: skip
-    cores = connect(cluster) if cluster else usable_cores()
+    cores, largest, gpus = capacity(cluster, base.device) if cluster else (usable_cores(), usable_cores(), 0)
     jobs = options.jobs or (1 if base.exclusive else cores)
-    one = _workers(base, max(1, cores // jobs))
-    study = open_study(directory, same, metric, options.seed)
-    work = Search(study, one, ranges, metric, directory, tell, bool(cluster))
+    one = _workers(base, max(1, min(largest, cores // jobs)))
+    study = open_study(directory, same, metric)
+    work = Search(study, one, ranges, metric, directory, tell, bool(cluster), gpus and 1 / math.ceil(jobs / gpus))
     tell(f"{len(ranges)} options of {short_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
     again = f"the same command goes on with the search in {shell_word(directory)}"
     before = signal.signal(signal.SIGTERM, _terminated)
@@ -145,9 +146,9 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
         raise Interrupted(f"stopped by {e.args[0] if e.args else 'SIGINT'}; {again}") from None
     finally:
         signal.signal(signal.SIGTERM, before)
-    shares = results.importances(study)
     for file in {save, directory / "best.yaml"}:
         results.write_preset(file, given, candidates[0], metric)
+    shares = results.importances(study)
     results.draw(directory / "options.png", study, ranges, metric, shares)
     for line in ["", *results.table(candidates, shares, metric)]:
         tell(line)

@@ -9,7 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from slipstream.config.run import Given, Run
-from slipstream.errors import RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.training.cluster import connection
 from slipstream.training.hooks import Progress
 from slipstream.training.session import Result
 from slipstream.training.train import train
@@ -53,8 +54,25 @@ def _there(options: Run, desk: Any) -> Result:
     return dataclasses.replace(result, given=Given())
 
 
-def train_there(options: Run, judge: Callable[[int, float], str]) -> Result:
+def capacity(address: str, device: str) -> tuple[int, int, int]:
+    """Join a cluster. Of the nodes that can run a trial on `device`: all cores, those of the largest, and all GPUs.
+
+    Raises:
+        ConfigError: there is no cluster, or no such node.
+    """
+    connection.connect(address)
+    found = [node for node in connection.nodes() if node.cores and (node.gpus or device == "cpu")]
+    if not found:
+        lacking = "cores" if device == "cpu" else f"a GPU, which device: {device} needs"
+        raise ConfigError(f"cluster: no node of {address!r} has {lacking}")
+    cores = [node.cores for node in found]
+    return sum(cores), max(cores), 0 if device == "cpu" else sum(node.gpus for node in found)
+
+
+def train_there(options: Run, judge: Callable[[int, float], str], gpus: float = 0.0) -> Result:
     """A run on any node with room for its workers; `judge(steps, mean return)` says why it is to end, if it is.
+
+    With a share of a GPU in `gpus`, Ray chooses the GPU and shows the trial only that.
 
     Raises:
         SlipstreamError: what the run has raised, or that its node is gone.
@@ -62,7 +80,9 @@ def train_there(options: Run, judge: Callable[[int, float], str]) -> Result:
     import ray
 
     desk = ray.remote(Desk).options(num_cpus=0).remote()
-    work = ray.remote(_there).options(num_cpus=max(1, options.worker_count), max_retries=0).remote(options, desk)
+    options = dataclasses.replace(options, device="cuda") if gpus else options
+    resources = {"num_cpus": max(1, options.worker_count), "num_gpus": gpus}
+    work = ray.remote(_there).options(**resources, max_retries=0).remote(options, desk)
     why = ""
     try:
         while not ray.wait([work], timeout=EVERY)[0]:

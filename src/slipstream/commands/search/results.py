@@ -15,7 +15,8 @@ from slipstream.commands.train_options import MARK
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
-from slipstream.config.values import flat, nested, to_yaml
+from slipstream.config.values import flat, nested
+from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.checkpoint import write_file
 from slipstream.training.train import train
@@ -107,7 +108,8 @@ def importances(study: optuna.Study) -> dict[str, float]:
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # few trials, or many that are equally good: the table shows both
-            found = optuna.importance.get_param_importances(study)
+            evaluator = optuna.importance.PedAnovaImportanceEvaluator()  # Optuna 4's default needs scikit-learn
+            found = optuna.importance.get_param_importances(study, evaluator=evaluator)
     except (ValueError, RuntimeError):  # fewer than two trials, or all alike
         return {}
     return {name: float(share) for name, share in found.items()}

@@ -10,8 +10,11 @@ import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
+import numpy as np
+
+from slipstream.commands.search.claims import Claims
 from slipstream.commands.search.metrics import Metric
 from slipstream.commands.search.on_cluster import train_there
 from slipstream.config.files import run_from_dict, run_to_dict
@@ -22,6 +25,7 @@ from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.training.hooks import Progress
 from slipstream.training.session import Result
 from slipstream.training.train import train
+from slipstream.watch.warnings import Warnings
 
 if TYPE_CHECKING:
     import optuna
@@ -32,14 +36,13 @@ HOPELESS = 5  # trials that fail before anything has worked, after which a searc
 Tell = Callable[[str], None]
 
 
-def open_study(directory: Path, same: dict[str, Any], metric: Metric, seed: int) -> optuna.Study:
+def open_study(directory: Path, same: dict[str, Any], metric: Metric) -> optuna.Study:
     """The study in a directory, or a new one there.
 
     Args:
         directory: of the search.
         same: what two searches must have in common to share their trials.
         metric: what is wanted.
-        seed: of what is tried.
 
     Raises:
         ConfigError: Optuna is not installed; the file there is damaged, cannot be written, or is of another search.
@@ -60,7 +63,6 @@ def open_study(directory: Path, same: dict[str, Any], metric: Metric, seed: int)
         study = optuna.create_study(
             study_name="slipstream", storage=JournalStorage(JournalFileBackend(str(file))), load_if_exists=True,
             direction=metric.direction, pruner=pruner,
-            sampler=optuna.samplers.TPESampler(multivariate=True, constant_liar=True, seed=seed),
         )  # fmt: skip
     except OSError as e:
         raise ConfigError(f"{file}: {e.strerror}") from None
@@ -78,18 +80,27 @@ def open_study(directory: Path, same: dict[str, Any], metric: Metric, seed: int)
     return study
 
 
+def sampler(seed: int, trial: int) -> optuna.samplers.BaseSampler:
+    """The sampler of one trial. With one seed for a whole process, a resumed search would repeat its first trials."""
+    import optuna
+
+    own = int(np.random.SeedSequence([seed, trial]).generate_state(1)[0])
+    return optuna.samplers.TPESampler(multivariate=True, constant_liar=True, seed=own)
+
+
 class Search:
     """Carries out trials, several at a time."""
 
     def __init__(
         self, study: optuna.Study, base: Run, ranges: dict[str, Range | Choice], metric: Metric, directory: Path,
-        tell: Tell, cluster: bool = False,
+        tell: Tell, cluster: bool = False, gpus: float = 0.0,
     ) -> None:  # fmt: skip
+        """`gpus`: the share of a GPU that a trial asks of the cluster."""
         self.study, self.base, self.ranges, self.metric = study, base, ranges, metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
         self.over = threading.Event()  # trials that run are to end
-        self.lock = threading.Lock()
-        self.begun = 0
+        self.claims, self.gpus = Claims(directory), gpus
+        self.warned: set[str] = set()
 
     def carry_out(self, trials: int, jobs: int, seconds: float) -> None:
         """Try until there are so many trials, or for so long.
@@ -97,16 +108,16 @@ class Search:
         Raises:
             ConfigError: none of the first trials could be run; says why.
         """
-        if not self.finished():  # what is known to work is the first to be tried
-            now = flat(run_to_dict(self.base))
-            known = {name: range_.nearest(now[name]) for name, range_ in self.ranges.items()}
-            self.study.enqueue_trial(known, user_attrs={"known": True})
-        self.begun = len(self.finished())
         end = time.monotonic() + (seconds or float("inf"))
 
         def work() -> None:
-            while self._another(trials) and time.monotonic() < end:
-                self._try(end)
+            while not self.over.is_set() and time.monotonic() < end and len(self.finished()) < trials:
+                if started := self._start(trials):
+                    trial, chosen, claim = started
+                    with claim:
+                        self._try(trial, chosen, end)
+                else:  # the last ones are running; one of another process may yet be stopped
+                    self.over.wait(0.1)
 
         with ThreadPoolExecutor(jobs) as pool:
             futures = [pool.submit(work) for _ in range(jobs)]
@@ -120,19 +131,33 @@ class Search:
 
     def finished(self) -> list[Any]:
         """Trials that have come to an end, also a bad one; what was stopped is none."""
-        return [t for t in self.study.trials if {"value", "error"} & set(t.user_attrs)]
+        return [t for t in self.study.get_trials(deepcopy=False) if {"value", "error"} & set(t.user_attrs)]
 
-    def _another(self, trials: int) -> bool:
-        with self.lock:
-            self.begun += 1
-            return self.begun <= trials and not self.over.is_set()
+    def _start(self, trials: int) -> tuple[optuna.Trial, dict[str, Any], IO[bytes]] | None:
+        """A new trial with its options and its claim; None if enough are finished or running in all processes."""
+        from optuna.trial import TrialState
 
-    def _try(self, end: float) -> None:
+        with self.claims.exclusive():
+            # a trial finishes before its claim ends: this order counts it at least once
+            unfinished = self.study.get_trials(deepcopy=False, states=(TrialState.RUNNING,))
+            running = [t for t in unfinished if self.claims.running(t.number)]
+            counted = {t.number: t for t in [*running, *self.finished()]}
+            if len(counted) >= trials:
+                return None
+            waiting = self.study.get_trials(deepcopy=False, states=(TrialState.WAITING,))
+            if not any("known" in t.user_attrs for t in [*counted.values(), *waiting]):  # the preset is a candidate
+                now = flat(run_to_dict(self.base))
+                known = {name: range_.nearest(now[name]) for name, range_ in self.ranges.items()}
+                self.study.enqueue_trial(known, user_attrs={"known": True})
+            self.study.sampler = sampler(self.base.seed, len(self.study.get_trials(deepcopy=False)))
+            trial = self.study.ask()
+            chosen = {name: range_.suggest(trial, name) for name, range_ in self.ranges.items()}
+            return trial, chosen, self.claims.claim(trial.number)
+
+    def _try(self, trial: optuna.Trial, chosen: dict[str, Any], end: float) -> None:
         """One trial: a run that is stopped when it is hopeless."""
         import optuna
 
-        trial = self.study.ask()
-        chosen = {name: range_.suggest(trial, name) for name, range_ in self.ranges.items()}
         looks, ended = 0, ""
 
         def judge(steps: int, mean_return: float) -> str:
@@ -172,14 +197,19 @@ class Search:
     def _train(self, options: Run, name: str, judge: Callable[[int, float], str]) -> Result:
         """A run, here or on a node; `judge` says why it is to end."""
         if self.cluster:
-            return train_there(options, judge)
+            return train_there(options, judge, self.gpus)
         place = self.directory / "trials" / name
 
         def on_update(run: Progress) -> None:
             if why := judge(run.steps, run.mean_return):
                 run.stop(why)
 
-        return train(options=options, run=place, show="none", on_update=on_update)
+        logged = Warnings(place / "log.jsonl", self.warned)
+        result = train(options=options, run=place, show="none", on_update=on_update)
+        for text in logged.new():
+            if text.startswith("warning"):  # alarms are to be expected of bad hyperparameters
+                self.tell(f"trial {int(name)}, {text}")
+        return result
 
     def _give_up(self) -> None:
         """Raise ConfigError if nothing works."""

@@ -11,7 +11,8 @@ from typing import Any
 
 from slipstream.config.registry import find_algorithm, names
 from slipstream.config.run import Run
-from slipstream.config.values import flat, read_yaml
+from slipstream.config.values import flat
+from slipstream.config.yaml_files import read_yaml
 
 
 def preset_for(

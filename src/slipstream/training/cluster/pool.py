@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import queue
-import socket
 import sys
 import threading
 import time
@@ -12,11 +10,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
-from slipstream.config.machine import usable_cores
 from slipstream.errors import ConfigError
 from slipstream.store.parameters import Store
+from slipstream.training.cluster.connection import cores
 from slipstream.training.cluster.mirror import Source
 from slipstream.training.cluster.node import Node, Reply, versions
 from slipstream.training.launcher import Launcher, leave_error
@@ -28,64 +25,12 @@ PATIENCE = 60.0  # seconds for a node to begin, and to answer
 LOST = 1  # exit code of the workers of a node that is gone
 
 
-def connect(address: str) -> int:
-    """Join a Ray cluster; returns how many cores it has for workers.
-
-    Raises:
-        ConfigError: Ray is not installed, or there is no cluster there.
-    """
-    os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
-    try:
-        import ray
-    except ImportError as e:
-        raise ConfigError(f"cluster: {e}. Install it with: pip install 'slipstream-rl[cluster]'") from None
-    if not ray.is_initialized():
-        _reach(address)
-        try:
-            ray.init(address=address, logging_level="ERROR", log_to_driver=False)
-        except (ConnectionError, RuntimeError, ValueError, TimeoutError) as e:
-            hint = "; `ray start --head` starts one" if address == "auto" else ""
-            raise ConfigError(
-                f"cluster: no Ray cluster at {address!r}{hint} ({str(e).strip().splitlines()[0]})"
-            ) from None
-    return sum(cores().values())
-
-
-def _reach(address: str) -> None:
-    """Refuse an address at which nobody listens: Ray itself tries for minutes."""
-    place = urlsplit(address if "://" in address else f"ray://{address}")
-    if address == "auto":
-        return
-    try:
-        host, port = place.hostname, place.port
-        if host is None or port is None:
-            raise ValueError("it is not HOST:PORT, ray://HOST:PORT or auto")
-        socket.create_connection((host, port), timeout=5).close()
-    except (OSError, ValueError) as e:
-        raise ConfigError(f"cluster: no Ray cluster at {address!r}: {e}") from None
-
-
-def cores() -> dict[str, int]:
-    """Of each node of the cluster, how many workers it takes; this machine is the one without a name.
-
-    It takes as many as Ray was told it has cores, or as it has where it is only a client of the cluster.
-    """
-    import ray
-
-    client = ray.util.client.ray.is_connected()
-    here = None if client else ray.get_runtime_context().get_node_id()
-    found = {n["NodeID"]: int(n["Resources"].get("CPU", 0)) for n in ray.nodes() if n["Alive"]}
-    own = found.pop(here, usable_cores())
-    return {"": own, **{node: n for node, n in found.items() if n}}
-
-
 class Relay(threading.Thread):
     """Keeps one node and the run's store alike; its own thread, as the node's answers take time."""
 
-    def __init__(self, node: str, room: Path) -> None:
+    def __init__(self, node: str, room: Path, gpus: int = 0) -> None:
         super().__init__(name=f"slipstream-node-{node[:8]}", daemon=True)
-        self.node, self.room = node, room
+        self.node, self.room, self.gpus = node, room, gpus
         self.parts: dict[str, Any] = {}  # of the run
         self.tasks: queue.Queue[tuple[str, tuple[Any, ...]]] = queue.Queue()
         self.workers: set[int] = set()  # that are there, or on their way
@@ -109,7 +54,9 @@ class Relay(threading.Thread):
                     if source is None:
                         source = Source(Store(args[2][4]), self.parts)
                         place = NodeAffinitySchedulingStrategy(self.node, soft=False)
-                        made = ray.remote(Node).options(num_cpus=0, scheduling_strategy=place, max_restarts=0)
+                        made = ray.remote(Node).options(
+                            num_cpus=0, num_gpus=self.gpus, scheduling_strategy=place, max_restarts=0
+                        )
                         first = source.replicas.first if source.replicas else None
                         handle = made.remote(source.store.layout, sys.path, self.parts, first)
                         self._same(ray.get(handle.versions.remote(), timeout=PATIENCE))
@@ -176,12 +123,13 @@ def spread(workers: int, there: dict[str, int]) -> dict[int, str]:
 class ClusterPool(ProcessPool):
     """As `ProcessPool`; the workers of other nodes are started there."""
 
-    def __init__(self, directory: Path, launcher: Launcher | None, workers: int) -> None:
+    def __init__(self, directory: Path, launcher: Launcher | None, workers: int, gpus: int = 0) -> None:
+        """`gpus`: how many the workers of a node need; Ray hides those that were not asked for."""
         super().__init__(directory, launcher)
-        there = cores()
+        self.gpus, there = gpus, cores(gpus)
         self.workers, self.places = workers, spread(workers, there)
         self.parts: dict[str, Any] = {}  # of the run, which knows them once it is laid out
-        self.relays = {node: Relay(node, self.room) for node in there if node}
+        self.relays = {node: Relay(node, self.room, gpus) for node in there if node}
         for relay in self.relays.values():
             relay.start()
 
@@ -204,9 +152,9 @@ class ClusterPool(ProcessPool):
         """Of the node a worker is on; another one, which may be new, if that is gone."""
         node = self.places[index]
         if node and not self.relays[node].is_alive():
-            for name in cores():
+            for name in cores(self.gpus):
                 if name and name not in self.relays:
-                    self.relays[name] = Relay(name, self.room)
+                    self.relays[name] = Relay(name, self.room, self.gpus)
                     self.relays[name].start()
             alive = [n for n, r in self.relays.items() if r.is_alive()]
             node = self.places[index] = min(alive, key=lambda n: len(self.relays[n].workers)) if alive else ""

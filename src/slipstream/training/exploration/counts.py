@@ -36,6 +36,7 @@ class Counts:
             self.actions, size = np.random.default_rng(0).permutation(PLACES)[self.actions % PLACES], PLACES
         # even, which says that the numbers are added up; statistics of features have an odd length
         self.size = size + size % 2
+        self.sizes = (self.size,)
         self.before, self.seen = np.zeros(self.size), np.zeros(self.size)
 
     def use(self, pulled: Array) -> None:

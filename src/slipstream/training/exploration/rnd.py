@@ -18,31 +18,38 @@ from slipstream.nets.novelty_backprop import NoveltyDerivative
 from slipstream.returns import gae
 from slipstream.rollout import Batch, Rollout, Sequences
 from slipstream.training.exploration.places import Places
+from slipstream.training.exploration.rnd_inputs import InputStatistics
 
 Array = NDArray[Any]
 Networks = Novelty | NoveltyDerivative
 GAMMA, LAMBDA = 0.99, 0.95  # of rewards for what is new, whose episodes never end
 SMALL = float(np.sqrt(1 - GAMMA**2))  # so that returns of errors as different as they are large deviate by about 1
+MEANS = 2  # the moving mean of errors, and that of 1, which corrects its bias
 LATEST = 5_000  # observations that errors are compared with
 
 
 class Distillation:
     """What is new, and how to learn that it no longer is."""
 
-    size = 2  # the moving mean of errors, and of 1, which is less at first
-
-    def __init__(self, bonus: float, to_advantages: bool, workers: int = 1, places: Places | None = None) -> None:
+    def __init__(
+        self, bonus: float, to_advantages: bool, workers: int = 1, places: Places | None = None,
+        inputs: InputStatistics | None = None,
+    ) -> None:  # fmt: skip
         """`bonus`: weight beside the task's rewards; `to_advantages`: the algorithm adds what is new to these.
 
-        `places`: by which observations are told apart, if they can be.
+        `places`: by which observations are told apart, if they can be. `inputs`: standardizes observations.
         """
-        self.bonus, self.to_advantages, self.places = np.float32(bonus), to_advantages, places
+        self.bonus, self.to_advantages, self.places, self.inputs = np.float32(bonus), to_advantages, places, inputs
         self.most = 0.5 / workers  # share of a rollout in the means; all workers add to them at once
-        self.means = np.zeros(self.size)
+        self.means = np.zeros(MEANS)
+        self.sizes = (MEANS,) if inputs is None else (inputs.size, MEANS)
+        self.size = sum(self.sizes)
 
     def use(self, pulled: Array) -> None:
-        """Go by these means from now on."""
-        self.means = pulled
+        """Use these statistics from now on."""
+        self.means = pulled[-MEANS:]
+        if self.inputs is not None:
+            self.inputs.pulled = pulled[:-MEANS]
 
     def reward(self, error: Array) -> Array:
         """What errors are worth."""
@@ -58,16 +65,25 @@ class Distillation:
 
         The errors are put among `moments`, which end with theirs.
         """
-        found = self._rollout(novelty, experience) if isinstance(experience, Rollout) else None
-        rows, error, reward = found or self._drawn(novelty, experience)
+        if isinstance(experience, Rollout):
+            seen = experience.observations()
+            seen = self._standardized(seen.reshape(-1, *seen.shape[2:]), moments)
+            rows, error, reward = self._rollout(novelty, experience, seen)
+        else:
+            rows, error, reward = self._drawn(novelty, experience, self._standardized(experience.then_seen, moments))
         if error.size:  # what is added up moves the means
             share = min(error.size / (error.size + LATEST), self.most)
-            moments[-self.size :] = share * (np.array([error.mean(dtype=np.float64), 1.0]) - self.means)
+            moments[-MEANS:] = share * (np.array([error.mean(dtype=np.float64), 1.0]) - self.means)
         return rows, float(reward.mean()) if reward.size else 0.0
 
-    def _rollout(self, novelty: Networks, r: Rollout) -> tuple[dict[str, Array], Array, Array]:
-        T, seen = len(r.action), r.observations()
-        error, value = (x.reshape(seen.shape[:2]) for x in novelty.judge(seen.reshape(-1, *seen.shape[2:])))
+    def _standardized(self, seen: Array, moments: Array) -> Array:
+        if self.inputs is not None:
+            seen, moments[-self.size : -MEANS] = self.inputs.standardize(seen)
+        return seen
+
+    def _rollout(self, novelty: Networks, r: Rollout, seen: Array) -> tuple[dict[str, Array], Array, Array]:
+        T, B = r.valid.shape
+        error, value = (x.reshape(T + 1, B) for x in novelty.judge(seen))
         there = r.valid & ~r.has_bootstrap  # else the next observation is not what the action led to
         new = there if r.again is None else there & ~r.again
         reward = np.where(new, self.reward(error[1:]), np.float32(0))
@@ -77,13 +93,12 @@ class Distillation:
             r.bonus = advantage
         else:
             r.reward += reward
-        target, weight = np.zeros(seen.shape[:2], np.float32), np.zeros(seen.shape[:2], np.float32)
+        target, weight = np.zeros((T + 1, B), np.float32), np.zeros((T + 1, B), np.float32)
         target[:T], weight[:T] = advantage + value[:T], r.valid
-        rows = {"seen": seen.reshape(-1, *seen.shape[2:]), "target": target.ravel(), "weight": weight.ravel()}
+        rows = {"seen": seen, "target": target.ravel(), "weight": weight.ravel()}
         return rows, error[1:][there], reward[there]
 
-    def _drawn(self, novelty: Networks, batch: Batch | Sequences) -> tuple[dict[str, Array], Array, Array]:
-        seen = batch.then_seen
+    def _drawn(self, novelty: Networks, batch: Batch | Sequences, seen: Array) -> tuple[dict[str, Array], Array, Array]:
         error, _ = novelty.judge(seen)
         reward = self.reward(error)
         batch.reward += reward.reshape(batch.reward.shape)

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config import telemetry
 from slipstream.envs.spaces import Actions, Observations
 from slipstream.errors import ConfigError
 from slipstream.rollout import Batch, Step
@@ -140,6 +141,7 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
     Raises:
         ConfigError: it has none of this name, or Minari is not installed.
     """
+    telemetry.opt_out()
     try:
         import minari
     except ImportError:
@@ -165,8 +167,13 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
 class Demonstrations:
     """Takes the place of some transitions in each batch."""
 
-    def __init__(self, file: Path, decoder: Actions, share: float, steps: int, gamma: float, scale: float) -> None:
-        """`share` of a batch are demonstrations; returns are of `steps` steps; `scale` is that of rewards."""
+    def __init__(
+        self, file: Path, decoder: Actions, share: float, steps: int, gamma: float, scale: float, clip: bool = False
+    ) -> None:
+        """`share` of a batch are demonstrations; returns are of `steps` steps.
+
+        Rewards are treated as the collector treats them: with `clip` clipped to [-1, 1], then multiplied by `scale`.
+        """
         a = read(file)
         self.share, self.obs, self.action = share, a["obs"], decoder.encode(a["action"])
         length = a["length"].astype(np.int64)
@@ -176,7 +183,10 @@ class Demonstrations:
         self.at = now + episode  # where in `obs` each step was seen from
         taken = np.minimum(end - now, steps)
         self.following = self.at + taken
-        self.reward, reward = np.zeros(len(now), np.float32), np.float32(scale) * a["reward"]
+        self.reward, reward = (
+            np.zeros(len(now), np.float32),
+            np.float32(scale) * (np.clip(a["reward"], -1, 1) if clip else a["reward"]),
+        )
         for k in range(steps):
             there = now + k < end
             self.reward[there] += np.float32(gamma**k) * reward[now[there] + k]

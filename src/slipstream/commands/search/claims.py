@@ -1,0 +1,39 @@
+"""Which trials of a search are running now, in any process: each holds a file lock, which a kill releases too."""
+
+from __future__ import annotations
+
+import fcntl
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO
+
+
+class Claims:
+    """The locks in a search's directory. They exclude threads as they do processes: each use opens its file."""
+
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory / ".locks"
+        self.folder.mkdir(parents=True, exist_ok=True)
+
+    @contextmanager
+    def exclusive(self) -> Iterator[None]:
+        """While nobody else starts a trial."""
+        with (self.folder / "search").open("ab") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            yield
+
+    def claim(self, trial: int) -> IO[bytes]:
+        """Mark a trial as running until the returned file is closed."""
+        file = (self.folder / str(trial)).open("ab")
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return file
+
+    def running(self, trial: int) -> bool:
+        """Whether a living process has claimed a trial."""
+        with (self.folder / str(trial)).open("ab") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return True
+        return False

@@ -1,0 +1,105 @@
+"""Joining a Ray cluster, and what its nodes offer."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import socket
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from slipstream.config import telemetry
+from slipstream.config.machine import usable_cores
+from slipstream.config.run import Run
+from slipstream.errors import ConfigError
+
+TIMEOUT = 5  # seconds for an address to answer
+
+
+@dataclass(frozen=True)
+class NodeInfo:
+    """A living node with the resources that Ray was told it has."""
+
+    id: str
+    cores: int
+    gpus: int
+
+
+def connect(address: str, gpus: int = 0) -> int:
+    """Join a Ray cluster; returns how many workers it takes, see `cores`.
+
+    Raises:
+        ConfigError: Ray is not installed, or there is no cluster that this machine can join.
+    """
+    telemetry.opt_out()
+    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
+    try:
+        import ray
+    except ImportError as e:
+        raise ConfigError(f"cluster: {e}. Install it with: pip install 'slipstream-rl[cluster]'") from None
+    if not ray.is_initialized():
+        if address != "auto":
+            _check_reachable(address)
+        if address != "auto" and "://" not in address:
+            _check_membership(address)
+        try:
+            ray.init(address=address, logging_level="ERROR", log_to_driver=False)
+        except (ConnectionError, RuntimeError, ValueError, TimeoutError) as e:
+            hint = "; `ray start --head` starts one" if address == "auto" else ""
+            reason = str(e).strip().partition("\n")[0]
+            raise ConfigError(f"cluster: no Ray cluster at {address!r}{hint} ({reason})") from None
+    return sum(cores(gpus).values())
+
+
+def _check_reachable(address: str) -> None:
+    """Refuse an address at which nobody listens: Ray itself tries for minutes."""
+    try:
+        place = urlsplit(address if "://" in address else f"ray://{address}")
+        if place.hostname is None or place.port is None:
+            raise ValueError("it is not HOST:PORT, ray://HOST:PORT or auto")
+        socket.create_connection((place.hostname, place.port), timeout=TIMEOUT).close()
+    except (OSError, ValueError) as e:
+        raise ConfigError(f"cluster: no Ray cluster at {address!r}: {e}") from None
+
+
+def _check_membership(address: str) -> None:
+    """Refuse HOST:PORT on a machine that is no node: Ray needs a local raylet for it, and waits a minute for one."""
+    try:
+        raylet = importlib.import_module("ray._raylet")  # the public API lists nodes only after joining
+        found = raylet.GcsClient(address=address).get_all_node_info(timeout=TIMEOUT).values()
+        sockets = [node.raylet_socket_name for node in found if node.state == node.ALIVE]
+    except Exception:  # another version of Ray, or another service: `ray.init` decides
+        return
+    if not any(Path(name).exists() for name in sockets):
+        host = address.rpartition(":")[0]
+        raise ConfigError(
+            f"cluster: this machine is not a node of the Ray cluster at {address!r}. Use --cluster ray://{host}:10001, "
+            f"or join it first: ray start --address={address}"
+        )
+
+
+def nodes() -> list[NodeInfo]:
+    """The living nodes of the cluster that this process has joined."""
+    import ray
+
+    alive = [(node["NodeID"], node["Resources"]) for node in ray.nodes() if node["Alive"]]
+    return [NodeInfo(name, int(has.get("CPU", 0)), int(has.get("GPU", 0))) for name, has in alive]
+
+
+def gpus_of_workers(run: Run) -> int:
+    """GPUs that a node must show to the workers of a run: `cuda:1` needs two. Actors of a learner need none."""
+    return 0 if run.device == "cpu" or run.has_learner else int(run.device.partition(":")[2] or 0) + 1
+
+
+def cores(gpus: int = 0) -> dict[str, int]:
+    """How many workers each node with at least `gpus` GPUs takes; this machine has the empty name.
+
+    A node takes as many as Ray was told it has cores; a client of the cluster as many as it has.
+    """
+    import ray
+
+    here = None if ray.util.client.ray.is_connected() else ray.get_runtime_context().get_node_id()
+    found = nodes()
+    own = next((node.cores for node in found if node.id == here), usable_cores())
+    return {"": own, **{node.id: node.cores for node in found if node.id != here and node.cores and node.gpus >= gpus}}

@@ -1,0 +1,40 @@
+"""The warnings that any process of a run writes to its log, for the terminal."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from pathlib import Path
+
+MOST = 50  # kinds of warning that are shown; the log has all
+
+
+class Warnings:
+    """Follows `log.jsonl` from its present end. Of warnings that differ only in their numbers the first is shown."""
+
+    def __init__(self, log: Path, shown: set[str] | None = None) -> None:
+        """`shown` is shared with the followers of other logs, whose warnings are then not repeated."""
+        self.log, self.position = log, log.stat().st_size if log.exists() else 0
+        self.shown = set() if shown is None else shown
+
+    def new(self) -> list[str]:
+        """The lines to show since the last call."""
+        found = []
+        for line in self._read():
+            with suppress(ValueError, KeyError):  # cut off by a full disk
+                entry = json.loads(line)
+                text = f"{entry.get('alarm', 'warning')}: {entry['message']}"
+                kind = re.sub(r"\d+", "", text)
+                if entry["level"] == "warning" and kind not in self.shown and len(self.shown) < MOST:
+                    self.shown.add(kind)
+                    found.append(text)
+        return found
+
+    def _read(self) -> list[bytes]:
+        with suppress(OSError), self.log.open("rb") as file:
+            file.seek(self.position)
+            whole = file.read().rpartition(b"\n")
+            self.position += len(whole[0]) + len(whole[1])
+            return [line for line in whole[0].splitlines() if b'"warning"' in line]
+        return []
