@@ -39,10 +39,10 @@ from cartpole import logged_span, watched
 
 from slipstream.config.checks import check_run
 from slipstream.config.registry import find_algorithm
-from slipstream.training.allocator import keep_freed_memory
-from slipstream.training.policy_copy import PolicyCopy
-from slipstream.training.seeding import Role, seeds
-from slipstream.training.worker_context import WorkerContext
+from slipstream.config.seeding import Role, seeds
+from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.processes.allocator import keep_freed_memory
 
 ME = Path(__file__).resolve()
 GAME = "PongNoFrameskip-v4"
@@ -189,8 +189,8 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
 
     from slipstream.commands.train_options import train_options
     from slipstream.config.run import Given
-    from slipstream.training import factory as build
-    from slipstream.training.gradients import Learning
+    from slipstream.training.assembly import factory as build
+    from slipstream.training.workers.gradients import Learning
 
     torch.set_num_threads(1)
     run = check_run(train_options([game, *options])[0].as_new())

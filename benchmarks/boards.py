@@ -44,8 +44,8 @@ from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
-from slipstream.training import factory
-from slipstream.training.gradients import Learning
+from slipstream.training.assembly import factory
+from slipstream.training.workers.gradients import Learning
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"
 OPTIONS: dict[str, Any] = {

@@ -19,7 +19,7 @@ import numpy as np
 from scaling_times import run_of
 
 from slipstream.commands.tune_workers import trial
-from slipstream.envs import envpool_envs, gym
+from slipstream.envs import envpool, gym
 from slipstream.training.train import train
 
 sys.path.remove(str(Path(__file__).parent))  # where mujoco.py is not MuJoCo
@@ -27,7 +27,7 @@ sys.path.remove(str(Path(__file__).parent))  # where mujoco.py is not MuJoCo
 
 def alone(env: str, seconds: float) -> float:
     """Steps a second of 8 copies."""
-    rows = (envpool_envs if envpool_envs.owns(env) else gym).make(env, 8, np.random.SeedSequence(0), {}, 0)
+    rows = (envpool if envpool.owns(env) else gym).make(env, 8, np.random.SeedSequence(0), {}, 0)
     rows.reset()
     head, rng = rows.head, np.random.default_rng(0)
     many = [
@@ -54,7 +54,7 @@ def main() -> None:
     for env in options.envs:
         found: dict[str, list[tuple[float, float]]] = {"alone": [], "in training": []}
         for _ in range(options.turns):
-            names = env, envpool_envs.PREFIX + env
+            names = env, envpool.PREFIX + env
             found["alone"].append((alone(names[0], 1.0), alone(names[1], 1.0)))
             runs = [dataclasses.replace(run_of(env), env=name, workers=2) for name in names]
             one, other = (trial(train, r, options.seconds, 1.0).steps_per_second for r in runs)

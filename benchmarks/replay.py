@@ -30,14 +30,14 @@ import numpy as np
 from store import about, finish, number, spread, start, wait
 
 from slipstream.config.machine import SINGLE_THREADED
+from slipstream.experience.replay_buffer.batches import ReplayBatches
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, row_of, size
+from slipstream.experience.replay_buffer.samplers import prioritized
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Rollout, shapes
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout, Word
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.replay_buffer.batches import ReplayBatches
-from slipstream.training.replay_buffer.buffer import ReplayBuffer, row_of, size
-from slipstream.training.replay_buffer.samplers import prioritized
 
 T, B, OBS, ACTIONS = 16, 8, 4, 2  # a rollout, and CartPole
 CAPACITY, ALPHA, BETA, STEPS, GAMMA = 100_000, 0.6, 0.4, 1, 0.99

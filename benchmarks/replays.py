@@ -31,7 +31,7 @@ from store import about
 
 import slipstream as ss
 from slipstream.store import recording
-from slipstream.training.launcher import Launcher
+from slipstream.training.processes.launcher import Launcher
 
 CATCH: dict[str, Any] = {"env": "slipstream/Catch-v0", "copies": 4, "net": {"torso": "a3c"}, "share": 0.25}
 MEMORY: dict[str, Any] = {

@@ -36,8 +36,8 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import ROW, Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Lock, Segment, Store
+from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.train import train
-from slipstream.training.worker_context import WorkerContext
 
 HOLD = 1e-3  # seconds a lock is held in the measurement of its hand-over
 RINGS = 16  # rings the server's look is timed with
@@ -164,8 +164,8 @@ def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
     """Single steps of a rule on a store of this run's size."""
     from slipstream.store.messages import Rings
     from slipstream.store.optimizer import Stepper
-    from slipstream.training import store_contents
-    from slipstream.training.parameter_server import Server
+    from slipstream.training.assembly import store_contents
+    from slipstream.training.workers.parameter_server import Server
 
     workers = RINGS if update == "server" else 5
     plain = dataclasses.replace(run, workers=workers, update=update)  # what is sent does not matter for a look
@@ -212,7 +212,7 @@ class Alone:
     """A worker without a run: rollouts and gradients, nothing pulled or pushed."""
 
     def __init__(self, run: Run) -> None:
-        from slipstream.training.worker import Worker
+        from slipstream.training.workers.worker import Worker
 
         self.row = np.zeros(ROW)
         place = Path(tempfile.gettempdir())
@@ -264,7 +264,7 @@ class Alone:
 
 def of_size(run: Run, parameters: int) -> Run:
     """The run with two hidden layers so wide that the network has about so many parameters."""
-    from slipstream.training import store_contents
+    from slipstream.training.assembly import store_contents
 
     width = max(1, int((parameters / 2) ** 0.5))
     for _ in range(6):

@@ -24,7 +24,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
 from slipstream.envs.multi_agent import rows, simple_spread
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 ENV = "pettingzoo:mpe/simple_spread_v4"
 ORDERS = list(itertools.permutations(range(3)))

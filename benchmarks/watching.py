@@ -38,9 +38,9 @@ from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import Ring
-from slipstream.training import factory, store_contents
-from slipstream.training.worker import Worker, loop
-from slipstream.training.worker_context import WorkerContext
+from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.worker import Worker, loop
 from slipstream.watch import log
 
 TARGETS = {"trace": 0.03, "record": 0.01}  # share of its speed that a run may lose

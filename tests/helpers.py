@@ -17,16 +17,16 @@ from gymnasium.vector import AutoresetMode, SyncVectorEnv
 from torch import nn
 
 from slipstream.config.run import Net
-from slipstream.envs.copies import Copies
-from slipstream.envs.vector_env import Native
+from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.experience.collector import Collector
+from slipstream.experience.normalizer import Normalizer
 from slipstream.nets.distributions import Head, sample
 from slipstream.nets.policy import Policy, flatten, initialize
 from slipstream.rollout import Rollout
 from slipstream.store import parameters as stores
 from slipstream.store.counters import ROW
 from slipstream.store.layout import Layout
-from slipstream.training.collector import Collector
-from slipstream.training.normalizer import Normalizer
 
 KINDS = ("copies", "next_step", "same_step", "disabled")
 MODES = {

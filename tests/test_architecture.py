@@ -28,9 +28,9 @@ from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training import factory, store_contents
-from slipstream.training.worker import Worker, loop
-from slipstream.training.worker_context import WorkerContext
+from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.worker import Worker, loop
 
 ROOT = Path(__file__).parents[1]
 PACKAGE = ROOT / "src" / "slipstream"

@@ -329,7 +329,9 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     store.rows[0, [Counter.LEARNED, Counter.READS, Counter.EPISODE_HEAD]] = 1
     assert RING > 1
     meter.episodes.look(store, None)
-    written = set(meter.look()) | set(re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session.py").read_text()))
+    written = set(meter.look()) | set(
+        re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/session.py").read_text())
+    )
     usage, processes = Usage(1), {os.getppid(): 0}
     usage.memory(processes)
     usage.look(processes)
@@ -370,7 +372,7 @@ def test_limits_are_those_of_the_code() -> None:
 
 
 def test_seeds_are_those_of_the_code() -> None:
-    from slipstream.training.seeding import Role
+    from slipstream.config.seeding import Role
 
     rows = table("docs/architecture.md", "Seeds")
     assert [int(re.match(r"\((\d)", row[1])[1]) for row in rows] == [int(r) for r in Role]

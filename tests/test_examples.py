@@ -24,9 +24,9 @@ from slipstream.config.run import Given
 from slipstream.store import recording
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training import factory, store_contents
-from slipstream.training.worker import Worker
-from slipstream.training.worker_context import WorkerContext
+from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.worker import Worker
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
 

@@ -23,19 +23,19 @@ if TYPE_CHECKING:
     from slipstream.commands.video.record import Video, record_video
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
-    from slipstream.training.evaluation import Evaluation, evaluate
-    from slipstream.training.hooks import Episode, Progress
+    from slipstream.training.callbacks import Episode, Progress
     from slipstream.training.live_run import LiveRun, start
-    from slipstream.training.policy import Policy, load
-    from slipstream.training.session import Result
+    from slipstream.training.session.session import Result
     from slipstream.training.train import resume, train
+    from slipstream.training.trained.evaluation import Evaluation, evaluate
+    from slipstream.training.trained.policy import Policy, load
 
 _PLACES = {
-    "train": "training.train", "resume": "training.train", "Result": "training.session",
+    "train": "training.train", "resume": "training.train", "Result": "training.session.session",
     "start": "training.live_run", "LiveRun": "training.live_run",
-    "Progress": "training.hooks", "Episode": "training.hooks",
-    "load": "training.policy", "Policy": "training.policy",
-    "evaluate": "training.evaluation", "Evaluation": "training.evaluation",
+    "Progress": "training.callbacks", "Episode": "training.callbacks",
+    "load": "training.trained.policy", "Policy": "training.trained.policy",
+    "evaluate": "training.trained.evaluation", "Evaluation": "training.trained.evaluation",
     "check_env": "commands.check", "EnvCheck": "commands.check",
     "export": "commands.export.export", "Export": "commands.export.export",
     "replay": "commands.replay.execute", "Replay": "commands.replay.execute",

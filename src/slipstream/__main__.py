@@ -47,7 +47,7 @@ def main() -> None:
         os.environ.update(SINGLE_THREADED)
     elif arguments[:1] in (["train"], ["resume"]) and not {"-h", "--help"} & set(arguments):
         from slipstream.errors import SlipstreamError
-        from slipstream.training.launcher import Launcher
+        from slipstream.training.processes.launcher import Launcher
 
         if sys.platform == "linux":
             try:

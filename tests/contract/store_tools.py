@@ -404,7 +404,7 @@ class Host:
             from slipstream.config.run import Rule
             from slipstream.store.messages import Rings
             from slipstream.store.optimizer import Stepper
-            from slipstream.training.parameter_server import Server
+            from slipstream.training.workers.parameter_server import Server
 
             self.store = Store(path, Store(path).layout.actors)
             stepper = Stepper(self.store, kind, 1e-5, 0.99, moment_sizes, Rule(**options))
@@ -658,7 +658,7 @@ def main() -> None:
     """Run the bodies on standard input as `sys.argv[1]` says; print their results."""
     how = sys.argv[1]
     if how == "serve":
-        import slipstream.training.factory  # noqa: F401  (and torch with it, for all that are forked)
+        import slipstream.training.assembly.factory  # noqa: F401  (and torch with it, for all that are forked)
 
         for line in sys.stdin:
             print(json.dumps(_forked(_calls(json.loads(line)))), flush=True)

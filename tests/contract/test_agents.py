@@ -18,7 +18,7 @@ from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.returns import gae
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 SEEDS = np.random.SeedSequence(0)
 

@@ -15,7 +15,7 @@ from slipstream.envs import atari
 from slipstream.envs.atari import Atari, Stack, Wrapped
 from slipstream.envs.gym import find
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 PONG, BREAKOUT = "PongNoFrameskip-v4", "BreakoutNoFrameskip-v4"
 FORMS = {"native": {}, "wrappers": {"wrappers": True}}
@@ -486,10 +486,10 @@ def test_returns_are_of_the_game_and_rewards_learned_from_are_clipped():
     """Scores of all lives together are reported, raw; what is learned from is clipped, and ends with each life."""
     from functools import partial
 
+    from slipstream.experience.collector import Collector
+    from slipstream.experience.normalizer import Normalizer
     from slipstream.nets.distributions import sample
     from slipstream.store.counters import ROW
-    from slipstream.training.collector import Collector
-    from slipstream.training.normalizer import Normalizer
 
     env = rows(BREAKOUT, 1, episodic_life=True, fire_reset=True, noop_max=0)
     logits = np.zeros((1, env.head.outputs), np.float32)

@@ -21,7 +21,7 @@ from slipstream.config.run import Given
 from slipstream.envs.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 TTT, FOUR, DOTS = "openspiel:tic_tac_toe", "openspiel:connect_four", "openspiel:dots_and_boxes"
 ZOO = {"pettingzoo:classic/connect_four_v3": FOUR, "pettingzoo:classic/tictactoe_v3": TTT}

@@ -25,6 +25,7 @@ import slipstream as ss
 from slipstream.commands.replay.execute import replay
 from slipstream.commands.search.on_cluster import capacity
 from slipstream.config.run import Rule
+from slipstream.experience.replay_buffer.buffer import describe, open_replay, size
 from slipstream.store.checkpoint import newest
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
@@ -36,7 +37,6 @@ from slipstream.training.cluster import connection
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, Source
 from slipstream.training.cluster.pool import spread
-from slipstream.training.replay_buffer.buffer import describe, open_replay, size
 
 SIZE, ACTORS, DEPTH = 8, 2, 3
 
@@ -343,7 +343,7 @@ def test_a_run_goes_on_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
 
 
 def test_nothing_is_imported_that_is_not_used() -> None:
-    code = "import slipstream.training.session, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
+    code = "import slipstream.training.session.session, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"
 
 

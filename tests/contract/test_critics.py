@@ -16,7 +16,7 @@ import slipstream as ss
 from slipstream.algos import sac, td3, tqc
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
-from slipstream.envs.robot_joints import positions_and_velocities
+from slipstream.envs.wrappers.robot_joints import positions_and_velocities
 from slipstream.errors import ConfigError
 from slipstream.nets import critics_backprop, sparse_backprop
 from slipstream.nets.actor_critic import ActorCritic, draw

@@ -12,9 +12,9 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
-from slipstream.envs.spaces import actions, observations
+from slipstream.envs.core.spaces import actions, observations
+from slipstream.experience.replay_buffer.demonstrations import Demonstrations, Episodes, from_minari, keep
 from slipstream.rollout import Batch
-from slipstream.training.replay_buffer.demonstrations import Demonstrations, Episodes, from_minari, keep
 
 BOX = gym.spaces.Box(np.array([0, -1], np.float32), np.array([4, 1], np.float32))
 

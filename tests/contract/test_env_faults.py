@@ -8,7 +8,7 @@ import pytest
 from gymnasium import spaces
 
 from helpers import KINDS, CounterEnv, collect, collector, each, never, rows, transitions
-from slipstream.envs.copies import Copies
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import make
 from slipstream.errors import ConfigError, RunFailed
 

@@ -11,9 +11,9 @@ from test_env_faults import Failing
 from test_env_spaces import Masked, Shows
 
 from helpers import CounterEnv, NoiseEnv
-from slipstream.envs.copies import Copies
+from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import make
-from slipstream.envs.vector_env import Native
 from slipstream.nets.distributions import mode as best
 from slipstream.store import checkpoint
 
@@ -121,7 +121,7 @@ def test_an_environment_that_raises_when_executed_again_cannot_be_restored(tmp_p
 
 def test_what_a_program_has_registered_is_told_from_what_every_process_has(monkeypatch):
     """Also Gymnasium's own classes under another id, as tutorials register them, and an id that was changed."""
-    from slipstream.envs import registrations
+    from slipstream.envs.core import registrations
 
     registry = {n: s for n, s in gym.registry.items() if n not in registrations.own()}
     monkeypatch.setattr(gym.envs.registration, "registry", registry)

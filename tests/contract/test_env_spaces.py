@@ -8,8 +8,8 @@ import pytest
 from gymnasium import spaces
 
 from helpers import KINDS, CounterEnv, collect, collector, each, rows
-from slipstream.envs.copies import Copies
-from slipstream.envs.spaces import actions, observations
+from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError, RunFailed
 
 # -- spaces ----------------------------------------------------------------------------------------

@@ -21,10 +21,10 @@ import slipstream as ss
 from own_envs import Reach
 from slipstream.config import arguments
 from slipstream.config.yaml_files import to_yaml
-from slipstream.envs import infos
+from slipstream.envs.core import infos
+from slipstream.envs.core.goals import goals_in, info_needed
+from slipstream.envs.core.spaces import actions, observations
 from slipstream.envs.description import space_from_dict, space_to_dict
-from slipstream.envs.goals import goals_in, info_needed
-from slipstream.envs.spaces import actions, observations
 from slipstream.nets import images, torsos
 
 KEYS = st.integers() | st.text(max_size=4) | st.just("$type") | st.tuples(st.integers(), st.booleans())
@@ -140,7 +140,7 @@ def test_the_outermost_compute_reward_gets_goals_as_they_were_observed(goal: Any
 
 
 def test_relabelled_rewards_use_the_info_of_their_own_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from slipstream.training.replay_buffer.hindsight import Hindsight
+    from slipstream.experience.replay_buffer.hindsight import Hindsight
 
     give, errors = Hindsight.give, []
 

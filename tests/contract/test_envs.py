@@ -17,15 +17,15 @@ import helpers
 from helpers import KINDS, CounterEnv, NoiseEnv, collect, collector, each, never, rows, transitions
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
-from slipstream.envs.copies import Copies
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import Maker, make
-from slipstream.envs.vector_env import Native
 from slipstream.returns import gae
 from slipstream.store.counters import ROW
-from slipstream.training import factory
-from slipstream.training.policy_copy import PolicyCopy
-from slipstream.training.seeding import Role, seeds
-from slipstream.training.worker_context import WorkerContext
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.assembly.worker_context import WorkerContext
 
 ENDS = ("terminated", "truncated", "both")
 

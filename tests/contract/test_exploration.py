@@ -17,15 +17,15 @@ import slipstream as ss
 from helpers import collector, rows
 from slipstream.algos import dqn
 from slipstream.config.run import Net
-from slipstream.envs.spaces import observations
+from slipstream.envs.core.spaces import observations
+from slipstream.exploration.counts import Counts
+from slipstream.exploration.places import PLACES, Visits
+from slipstream.exploration.rnd import Distillation
 from slipstream.nets.distributions import Head, Optimistic
 from slipstream.nets.novelty_backprop import derivative_of
 from slipstream.nets.policy import Policy, flatten
 from slipstream.rollout import Batch, Rollout
 from slipstream.store.running_stats import merge_each
-from slipstream.training.exploration.counts import Counts
-from slipstream.training.exploration.places import PLACES, Visits
-from slipstream.training.exploration.rnd import Distillation
 
 
 def counts_of(space: spaces.Space[Any], bonus: float = 1.0) -> tuple[Counts, Any]:

@@ -26,7 +26,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.store.checkpoint import save_checkpoint
 from slipstream.store.layout import Header
-from slipstream.training import store_contents
+from slipstream.training.assembly import store_contents
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 WITHOUT_EXTRA = [k for k in KINDS if k != "onnx"]

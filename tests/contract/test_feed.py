@@ -14,13 +14,13 @@ from hypothesis import strategies as st
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.errors import ConfigError
+from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing, slot_bytes
 from slipstream.nets.distributions import Head
 from slipstream.rollout import shapes
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Layout, Word
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.rollout_queue import RolloutQueue, RolloutRing, slot_bytes
 
 HEAD = Head("categorical", (3,))
 T, B = 4, 2

@@ -18,9 +18,9 @@ from gymnasium import spaces
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
-from slipstream.envs.hierarchy import LOWER, UPPER, Levels, TwoLevels, make
+from slipstream.envs.wrappers.hierarchy import LOWER, UPPER, Levels, TwoLevels, make
 from slipstream.store import checkpoint
-from slipstream.training.factory import explore
+from slipstream.training.assembly.factory import explore
 
 Floats = np.ndarray[Any, np.dtype[np.float32]]
 FEW = {"updates_per_step": 0.05, "batch": 32}

@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 from test_hierarchy import Plane
 
-from slipstream.envs.goals import goals_in, terminated_of
+from slipstream.envs.core.goals import goals_in, terminated_of
 from slipstream.envs.gym import find
-from slipstream.envs.hierarchy import FAILURE_COST, Levels, make
+from slipstream.envs.wrappers.hierarchy import FAILURE_COST, Levels, make
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer
+from slipstream.experience.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID, WAITS
+from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
 from slipstream.rollout import Batch
-from slipstream.training.replay_buffer.buffer import ReplayBuffer
-from slipstream.training.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID, WAITS
-from slipstream.training.replay_buffer.hindsight_levels import LevelsHindsight
 
 EVERY, REACH, GAMMA, SCALE = 4, 0.8, 0.9, 2.0
 UPPER, LOWER = 0, 1

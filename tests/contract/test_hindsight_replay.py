@@ -14,11 +14,11 @@ from gymnasium import spaces
 from test_critics import batch
 
 import slipstream as ss
-from slipstream.envs.goals import Goals
-from slipstream.envs.spaces import observations
-from slipstream.training.replay_buffer.batches import ReplayBatches
-from slipstream.training.replay_buffer.flags import STARTS, VALID
-from slipstream.training.replay_buffer.hindsight import Hindsight
+from slipstream.envs.core.goals import Goals
+from slipstream.envs.core.spaces import observations
+from slipstream.experience.replay_buffer.batches import ReplayBatches
+from slipstream.experience.replay_buffer.flags import STARTS, VALID
+from slipstream.experience.replay_buffer.hindsight import Hindsight
 
 
 def remembered(kind: str, ends: tuple[int, ...], rows: int = 64) -> tuple[Any, Any]:

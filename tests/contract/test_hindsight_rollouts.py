@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.envs.goals import goals_of
+from slipstream.envs.core.goals import goals_of
 from slipstream.envs.gym import make
+from slipstream.experience.hindsight_rollouts import HindsightRollouts
 from slipstream.rollout import Rollout
-from slipstream.training.hindsight_rollouts import HindsightRollouts
 
 ENV, BITS, T, B = "slipstream/BitFlipping-v0", 4, 24, 3
 

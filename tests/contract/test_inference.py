@@ -21,6 +21,7 @@ from slipstream.config.options import Split
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Given, Net, Run
 from slipstream.errors import ConfigError
+from slipstream.experience.inference_client import Mailbox
 from slipstream.nets import device
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, vectors
@@ -28,12 +29,11 @@ from slipstream.rollout import Batch
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training import factory, store_contents
-from slipstream.training.actor import Actor, ask, oldest
-from slipstream.training.gradients import Learning
-from slipstream.training.inference_client import Mailbox
-from slipstream.training.inference_server import Desk, desk, infer
-from slipstream.training.worker_context import WorkerContext
+from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.actor import Actor, ask, oldest
+from slipstream.training.workers.gradients import Learning
+from slipstream.training.workers.inference_server import Desk, desk, infer
 
 HERE = torch.device("cpu")
 

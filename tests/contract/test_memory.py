@@ -16,11 +16,11 @@ import store_tools as tools
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
+from slipstream.experience.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Rollout, shapes, stacked
 from slipstream.store.parameters import Store
-from slipstream.training.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
-from slipstream.training.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID
 
 GAMMA, ACTIONS = 0.5, 5
 # an episode ends, or who acts waits

@@ -15,12 +15,12 @@ from gymnasium import spaces
 from minigrid.minigrid_env import MiniGridEnv
 
 import slipstream as ss
-from slipstream.envs.minigrid_views import view
-from slipstream.envs.spaces import observations, words
+from slipstream.envs.core.spaces import observations, words
+from slipstream.envs.wrappers.minigrid_views import view
 from slipstream.errors import ConfigError
+from slipstream.exploration.counts import Counts
 from slipstream.nets.images import small_layout
 from slipstream.nets.torsos import Small, usual
-from slipstream.training.exploration.counts import Counts
 
 ROOMS = ("DoorKey-8x8-v0", "KeyCorridorS3R3-v0", "FourRooms-v0", "MultiRoom-N4-S5-v1", "Dynamic-Obstacles-6x6-v0")
 

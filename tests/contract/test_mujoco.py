@@ -12,7 +12,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.config.run import Given
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 pytest.importorskip("mujoco")
 ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6)}

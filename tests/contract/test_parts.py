@@ -15,11 +15,11 @@ from gymnasium import spaces
 import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
-from slipstream.envs.spaces import observations
+from slipstream.envs.core.spaces import observations
 from slipstream.nets.images import Parts
 from slipstream.nets.torsos import Joined
 from slipstream.store import checkpoint
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 LINE = spaces.Box(-2, 2, (1,), np.float32)
 SPACE = spaces.Dict(

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.envs import envpool_envs
+from slipstream.envs import envpool
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.registry import find
-from slipstream.envs.vector_env import Native
 
 
 def test_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -24,7 +24,7 @@ def test_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def rows() -> Iterator[Native]:
     pytest.importorskip("envpool")
-    made = envpool_envs.make("envpool:CartPole-v1", 3, np.random.SeedSequence(1), {}, 0)
+    made = envpool.make("envpool:CartPole-v1", 3, np.random.SeedSequence(1), {}, 0)
     yield made
     made.close()
 
@@ -54,7 +54,7 @@ def test_the_seed_decides(rows: Native) -> None:
         return np.array([made.step(np.ones(3, np.int64)).obs for _ in range(30)])
 
     first, later = played(rows), played(rows)
-    same = envpool_envs.make("envpool:CartPole-v1", 3, np.random.SeedSequence(1), {"num_threads": 2}, 0)
+    same = envpool.make("envpool:CartPole-v1", 3, np.random.SeedSequence(1), {"num_threads": 2}, 0)
     np.testing.assert_array_equal(played(same), first)
     assert not np.array_equal(first, later)
     assert len(np.unique(first[0], axis=0)) == 3  # nor are copies alike
@@ -72,7 +72,7 @@ def test_the_seed_decides(rows: Native) -> None:
 def test_refusals(env: str, kwargs: dict[str, object], words: str) -> None:
     pytest.importorskip("envpool")
     with pytest.raises(ss.ConfigError, match=words):
-        envpool_envs.make(env, 1, np.random.SeedSequence(0), kwargs, 0)
+        envpool.make(env, 1, np.random.SeedSequence(0), kwargs, 0)
 
 
 def test_a_run_is_executed_again(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from slipstream.config.run import Given
 from slipstream.nets import critics_backprop, numpy_backprop
 from slipstream.nets.acting import numpy_forward, torch_forward
 from slipstream.nets.policy import flatten
-from slipstream.training import factory
+from slipstream.training.assembly import factory
 
 SEEN = np.array([[0.5, 0.5, 0.1], [1.0, -0.25, 0.2]], np.float32)  # reached, wanted, the rest
 AS_WAYS = np.array([[0.0, 0.5, 0.1], [-2.5, -0.25, 0.2]], np.float32)

@@ -23,17 +23,17 @@ from hypothesis import strategies as st
 from test_memory import ACTIONS, GAMMA, World
 
 from slipstream.config.options import Replay
+from slipstream.experience.normalizer import Normalizer
+from slipstream.experience.replay_buffer.batches import Inserter, Limiter, ReplayBatches
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
+from slipstream.experience.replay_buffer.flags import VALID
+from slipstream.experience.replay_buffer.samplers import prioritized, uniform
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Batch, Rollout, shapes
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each, stats_of
-from slipstream.training.normalizer import Normalizer
-from slipstream.training.replay_buffer.batches import Inserter, Limiter, ReplayBatches
-from slipstream.training.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
-from slipstream.training.replay_buffer.flags import VALID
-from slipstream.training.replay_buffer.samplers import prioritized, uniform
 
 KINDS = {"uniform": uniform, "prioritized": prioritized}
 

@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 
 import slipstream as ss
+from slipstream.exploration.rnd import Distillation
+from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.nets.images import Parts
 from slipstream.store.running_stats import merge
-from slipstream.training.exploration.rnd import Distillation
-from slipstream.training.exploration.rnd_inputs import InputStatistics
 
 
 def test_features_have_mean_0_and_deviation_1_over_all_batches() -> None:

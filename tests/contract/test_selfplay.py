@@ -21,7 +21,7 @@ from slipstream.nets.policy import flatten
 from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training import factory, store_contents
+from slipstream.training.assembly import factory, store_contents
 from slipstream.training.self_play import opponents as selfplay
 from slipstream.training.self_play.opponents import FLOOR, SHORTLIST, Opponents, prioritized
 from slipstream.training.self_play.pool import DRAWN, SCALE, WINDOW, Pool, Tally, files, score_of

@@ -16,12 +16,12 @@ from test_replay_buffer import Table
 from slipstream.algos import dqn
 from slipstream.config.options import Chain
 from slipstream.config.run import Net
+from slipstream.experience.replay_buffer.flags import BEGINS
+from slipstream.experience.replay_buffer.sequences import gather
 from slipstream.nets.distributions import Head
 from slipstream.nets.heads import best_action
 from slipstream.nets.policy import Policy
 from slipstream.rollout import Sequences
-from slipstream.training.replay_buffer.flags import BEGINS
-from slipstream.training.replay_buffer.sequences import gather
 
 HEAD = Head("categorical", (ACTIONS,))
 

@@ -18,7 +18,7 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.messages import Ring, Rings
 from slipstream.store.optimizer import Stepper
 from slipstream.store.parameters import Store
-from slipstream.training.parameter_server import Server
+from slipstream.training.workers.parameter_server import Server
 
 
 class Bench:

@@ -15,8 +15,8 @@ import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
-from slipstream.envs.time_limit import Shortened
-from slipstream.training import store_contents
+from slipstream.envs.wrappers.time_limit import Shortened
+from slipstream.training.assembly import store_contents
 
 
 @pytest.mark.parametrize(("limit", "steps"), [(5, 5), (50, Reach.most)])

@@ -17,7 +17,7 @@ from slipstream.config.run import Given
 from slipstream.errors import ConfigError
 from slipstream.store.optimizer import Stepper, state_layout
 from slipstream.store.parameters import Store
-from slipstream.training import store_contents
+from slipstream.training.assembly import store_contents
 
 
 def test_steps_are_those_of_adamw_and_what_rests_does_not_shrink() -> None:

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from gymnasium.utils.env_checker import check_env
 
-from slipstream.envs.catch import COLUMNS, ROWS, SIZE, Catch, CatchVector, pictures
+from slipstream.envs.builtin.catch import COLUMNS, ROWS, SIZE, Catch, CatchVector, pictures
 
 
 def cells(image: np.ndarray) -> np.ndarray:

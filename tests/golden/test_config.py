@@ -16,7 +16,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-import slipstream.envs.hidden_cartpole  # noqa: F401  (registers our environments)
+import slipstream.envs.builtin.hidden_cartpole  # noqa: F401  (registers our environments)
 from slipstream.commands.train_options import train_options
 from slipstream.config import checks
 from slipstream.config import presets as preset
@@ -34,7 +34,7 @@ from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent import rows as multi_agent
 from slipstream.envs.traffic import scenes
 from slipstream.errors import ConfigError, SlipstreamError, nearest, unknown
-from slipstream.training.configure import chosen
+from slipstream.training.session.configure import chosen
 
 
 def other(hint: Any, value: Any) -> Any:

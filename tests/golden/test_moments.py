@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 
 import helpers
+from slipstream.experience.normalizer import CLIP, Normalizer
 from slipstream.store.running_stats import mean_and_scale, merge, stats_of, stats_size
-from slipstream.training.normalizer import CLIP, Normalizer
 
 BATCHES = st.lists(
     st.integers(0, 6).flatmap(lambda n: arrays(np.float64, (n, 2), elements=st.floats(-1e3, 1e3, width=32))),

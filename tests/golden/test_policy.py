@@ -15,14 +15,14 @@ from torch import nn
 import helpers
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given, Net
+from slipstream.config.seeding import Role, seeds
 from slipstream.errors import ConfigError
 from slipstream.nets import blas
 from slipstream.nets.acting import forward_for, numpy_forward, torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.policy import ALIGN, Policy, flatten, initialize, pieces
-from slipstream.training import factory
-from slipstream.training.seeding import Role, seeds
+from slipstream.training.assembly import factory
 
 CATEGORICAL = helpers.HEADS["categorical"]
 PATHS = {"numpy": numpy_forward, "torch": torch_forward}

@@ -15,11 +15,11 @@ from slipstream.commands import doctor
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
+from slipstream.config.seeding import Role, seeds
 from slipstream.nets import sparse_backprop
-from slipstream.training import factory
-from slipstream.training.gradients import Learning
-from slipstream.training.policy_copy import PolicyCopy
-from slipstream.training.seeding import Role, seeds
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.workers.gradients import Learning
 
 compiled = pytest.mark.skipif(bool(sparse_backprop.MISSING), reason=sparse_backprop.MISSING)
 SIZES = (0, 1, 3, 8, 31, 64, 65, 96, 128, 160, 200, 256, 257, 300)  # about the edges of registers, blocks and strips

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from slipstream.training.replay_buffer.samplers import prioritized, uniform
-from slipstream.training.replay_buffer.samplers._sum_tree import SumTree
+from slipstream.experience.replay_buffer.samplers import prioritized, uniform
+from slipstream.experience.replay_buffer.samplers._sum_tree import SumTree
 
 SIZES = (1, 2, 15, 16, 17, 255, 256, 257, 4097)
 UNLIKELY = 1e-3  # seeds are fixed: a test that passes goes on passing

@@ -16,8 +16,8 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training import worker_count
-from slipstream.training.worker_count import best_workers
+from slipstream.training.session import worker_count
+from slipstream.training.session.worker_count import best_workers
 
 RUN = check_run(run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")}))
 

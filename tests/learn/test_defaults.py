@@ -14,7 +14,7 @@ from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
 from slipstream.config.run import Given, Run
-from slipstream.training.configure import configure
+from slipstream.training.session.configure import configure
 
 CONTINUOUS = ["", "a3c", "appo", "impala", "sac", "td3", "tqc"]
 DISCRETE = ["", "dqn", "nstep_q"]

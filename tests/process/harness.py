@@ -25,8 +25,8 @@ from slipstream.config.machine import usable_cores
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import STORE_MAGIC, Word
 from slipstream.store.parameters import Store
-from slipstream.training import standby
-from slipstream.training.launcher import PR_SET_PDEATHSIG, acquire
+from slipstream.training.processes import standby
+from slipstream.training.processes.launcher import PR_SET_PDEATHSIG, acquire
 
 HERE = Path(__file__).parent
 COMMAND = [sys.executable, f"{Path(sys.executable).parent}/slipstream"]
@@ -178,7 +178,7 @@ def family(parent: int) -> list[int]:
     """Launchers that serve `parent` and their workers, also after the parent has gone."""
     found = []
     for entry in Path("/proc").iterdir():
-        if entry.name.isdigit() and "slipstream.training.launcher" in (words := _words(entry.name)):
+        if entry.name.isdigit() and "slipstream.training.processes.launcher" in (words := _words(entry.name)):
             with suppress(OSError):
                 state = (entry / "stat").read_text().rsplit(")", 1)[1].split()[0]
                 alone = len(words) == ALONE and words[-1] == str(parent)

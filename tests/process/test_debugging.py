@@ -97,7 +97,7 @@ def test_requests_that_cannot_be_met(recorded: Path) -> None:
 def test_a_worker_without_a_saved_state_is_not_begun_with_a_checkpoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("slipstream.envs.copies.HISTORY", 3)  # as if its episodes were too long to be saved
+    monkeypatch.setattr("slipstream.envs.core.sync_vector.HISTORY", 3)  # as if its episodes were too long to be saved
     slow = tmp_path / "slow"
     slow.touch()
 

@@ -20,8 +20,8 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
 from slipstream.nets import device
 from slipstream.store.counters import Counter
-from slipstream.training import factory
-from slipstream.training.policy_copy import PolicyCopy
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.policy_copy import PolicyCopy
 
 SERVER = 3  # its seat, after the learner's
 ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}

@@ -13,7 +13,7 @@ import pytest
 from harness import until
 
 import slipstream as ss
-from slipstream.training.launcher import Launcher, acquire, forget
+from slipstream.training.processes.launcher import Launcher, acquire, forget
 
 
 def test_a_launcher_that_is_kept_forgets_its_jobs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,8 +15,8 @@ from harness import finish, until
 
 import slipstream as ss
 from slipstream.commands.report import control
+from slipstream.store import run_lock
 from slipstream.store.shared_memory import allocate
-from slipstream.training import run_lock
 
 
 def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:

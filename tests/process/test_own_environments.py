@@ -18,7 +18,7 @@ import slipstream as ss
 from own_envs import Corridor, Device, Locked, Reach, Robot
 from slipstream.commands import cli
 from slipstream.config.files import load_config
-from slipstream.envs import instances
+from slipstream.envs.core import instances
 
 FILE = own_envs.__file__
 SHORT: dict[str, Any] = {"total_steps": 200, "show": "none", "algo": {"rollout_steps": 16}}

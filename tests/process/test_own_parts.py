@@ -157,7 +157,7 @@ def loss(hyper, policy, batch, steps, horizon, target):
 '''
 SAMPLER = '''
 """Uniform, of mine."""
-from slipstream.training.replay_buffer.samplers.uniform import Sampler
+from slipstream.experience.replay_buffer.samplers.uniform import Sampler
 '''
 RULE = '''
 """The rule `lock`, of mine."""

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from harness import environment, finish, running, start, until
 
-from slipstream.training import standby
-from slipstream.training.launcher import inherited
+from slipstream.training.processes import standby
+from slipstream.training.processes.launcher import inherited
 
 TRAIN = [f"{Path(sys.executable).parent}/slipstream", "train", "CartPole-v1", "--workers", "1", "--show", "none"]
 
@@ -85,7 +85,8 @@ def test_a_command_that_has_not_waited_for_its_launcher_hears_nothing_of_it(room
     [kept], [place] = waiting(room), room.glob("*-*")
     impatient = f"""
 import os, signal
-from slipstream.training import launcher, standby
+from slipstream.training.processes import launcher
+from slipstream.training.processes import standby
 standby.PATIENCE = 0.2
 assert standby.adopt({place.name.partition("-")[0]!r}, launcher.inherited()) is None
 os.kill({kept}, signal.SIGCONT)

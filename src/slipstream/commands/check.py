@@ -19,15 +19,15 @@ from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
 from slipstream.config.files import run_to_dict
 from slipstream.config.run import Given, Run
-from slipstream.envs import probe, registry
-from slipstream.envs.copies import Copies
-from slipstream.envs.probe import RandomPlay
-from slipstream.envs.spaces import bounded, leaves
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs import random_play, registry
+from slipstream.envs.core.spaces import bounded, leaves
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.random_play import RandomPlay
 from slipstream.errors import ConfigError, SlipstreamError
-from slipstream.training import probing
-from slipstream.training.configure import configure, request_of
-from slipstream.training.environment import request
-from slipstream.training.seeding import Role, seeds
+from slipstream.training.assembly.environment import request
+from slipstream.training.session import probe
+from slipstream.training.session.configure import configure, request_of
 
 SLOW = 500  # steps a second below which the environment sets the pace of training
 CONVENTIONS = (  # advice of Gymnasium's checker that normalization and rescaling make needless, or that is said here
@@ -147,27 +147,27 @@ def _examine(run: Run, given: Given, found: EnvCheck) -> Facts:
     """Run every check, one environment at a time but for the comparison of two copies."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Gymnasium's passive checker says the same as its full one
-        run, env = probing.opened(run, given)
+        run, env = probe.opened(run, given)
         with closing(env):
-            relabels, played = probing.relabels(env), probing.play(run, env)
+            relabels, played = probe.relabels(env), probe.play(run, env)
             rng = np.random.default_rng(seeds(run, Role.EVALUATION, 6))
             longer = _longer(env, played, rng)
         found.measured = _measured(longer)
         found.problems += _of_play(longer, relabels)
-        independence = probing.independence(run, given) if not longer.failures else None
+        independence = probe.independence(run, given) if not longer.failures else None
         if independence is not None:
             found.problems += _of_independence(independence)
             found.measured["seed_repeats_episode"] = independence.repeats
     if longer.description.team is None and registry.family_of(given.env or run.env).wraps:
         found.problems += _of_gymnasium(run, given)
-    return probing.facts_of(run, played, relabels, independence.conflict if independence else "")
+    return probe.facts_of(run, played, relabels, independence.conflict if independence else "")
 
 
 def _longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
     """More random play than a small budget allows the run itself."""
     if played.description.team is None:
         env.encoder = played.description.encoder
-    return probe.play(env, 10_000, 100, probing.SECONDS, rng)
+    return random_play.play(env, 10_000, 100, probe.SECONDS, rng)
 
 
 def _measured(played: RandomPlay) -> dict[str, Any]:
@@ -237,7 +237,7 @@ def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("warning", text, "give a small total_steps, to which the defaults adapt, or more workers")
 
 
-def _of_independence(found: probe.Independence) -> Iterator[Problem]:
+def _of_independence(found: random_play.Independence) -> Iterator[Problem]:
     if found.conflict:
         remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
         yield Problem("error", found.conflict, remedy)

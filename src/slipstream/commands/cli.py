@@ -30,7 +30,7 @@ from slipstream.commands.train_options import (
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, shell_word
-from slipstream.training.launcher import Launcher
+from slipstream.training.processes.launcher import Launcher
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
@@ -240,7 +240,7 @@ CIRCLES = (
 
 def _eval(arguments: list[str]) -> int:
     a = tyro.cli(Eval, args=arguments, prog="slipstream eval")
-    from slipstream.training.evaluation import evaluate, keep
+    from slipstream.training.trained.evaluation import evaluate, keep
 
     hint = threading.Timer(HINT_SECONDS, lambda: print(CIRCLES, file=sys.stderr, flush=True))
     hint.daemon = True

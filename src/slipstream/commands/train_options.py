@@ -269,7 +269,7 @@ def asked_for(arguments: list[str], prog: str = "slipstream train") -> Asked:
 
 def train_options(arguments: list[str]) -> tuple[Run, Any]:
     """The run that `slipstream train` would make of its options, and all options: also where and how to show it."""
-    from slipstream.training.configure import configure, request_of
+    from slipstream.training.session.configure import configure, request_of
 
     asked = asked_for(arguments)
     name, given = request_of(asked.env, None, asked.settings, asked.base)

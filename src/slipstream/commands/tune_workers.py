@@ -23,7 +23,7 @@ from slipstream.commands.arguments import EnvName
 from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training.worker_count import NEAR
+from slipstream.training.session.worker_count import NEAR
 
 COPIES = (1, 2, 4, 8, 16, 32)
 WARM_UP = 0.4  # seconds of a trial before its first metrics that count

@@ -185,7 +185,7 @@ class UpdateRule(Contract):
 
 @dataclass(frozen=True)
 class ReplaySampler(Contract):
-    """One file of `training/replay_buffer/samplers/`, or a module of the user's: which transitions are drawn."""
+    """One file of `experience/replay_buffer/samplers/`, or a module of the user's: which transitions are drawn."""
 
     FORMS: ClassVar[dict[str, str]] = {"Sampler": "a class `Sampler(cells, options)`"}
 

@@ -265,7 +265,7 @@ class Replay:
     """Experience that is drawn from again and again: options of the algorithms that learn from replay (`dqn`)."""
 
     kind: str = "prioritized"
-    """How transitions are drawn: a file in training/replay_buffer/samplers/ (`uniform`, `prioritized`)."""
+    """How transitions are drawn: a file in experience/replay_buffer/samplers/ (`uniform`, `prioritized`)."""
     capacity: int = 100_000
     """Transitions kept, of all actors together."""
     place: str = ""

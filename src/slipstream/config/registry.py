@@ -47,7 +47,7 @@ KINDS = {  # by the option that chooses one
     "algorithm": Kind("algorithms", "algorithms", "slipstream.algos", Algorithm, "myalgo.py"),
     "update": Kind("rules", "update rules", "slipstream.rules", UpdateRule, "myrule.py"),
     "replay.kind": Kind(
-        "samplers", "samplers of replay", "slipstream.training.replay_buffer.samplers", ReplaySampler, "mysampler.py"
+        "samplers", "samplers of replay", "slipstream.experience.replay_buffer.samplers", ReplaySampler, "mysampler.py"
     ),
     "compress": Kind("compressions", "compressions", "slipstream.rules.compression", Compression, "mycompression.py"),
 }

@@ -20,10 +20,10 @@ import numpy as np
 from gymnasium.vector import AutoresetMode
 from numpy.typing import NDArray
 
-from slipstream.envs.copies import Copies
+from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.spaces import observations
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import find
-from slipstream.envs.spaces import observations
-from slipstream.envs.vector_env import Native
 from slipstream.errors import ConfigError, nearest
 from slipstream.rollout import Step
 

@@ -11,11 +11,11 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config import arguments
-from slipstream.envs.goals import has_goals
-from slipstream.envs.hierarchy import Levels, TwoLevels
+from slipstream.envs.core.goals import has_goals
+from slipstream.envs.core.spaces import Actions, Observations, actions, is_text, observations
 from slipstream.envs.multi_agent.policy_mapping import Part
 from slipstream.envs.multi_agent.rows import Agents, Seen
-from slipstream.envs.spaces import Actions, Observations, actions, is_text, observations
+from slipstream.envs.wrappers.hierarchy import Levels, TwoLevels
 from slipstream.nets.distributions import Head
 
 Space = spaces.Space[Any]

@@ -17,7 +17,7 @@ from typing import Any
 import gymnasium as gym
 
 from slipstream.config.registry import import_file
-from slipstream.envs import instances
+from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, nearest
 
 INDEX = "env_index"

@@ -15,14 +15,16 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 
-import slipstream.envs.bit_flipping
-import slipstream.envs.catch
-import slipstream.envs.deep_sea
-import slipstream.envs.hidden_cartpole
-import slipstream.envs.varied_cartpole  # noqa: F401  (registers our environments)
-from slipstream.envs import ant_falls, families, minigrid_views, pybullet_output, registrations, robot_joints
-from slipstream.envs.copies import Copies, old_api
-from slipstream.envs.vector_env import Native
+import slipstream.envs.builtin.bit_flipping
+import slipstream.envs.builtin.catch
+import slipstream.envs.builtin.deep_sea
+import slipstream.envs.builtin.hidden_cartpole
+import slipstream.envs.builtin.varied_cartpole  # noqa: F401  (registers our environments)
+from slipstream.envs import families
+from slipstream.envs.core import registrations
+from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.sync_vector import Copies, old_api
+from slipstream.envs.wrappers import ant_falls, minigrid_views, pybullet_output, robot_joints
 from slipstream.errors import ConfigError, nearest
 
 EXTRAS = {

@@ -10,14 +10,16 @@ from typing import Any, cast
 import gymnasium
 import numpy as np
 
-from slipstream.envs import atari, envpool_envs, factories, gym, hierarchy, instances, traffic
+from slipstream.envs import atari, envpool, factories, gym, traffic
 from slipstream.envs.board_games import rows as boards
-from slipstream.envs.copies import Copies
+from slipstream.envs.core import instances
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.factories import Distinct, Named
 from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
 from slipstream.envs.multi_agent import rows as agents
-from slipstream.envs.time_limit import Shortened
 from slipstream.envs.traffic import scenes
+from slipstream.envs.wrappers import hierarchy
+from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
 
@@ -228,7 +230,7 @@ def _render_atari(r: Request, mode: str) -> Rendered:
 
 
 def _render_envpool(r: Request, mode: str) -> Rendered:
-    name = r.name.removeprefix(envpool_envs.PREFIX)
+    name = r.name.removeprefix(envpool.PREFIX)
     try:
         gym.find(name)
     except ConfigError:
@@ -247,7 +249,7 @@ FAMILIES = (  # the first that owns a name makes it
     ),
     Family("atari", atari.owns, gym.find, _plain(atari.make), _render_atari),
     Family("board game", boards.owns, boards.load, _plain(boards.make), _render_board),
-    Family("envpool", envpool_envs.owns, envpool_envs.load, _plain(envpool_envs.make), _render_envpool),
+    Family("envpool", envpool.owns, envpool.load, _plain(envpool.make), _render_envpool),
     Family(
         "pettingzoo", agents.owns, pettingzoo_envs.find, _pettingzoo,
         lambda r, mode: _with_render_mode(_pettingzoo, r, mode),

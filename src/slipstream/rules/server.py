@@ -1,4 +1,4 @@
-"""Rule `server`: one process owns the weights (training/parameter_server.py); workers send it gradients, compressed
+"""Rule `server`: one process owns the weights (training/workers/parameter_server.py); workers send it gradients, compressed
 if asked.
 
 A worker goes on while one of its gradients is on the way, as in Downpour SGD (Dean et al. 2012), and waits at two. With

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
-from slipstream.training.hooks import Hooks, Progress
-from slipstream.training.session import Result, Session
+from slipstream.training.callbacks import Hooks, Progress
+from slipstream.training.session.session import Result, Session
 from slipstream.training.train import Hook, begin, finish
 
 if TYPE_CHECKING:
-    from slipstream.training.policy import Policy
+    from slipstream.training.trained.policy import Policy
 
 
 def start(
@@ -152,7 +152,7 @@ class LiveRun:
         """The policy as it is now; after the end, that of the last checkpoint."""
         if self.running:
             return self._progress.policy()
-        from slipstream.training.policy import load
+        from slipstream.training.trained.policy import load
 
         return load(self if self._result is None else self._result)
 

@@ -31,12 +31,12 @@ from slipstream.config.search_ranges import changeable
 from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import checkpoint
-from slipstream.training.environment import indices
-from slipstream.training.given import write_given
-from slipstream.training.hooks import Hooks, Progress
-from slipstream.training.run_lock import claim, note_sigterm_handler
-from slipstream.training.session import Result, Session
-from slipstream.training.stop_signals import stop_signals
+from slipstream.store.run_lock import claim, note_sigterm_handler
+from slipstream.training.assembly.environment import indices
+from slipstream.training.assembly.user_objects import write_given
+from slipstream.training.callbacks import Hooks, Progress
+from slipstream.training.session.session import Result, Session
+from slipstream.training.session.stop_signals import stop_signals
 from slipstream.training.train import finish, go_on
 from slipstream.watch import terminal
 from slipstream.watch.warnings import Warnings

@@ -14,15 +14,15 @@ from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import differences, load_config, run_from_dict, save_config
 from slipstream.config.run import Given, Run
 from slipstream.config.values import KWARGS, nested
-from slipstream.envs import instances
+from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.configure import chosen, configure, request_of
-from slipstream.training.given import given_again, separated, with_arguments, write_given
-from slipstream.training.hooks import Hooks
-from slipstream.training.launcher import Launcher, reclaim
-from slipstream.training.run_directory import discard, make_directory
-from slipstream.training.session import Result, Session
+from slipstream.training.assembly.user_objects import given_again, separated, with_arguments, write_given
+from slipstream.training.callbacks import Hooks
+from slipstream.training.processes.launcher import Launcher, reclaim
+from slipstream.training.session.configure import chosen, configure, request_of
+from slipstream.training.session.run_directory import discard, make_directory
+from slipstream.training.session.session import Result, Session
 from slipstream.watch import notify as notifying
 
 if TYPE_CHECKING:
@@ -226,7 +226,7 @@ def _spread(run: Run) -> Run:
 
 def _auto(run: Run, given: Given) -> Run:
     """The run with as many workers as are fastest here; each count is tried for a moment."""
-    from slipstream.training.worker_count import best_workers
+    from slipstream.training.session.worker_count import best_workers
 
     def measure(workers: int, seconds: float) -> float:
         with tempfile.TemporaryDirectory() as place:

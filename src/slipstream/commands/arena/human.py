@@ -12,7 +12,7 @@ from slipstream.envs.board_games import rows
 from slipstream.envs.board_games.positions import Game, Position
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
-from slipstream.training.policy import Policy, load
+from slipstream.training.trained.policy import Policy, load
 
 MOST_HINTS = 10  # moves the policy likes best that are shown
 

@@ -19,8 +19,8 @@ from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, p
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.store.checkpoint import is_policy
-from slipstream.training import factory
-from slipstream.training.policy import Policy, load
+from slipstream.training.assembly import factory
+from slipstream.training.trained.policy import Policy, load
 
 Array = NDArray[Any]
 Seed = int | np.random.SeedSequence

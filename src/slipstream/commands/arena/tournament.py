@@ -17,7 +17,7 @@ from slipstream.config.machine import one_thread
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import Player, is_program
 from slipstream.errors import ConfigError
-from slipstream.training.policy import Policy
+from slipstream.training.trained.policy import Policy
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from slipstream.errors import ConfigError, RunFailed, unknown
 if TYPE_CHECKING:
     from slipstream.commands.export.standalone import Standalone
     from slipstream.config.run import Given
-    from slipstream.training.policy import Policy
+    from slipstream.training.trained.policy import Policy
 
 KINDS = ("onnx", "torchscript", "torch.export", "numpy")
 OBSERVATIONS = 1000  # that the file is proved with
@@ -84,7 +84,7 @@ def export(
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
     from slipstream.commands.export import formats
-    from slipstream.training.policy import beside, load
+    from slipstream.training.trained.policy import beside, load
 
     kind = formats.check(format)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)

@@ -22,11 +22,11 @@ from torch.torch_version import TorchVersion
 from slipstream.commands.export.standalone import Standalone
 from slipstream.config import telemetry
 from slipstream.errors import ConfigError
+from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.torsos import MLP
-from slipstream.training.normalizer import CLIP
 
 Array = NDArray[Any]
 Arrays = Sequence[Array]

@@ -14,13 +14,13 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from slipstream.envs.spaces import Affine, Observations, bounded, decoded, is_image, is_picture, leaves, width
+from slipstream.envs.core.spaces import Affine, Observations, bounded, decoded, is_image, is_picture, leaves, width
+from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
-from slipstream.training import factory
-from slipstream.training.normalizer import CLIP
-from slipstream.training.policy import Policy
+from slipstream.training.assembly import factory
+from slipstream.training.trained.policy import Policy
 
 Array = NDArray[Any]
 

@@ -13,12 +13,12 @@ from numpy.typing import NDArray
 
 from slipstream.commands.export.standalone import Standalone, affines, apart
 from slipstream.config.run import Given
-from slipstream.envs.spaces import decoded, nested
+from slipstream.envs.core.spaces import decoded, nested
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
-from slipstream.training import factory
-from slipstream.training.policy import Policy, opened
+from slipstream.training.assembly import factory
+from slipstream.training.trained.policy import Policy, opened
 
 Array = NDArray[Any]
 COPIES = 4

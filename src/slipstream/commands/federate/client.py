@@ -20,7 +20,7 @@ from slipstream.commands.federate.flower import (
 )
 from slipstream.commands.federate.settings import read, yaml_value
 from slipstream.config.run import Given, Run
-from slipstream.training.given import Maker, given_now
+from slipstream.training.assembly.user_objects import Maker, given_now
 
 OPTIMIZER = "slipstream-optimizer"  # what a device keeps of its last round, in its own state
 

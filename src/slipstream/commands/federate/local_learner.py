@@ -22,10 +22,10 @@ from slipstream.config.run import Given, Run
 from slipstream.errors import ConfigError
 from slipstream.store.layout import Header
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training import factory, store_contents
-from slipstream.training.evaluation import Policy, measure
-from slipstream.training.worker import Worker
-from slipstream.training.worker_context import WorkerContext
+from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.trained.evaluation import Policy, measure
+from slipstream.training.workers.worker import Worker
 
 Arrays = dict[str, NDArray[Any]]
 

@@ -31,8 +31,8 @@ from slipstream.config.run import Given, Run
 from slipstream.errors import RunFailed
 from slipstream.store import checkpoint
 from slipstream.store.layout import Header, checksum
-from slipstream.training.given import Maker, given_now, write_given
-from slipstream.training.run_directory import make_directory
+from slipstream.training.assembly.user_objects import Maker, given_now, write_given
+from slipstream.training.session.run_directory import make_directory
 from slipstream.watch.log import Log
 from slipstream.watch.writer import Writer
 

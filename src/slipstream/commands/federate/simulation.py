@@ -14,9 +14,9 @@ from slipstream.config.machine import usable_cores
 from slipstream.config.run import Given, Run
 from slipstream.config.values import flat, nested
 from slipstream.errors import RunFailed, SlipstreamError
-from slipstream.training.configure import configure, request_of, uses_preset
-from slipstream.training.given import write_given
-from slipstream.training.run_directory import make_directory
+from slipstream.training.assembly.user_objects import write_given
+from slipstream.training.session.configure import configure, request_of, uses_preset
+from slipstream.training.session.run_directory import make_directory
 
 
 @dataclass(frozen=True)

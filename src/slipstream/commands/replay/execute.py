@@ -29,17 +29,17 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Given, Run
 from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, shell_word
+from slipstream.experience.replay_buffer.buffer import apart, refill
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Slot, checksum
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Kind, piecewise, plain, source_of
-from slipstream.training import factory, store_contents
-from slipstream.training.environment import description_of
-from slipstream.training.given import given_again, remembered, with_arguments
-from slipstream.training.replay_buffer.buffer import apart, refill
-from slipstream.training.worker_process import state_of
+from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly.environment import description_of
+from slipstream.training.assembly.user_objects import given_again, remembered, with_arguments
+from slipstream.training.workers.lifecycle import state_of
 
 EVERY = 100  # versions between checksums in the record (`Store.note`)
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"

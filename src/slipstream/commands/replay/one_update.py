@@ -19,11 +19,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
+from slipstream.experience.collector import Collector
 from slipstream.store.contribution import Contribution
 from slipstream.store.recording import Kind, plain
-from slipstream.training.actor import Actor
-from slipstream.training.collector import Collector
-from slipstream.training.worker import Worker
+from slipstream.training.workers.actor import Actor
+from slipstream.training.workers.worker import Worker
 
 Array = NDArray[Any]
 

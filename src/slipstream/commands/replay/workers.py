@@ -18,20 +18,20 @@ import torch
 
 from slipstream.config.run import Given, Run
 from slipstream.errors import ConfigError
+from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
+from slipstream.experience.rollout_queue import RolloutQueue
 from slipstream.rollout import Rollout, Source
 from slipstream.store import checkpoint
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import ROW
 from slipstream.store.parameters import Store
-from slipstream.training import factory
-from slipstream.training.actor import Actor
-from slipstream.training.gradients import Gradients
-from slipstream.training.learner import Learner
-from slipstream.training.replay_buffer.batches import Inserter, ReplayBatches
-from slipstream.training.rollout_queue import RolloutQueue
-from slipstream.training.worker import Worker
-from slipstream.training.worker_context import WorkerContext
-from slipstream.training.worker_process import restore
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.actor import Actor
+from slipstream.training.workers.gradients import Gradients
+from slipstream.training.workers.learner import Learner
+from slipstream.training.workers.lifecycle import restore
+from slipstream.training.workers.worker import Worker
 
 Look = Callable[[Any, Callable[[], Any]], Any]  # what is done around the call of a worker that is looked at
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import ask
-from slipstream.training.run_lock import handles_sigterm, trainer
+from slipstream.store.run_lock import handles_sigterm, trainer
 
 
 def _required(directory: Path) -> int:

@@ -17,7 +17,7 @@ from slipstream.commands.report.page import Content, e, number, part
 from slipstream.commands.report.run_files import is_run, log_end, state_of
 from slipstream.config.files import read_config
 from slipstream.errors import ConfigError
-from slipstream.training.run_lock import trainer
+from slipstream.store.run_lock import trainer
 
 DEPTH = 3  # directories below the root in which runs are looked for: comparisons have theirs in one of their own
 MOST = 200

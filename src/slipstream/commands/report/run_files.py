@@ -20,7 +20,7 @@ from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, flat, nested
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
-from slipstream.training.run_lock import trainer
+from slipstream.store.run_lock import trainer
 
 LOG_END = 2**18  # bytes of the log that are read
 PLAIN = ("env", "algorithm", "update")  # their values say what they are

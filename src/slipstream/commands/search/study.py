@@ -22,8 +22,8 @@ from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
 from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, SlipstreamError
-from slipstream.training.hooks import Progress
-from slipstream.training.session import Result
+from slipstream.training.callbacks import Progress
+from slipstream.training.session.session import Result
 from slipstream.training.train import train
 from slipstream.watch.warnings import Warnings
 

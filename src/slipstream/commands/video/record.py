@@ -17,12 +17,12 @@ from numpy.typing import NDArray
 from slipstream.commands.video import encoder, render
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import one_thread
-from slipstream.envs.copies import Copies
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
-from slipstream.training.policy import Policy, beside, load
-from slipstream.training.seeding import Role, seeds
-from slipstream.training.stop_signals import stop_signals
+from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.trained.policy import Policy, beside, load
 
 Array = NDArray[Any]
 

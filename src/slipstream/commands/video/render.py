@@ -11,8 +11,8 @@ from numpy.typing import NDArray
 from slipstream.envs import gym, registry
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
-from slipstream.training.environment import fit, request
-from slipstream.training.policy import Policy
+from slipstream.training.assembly.environment import fit, request
+from slipstream.training.trained.policy import Policy
 
 Array = NDArray[Any]
 

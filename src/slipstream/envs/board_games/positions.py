@@ -19,7 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.machine import installed
-from slipstream.envs.spaces import actions, observations
+from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, nearest
 
 Array = NDArray[Any]

@@ -13,8 +13,8 @@ from typing import Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.envs import snapshot
 from slipstream.envs.board_games.positions import TWINS, Game, Position, check, load_spiel, load_zoo
+from slipstream.envs.core import snapshot
 from slipstream.errors import ConfigError
 from slipstream.rollout import Step
 

@@ -16,11 +16,11 @@ import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.envs import infos
-from slipstream.envs.copies import ALONE, HISTORY, build_all, close, mend, opened, reopen
+from slipstream.envs.core import infos
+from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, mend, opened, reopen
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
-from slipstream.envs.spaces import actions, observations
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Step
 

@@ -15,7 +15,7 @@ import numpy as np
 from gymnasium.utils import seeding
 from numpy.typing import NDArray
 
-from slipstream.envs import snapshot
+from slipstream.envs.core import snapshot
 from slipstream.envs.multi_agent import pettingzoo_envs, rows
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.rollout import Step

@@ -12,10 +12,10 @@ from typing import Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.experience.replay_buffer.buffer import HEAD, STEPS, TURNS, open_replay
+from slipstream.experience.replay_buffer.flags import WAITS
 from slipstream.store.layout import LINE, Layout
 from slipstream.store.parameters import Store
-from slipstream.training.replay_buffer.buffer import HEAD, STEPS, TURNS, open_replay
-from slipstream.training.replay_buffer.flags import WAITS
 
 Array = NDArray[Any]
 

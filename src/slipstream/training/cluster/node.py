@@ -22,7 +22,7 @@ from slipstream.store.parameters import Store
 from slipstream.store.wakeup import Bell
 from slipstream.training.cluster.mirror import Copy, Down, Up
 from slipstream.training.cluster.replicas import Changes
-from slipstream.training.process_pool import Ended, ProcessPool
+from slipstream.training.processes.process_pool import Ended, ProcessPool
 
 OFTEN = 0.5  # seconds between looks at what workers print and at numbers that have names
 

@@ -16,8 +16,8 @@ from slipstream.store.parameters import Store
 from slipstream.training.cluster.connection import cores
 from slipstream.training.cluster.mirror import Source
 from slipstream.training.cluster.node import Node, Reply, versions
-from slipstream.training.launcher import Launcher, leave_error
-from slipstream.training.process_pool import Ended, ProcessPool
+from slipstream.training.processes.launcher import Launcher, leave_error
+from slipstream.training.processes.process_pool import Ended, ProcessPool
 
 WAIT = 0.05  # seconds until a node answers that has nothing to say: each exchange costs both sides some milliseconds
 SETTLE = 0.005  # seconds for what a node has sent to be taken up

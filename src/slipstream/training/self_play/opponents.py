@@ -16,16 +16,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.run import Given, Run
+from slipstream.config.seeding import Role, seeds
 from slipstream.envs.board_games.positions import Position
 from slipstream.envs.board_games.programs import program
 from slipstream.envs.board_games.rows import Boards
-from slipstream.envs.snapshot import generator_from, generator_state
+from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.store import checkpoint
-from slipstream.training import factory
-from slipstream.training.seeding import Role, seeds
+from slipstream.training.assembly import factory
 from slipstream.training.self_play.pool import WINDOW, files, interval, score_of
 
 Array = NDArray[Any]

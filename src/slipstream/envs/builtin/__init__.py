@@ -1,0 +1,1 @@
+"""Slipstream's own small test environments."""

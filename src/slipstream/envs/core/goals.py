@@ -1,0 +1,282 @@
+"""Goal-conditioned environments: the achieved and the desired goal in an observation, and the reward for a pair."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, cast
+
+import numpy as np
+from gymnasium import spaces
+from numpy.typing import NDArray
+
+from slipstream.envs.core.infos import KeptInfo, numeric
+from slipstream.envs.core.spaces import Observations, decoded, is_picture, leaves, nested, width
+from slipstream.errors import ConfigError
+
+Array = NDArray[Any]
+GoalFunction = Callable[[Any, Any, Any], Any]
+REACHED, WANTED = "achieved_goal", "desired_goal"
+IN_MAZES = 0.45  # distance at which a goal of gymnasium-robotics' mazes is reached
+CHECKED_CALLS, CHECKED_ROWS = 4, 8  # of a function on batches that are compared with single calls
+INFO_STEPS = 20  # in which the entries of `info` are collected
+
+
+class Batched:
+    """`compute_reward` or `compute_terminated` for a batch: in one call where that gives what single calls give."""
+
+    def __init__(self, function: GoalFunction) -> None:
+        self.function, self.vectorized, self.checks = function, True, CHECKED_CALLS
+
+    def __call__(self, n: int, *batch: Any) -> Array:
+        """The `n` results; raises what the function raises for a single step."""
+        if self.vectorized:
+            with suppress(Exception):  # whatever it makes of arrays with one dimension more
+                found = np.asarray(self.function(*batch), np.float32)
+                if found.shape == (n,) and self._agrees(found, batch):
+                    return found
+            self.vectorized = False
+        return self._singly(n, batch)
+
+    def _singly(self, n: int, batch: Any) -> Array:
+        return np.array([np.asarray(self.function(*_row(batch, i))).item() for i in range(n)], np.float32)
+
+    def _agrees(self, found: Array, batch: Any) -> bool:
+        """A norm over the whole batch plus a cost for each step has the right shape too."""
+        if not self.checks or len(found) < 2:
+            return True
+        self.checks -= 1
+        try:
+            single = self._singly(min(len(found), CHECKED_ROWS), batch)
+        except Exception:  # it takes batches only
+            return True
+        return bool(np.allclose(found[: len(single)], single, rtol=1e-4, atol=1e-6))
+
+
+def _row(batch: Any, i: Any) -> Any:
+    if isinstance(batch, dict):
+        return {key: _row(value, i) for key, value in batch.items()}
+    return tuple(_row(value, i) for value in batch) if isinstance(batch, tuple) else batch[i]
+
+
+class Goals:
+    """Reads and replaces the goals in encoded observations `[..., width]`, and asks the environment for rewards.
+
+    A goal is a row of floats; where it has images that stay apart, a row of bytes: its floats, then its images.
+    """
+
+    def __init__(
+        self, encoder: Observations, reward: GoalFunction, terminated: GoalFunction | None = None,
+        kept: KeptInfo | None = None,
+    ) -> None:  # fmt: skip
+        """`encoder`: of a Dict. `kept`: the entries of `info` that are stored with each step."""
+        self.encoder, self.parts, self.kept = encoder, places(encoder), kept
+        self.reward, self.terminated = Batched(reward), None if terminated is None else Batched(terminated)
+        self.spaces = cast(spaces.Dict, encoder.space).spaces
+        self.images = encoder.parts is not None and any(map(is_picture, leaves(self.spaces[REACHED])))
+        self.columns: dict[str, Any] = self.parts
+        if self.images:
+            self.columns = {name: encoder.bytes_of(name) for name in (REACHED, WANTED)}
+
+    def _view(self, seen: Array) -> Array:
+        return seen if self.images else self.encoder.numbers(seen)
+
+    def reached(self, seen: Array) -> Array:
+        """The achieved goals of observations `[N, width]`."""
+        return np.asarray(self._view(seen)[..., self.columns[REACHED]])
+
+    def wanted(self, seen: Array) -> Array:
+        """The desired goals of observations `[N, width]`."""
+        return np.asarray(self._view(seen)[..., self.columns[WANTED]])
+
+    def want(self, seen: Array, rows: Array, goals: Array) -> None:
+        """Put other desired goals into some rows of observations."""
+        self._view(seen)[rows[:, None] if self.images else rows, self.columns[WANTED]] = goals
+
+    def _as_observed(self, name: str, goals: Array) -> Any:
+        """Goals `[N, *]` as the environment gives them: a Discrete one as its number, an image as an image."""
+        space, each = self.spaces[name], leaves(self.spaces[name])
+        apart = [self.images and is_picture(leaf) for leaf in each]
+        byte = 4 * sum(width(leaf) for leaf, image in zip(each, apart, strict=True) if not image)
+        numbers = np.ascontiguousarray(goals[:, :byte]).view(np.float32) if self.images else goals
+        number, values = 0, []
+        for leaf, image in zip(each, apart, strict=True):
+            size = width(leaf)
+            if image:
+                values.append(goals[:, byte : byte + size].reshape(-1, *(leaf.shape or ())))
+                byte += size
+            else:
+                value = next(decoded(leaf, numbers[:, number : number + size]))
+                values.append(value if np.dtype(leaf.dtype).kind == "f" else value.astype(leaf.dtype))
+                number += size
+        return nested(space, iter(values))
+
+    def _ask(self, function: Batched, reached: Array, wanted: Array, info: Array | None) -> Array:
+        goals = self._as_observed(REACHED, reached), self._as_observed(WANTED, wanted)
+        if self.kept is None:
+            return function(len(reached), *goals, {})
+        found = np.zeros(len(reached), np.float32)
+        for rows, entries in self.kept.batches(np.zeros((len(reached), self.kept.width)) if info is None else info):
+            found[rows] = function(len(rows), *_row(goals, rows), entries)
+        return found
+
+    def rewards(self, reached: Array, wanted: Array, info: Array | None = None) -> Array:
+        """Rewards `[N]` of steps with these achieved and desired goals, and their kept `info` (default: zeros).
+
+        Raises:
+            ConfigError: the environment's `compute_reward` raised.
+        """
+        try:
+            return self._ask(self.reward, reached, wanted, info)
+        except Exception as e:
+            raise ConfigError(
+                f"hindsight: compute_reward(achieved_goal, desired_goal, info) of the environment does not say "
+                f"what another goal would have been worth: {type(e).__name__}: {e}. Without hindsight it is not asked"
+            ) from e
+
+    def ends(self, reached: Array, wanted: Array, info: Array | None = None) -> Array | None:
+        """Whether these steps `[N]` terminate their episodes; None where the environment does not say."""
+        return None if self.terminated is None else self._ask(self.terminated, reached, wanted, info).astype(bool)
+
+
+def places(encoder: Observations) -> dict[str, slice]:
+    """Where each part of a Dict is in its encoded observations, pictures left out."""
+    found, at, space = {}, 0, cast(spaces.Dict, encoder.space)
+    for name, part in space.spaces.items():
+        size = sum(width(leaf) for leaf in leaves(part) if encoder.parts is None or not is_picture(leaf))
+        found[name] = slice(at, at + size)
+        at += size
+    return found
+
+
+def has_goals(env: Any) -> bool:
+    """Whether the observations of a batch of environments, or of a description, have both goals."""
+    space = getattr(getattr(env, "encoder", None), "space", None)
+    return isinstance(space, spaces.Dict) and {REACHED, WANTED} <= set(space.spaces)
+
+
+def places_of_goals(env: Any) -> tuple[slice, slice] | None:
+    """Where the achieved and the desired goal are in an observation; None unless both are there, of one size."""
+    if not has_goals(env):
+        return None
+    reached, wanted = (places(env.encoder)[name] for name in (REACHED, WANTED))
+    return (reached, wanted) if reached.stop - reached.start == wanted.stop - wanted.start else None
+
+
+def goals_of(env: Any) -> Goals | None:
+    """The goals of a batch of environments; None where it has none. Raises as `goals_in`."""
+    copies = getattr(env, "envs", None)
+    return goals_in(env.encoder, copies[0], env.kept_info) if copies and has_goals(env) else None
+
+
+def outermost(env: Any, name: str) -> GoalFunction | None:
+    """The method of the outermost wrapper that has it, or of the environment itself."""
+    while env is not None:
+        if callable(found := getattr(env, name, None)):
+            return cast(GoalFunction, found)
+        env = vars(env).get("env")
+    return None
+
+
+def goals_in(encoder: Observations, env: Any, kept: KeptInfo | None = None) -> Goals:
+    """The goals in observations encoded so, with the rewards of one environment.
+
+    Raises:
+        ConfigError: it has no `compute_reward`, or its two goals are of different sizes.
+    """
+    reward = outermost(env, "compute_reward")
+    if reward is None:
+        raise ConfigError(
+            "hindsight: the environment has goals but no compute_reward(achieved_goal, desired_goal, info), "
+            "which says what other goals would have been worth; go without hindsight"
+        )
+    reached, wanted = (cast(spaces.Dict, encoder.space)[name] for name in (REACHED, WANTED))
+    if width(reached) != width(wanted):
+        raise ConfigError(f"hindsight: {REACHED} is {reached}, so it cannot replace {WANTED}, which is {wanted}")
+    return Goals(encoder, reward, terminated_of(env), kept)
+
+
+def terminated_of(env: Any) -> GoalFunction | None:
+    """The environment's `compute_terminated`, if it has one.
+
+    That of gymnasium-robotics' mazes takes one place at a time, which is most of a learner's time where two levels
+    learn with hindsight; so here is the same for many.
+    """
+    theirs = outermost(env, "compute_terminated")
+    if getattr(theirs, "__module__", "").startswith("gymnasium_robotics.envs.maze."):
+        maze = env.unwrapped
+        return lambda reached, wanted, info: (
+            (np.linalg.norm(reached - wanted, axis=-1) <= IN_MAZES) & (not maze.continuing_task)
+        )
+    return theirs
+
+
+class _Watched(dict[str, Any]):
+    """An `info` that notes whether it is looked at, and which entries."""
+
+    def __init__(self, info: dict[str, Any], read: set[Any]) -> None:
+        super().__init__(info)
+        self.read = read
+
+    def __getitem__(self, key: str) -> Any:
+        self.read.add(key)
+        return super().__getitem__(key)
+
+    def get(self, key: str, default: Any = None) -> Any:
+        return self[key] if key in self else default  # noqa: SIM401
+
+    def __contains__(self, key: object) -> bool:
+        self.read.add(key)
+        return super().__contains__(key)
+
+    def __len__(self) -> int:
+        self.read.add(None)
+        return super().__len__()
+
+    def __iter__(self) -> Any:
+        self.read.add(None)
+        return super().__iter__()
+
+    def items(self) -> Any:
+        self.read.add(None)
+        return super().items()
+
+    def values(self) -> Any:
+        self.read.add(None)
+        return super().values()
+
+
+def info_needed(env: Any) -> dict[str, tuple[int, ...]]:
+    """The shapes of the numeric entries of `info`, if `compute_reward` or `compute_terminated` looks at it.
+
+    The environment is reset, and stepped only if one does.
+
+    Raises:
+        ConfigError: one reads an entry that is not numeric.
+    """
+    read: set[Any] = set()
+
+    def ask(obs: Any, info: dict[str, Any]) -> None:
+        for function in filter(None, (outermost(env, "compute_reward"), outermost(env, "compute_terminated"))):
+            for goal in (obs[WANTED], obs[REACHED]):
+                with suppress(Exception):  # an entry that is missing has been noted
+                    function(obs[REACHED], goal, _Watched(info, read))
+
+    ask(env.reset(seed=0)[0], {})
+    seen: dict[str, Any] = {}
+    env.action_space.seed(0)
+    for _ in range(INFO_STEPS if read else 0):
+        obs, _, terminated, truncated, info = env.step(env.action_space.sample())
+        ask(obs, info)
+        seen |= info
+        if terminated or truncated:
+            env.reset()
+    for key in sorted(read & set(seen)):
+        if not numeric(seen[key]):
+            raise ConfigError(
+                f"hindsight: compute_reward reads info[{key!r}], a {type(seen[key]).__name__}; the replay buffer keeps "
+                "only numbers and arrays of numbers from info"
+            )
+    shapes = dict.fromkeys(sorted(key for key in read if isinstance(key, str)), ())
+    small = {key: np.shape(v) for key, v in seen.items() if numeric(v) and (key in read or np.size(v) <= 16)}
+    return {**shapes, **small}

@@ -1,0 +1,187 @@
+"""What environments say besides observation and reward: numbers, success, which actions are allowed."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+from numpy.typing import NDArray
+
+from slipstream.envs.core.spaces import leaves, width
+from slipstream.errors import ConfigError
+from slipstream.nets.distributions import Head
+
+Array = NDArray[Any]
+Sums = dict[str, tuple[float, float]]
+NUMBERS = (int, float, np.number, np.bool_)  # bool is an int
+SUCCESS = ("is_success", "success")
+MASK = "action_mask"
+LEFT_OUT = ("TimeLimit.truncated", MASK)
+
+
+class Infos:
+    """The numbers of one step of all copies: their sums by name, and whether each copy has succeeded."""
+
+    def __init__(self, copies: int) -> None:
+        self.copies = copies
+        self.sums: dict[str, list[float]] = {}
+        self.success: Array | None = None
+
+    def add(self, copy: int, info: dict[str, Any]) -> None:
+        """What one copy says."""
+        for name, value in info.items():
+            if isinstance(value, np.ndarray) and value.size == 1:
+                value = value.item()
+            if isinstance(value, NUMBERS):
+                self._add(name, float(value), 1.0)
+                if name in SUCCESS:
+                    self._succeeded(np.array([copy]), np.float32(value))
+
+    def add_batch(self, info: dict[str, Any], rows: Array) -> None:
+        """What a vector form says of those of its copies that are `rows`."""
+        for name, value in info.items():
+            if not isinstance(value, np.ndarray) or value.shape != (self.copies,) or value.dtype.kind not in "biuf":
+                continue
+            if name.startswith("_"):  # says of which copies another one is
+                continue
+            there = np.flatnonzero(rows & info.get(f"_{name}", True))
+            if len(there):
+                self._add(name, float(value[there].sum()), len(there))
+                if name in SUCCESS:
+                    self._succeeded(there, value[there])
+
+    def _add(self, name: str, value: float, count: float) -> None:
+        if math.isfinite(value) and name not in LEFT_OUT:
+            known = self.sums.setdefault(name, [0.0, 0.0])
+            known[0] += value
+            known[1] += count
+
+    def _succeeded(self, rows: Array, value: Any) -> None:
+        if self.success is None:
+            self.success = np.full(self.copies, np.nan, np.float32)
+        self.success[rows] = value
+
+    def take(self) -> dict[str, Any]:
+        """`info` and `success` of the step, as `Step` has them; nothing is left for the next."""
+        if not self.sums:
+            return {}
+        sums: Sums = {name: (total, count) for name, (total, count) in self.sums.items()}
+        found = {"info": sums, "success": self.success}
+        self.sums, self.success = {}, None
+        return found
+
+
+def numeric(value: Any) -> bool:
+    """Whether a value is a number or an array of numbers."""
+    try:
+        return np.asarray(value).dtype.kind in "biuf"
+    except ValueError:  # lists of unequal lengths
+        return False
+
+
+class KeptInfo:
+    """Entries of each step's `info` as a row of floats, for `compute_reward`. One that is absent is NaN."""
+
+    def __init__(self, shapes: dict[str, tuple[int, ...]], copies: int) -> None:
+        self.shapes = shapes
+        ends = np.cumsum([0, *(math.prod(shape) for shape in shapes.values())]).tolist()
+        self.places = {key: slice(a, b) for key, a, b in zip(shapes, ends, ends[1:], strict=False)}
+        self.width: int = ends[-1]
+        self.rows = np.zeros((copies, self.width), np.float32)
+
+    def put(self, copy: int, info: dict[str, Any]) -> None:
+        """Keep what one environment has just returned."""
+        for key, place in self.places.items():
+            self.rows[copy, place] = np.ravel(info.get(key, np.nan))
+
+    def batches(self, rows: Array) -> Iterator[tuple[Array, dict[str, Array]]]:
+        """Indices of the `rows` that have the same entries, and their `info` as one dictionary of arrays."""
+        absent = np.isnan(rows[:, [place.start for place in self.places.values()]])
+        for pattern in np.unique(absent, axis=0) if absent.any() else absent[:1]:
+            at = np.flatnonzero((absent == pattern).all(1))
+            there = (key for key, gone in zip(self.places, pattern, strict=True) if not gone)
+            yield at, {key: rows[at, self.places[key]].reshape(len(at), *self.shapes[key]) for key in there}
+
+
+def paid(reward: Any) -> float:
+    """A reward as a number; environments give arrays of one, too.
+
+    Raises:
+        ConfigError: it is several.
+    """
+    if isinstance(reward, float):
+        return reward
+    if not numeric(reward):
+        raise ConfigError(f"env: a reward is one number, this one is {reward!r}")
+    value = np.asarray(reward, np.float64)
+    if value.size != 1:
+        raise ConfigError(
+            f"env: a reward is one number, this one has shape {value.shape}; add its parts up in a wrapper"
+        )
+    return float(value.item())
+
+
+def asks(env: Any) -> Callable[[], Any] | None:
+    """The environment's method `action_masks`, where it has one (the habit of sb3-contrib)."""
+    try:
+        found = env.get_wrapper_attr("action_masks")
+    except AttributeError:
+        return None
+    return found if callable(found) else None
+
+
+def masked(space: spaces.Space[Any], head: Head) -> bool:
+    """Whether observations bring a mask of the actions along, under `action_mask` (the habit of RLlib)."""
+    return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
+
+
+def _flat(mask: Any, space: spaces.Space[Any], lead: tuple[int, ...]) -> Array:
+    """A mask in the form that `space.sample(mask)` takes, or as one array, as `[*lead, choices]`."""
+    if isinstance(space, spaces.Box):
+        return np.ones((*lead, 0), bool)
+    if mask is None:
+        sizes = (2 * width(s) if isinstance(s, spaces.MultiBinary) else width(s) for s in leaves(space) if _chosen(s))
+        return np.ones((*lead, sum(sizes)), bool)
+    if isinstance(space, spaces.Dict) and isinstance(mask, dict):
+        return np.concatenate([_flat(mask.get(key), part, lead) for key, part in space.spaces.items()], -1)
+    if isinstance(mask, tuple | list) and any(part is None or not np.isscalar(part) for part in mask):
+        if isinstance(space, spaces.Tuple) and len(mask) == len(space.spaces) and isinstance(mask, tuple):
+            return np.concatenate([_flat(m, part, lead) for m, part in zip(mask, space.spaces, strict=True)], -1)
+        if isinstance(mask, tuple) or not lead:
+            return np.concatenate([_flat(part, spaces.Discrete(1), lead) for part in mask], -1)
+    given = np.asarray(mask).reshape(*lead, -1)
+    if isinstance(space, spaces.MultiBinary) and given.shape[-1] == width(space):  # 0 or 1: that value; 2: either
+        return np.stack([given != 1, given != 0], -1).reshape(*lead, -1)
+    return given.astype(bool)
+
+
+def _chosen(space: spaces.Space[Any]) -> bool:
+    return not isinstance(space, spaces.Box)
+
+
+def whole(mask: Any, head: Head, space: spaces.Space[Any] | None = None, lead: tuple[int, ...] = ()) -> Array:
+    """A mask as one array `[..., outputs]`; continuous actions beside discrete ones are always allowed.
+
+    With the action `space` it may have Gymnasium's form: a tuple or dictionary with a mask for each part, each with
+    the leading shape `lead`.
+
+    Raises:
+        ConfigError: it has another length.
+    """
+    try:
+        plain = space is None or (head.kind == "categorical" and isinstance(mask, np.ndarray))
+        given = np.asarray(mask, bool) if plain or space is None else _flat(mask, space, lead)
+    except (ValueError, TypeError) as e:
+        raise ConfigError(f"env: its action_mask is no mask of the actions {space or ''}: {e}") from None
+    if given.shape[-1:] != (sum(head.sizes),):
+        raise ConfigError(f"env: its action_mask has shape {given.shape}, there are {sum(head.sizes)} actions")
+    return given if not head.numbers else np.concatenate([given, np.ones((*given.shape[:-1], head.numbers), bool)], -1)
+
+
+def stuck(mask: Array, head: Head) -> Array:
+    """Rows `[B]` of a mask in which some choice has nothing that is allowed."""
+    starts = np.cumsum([0, *head.sizes[:-1]])
+    return np.asarray(~np.logical_or.reduceat(mask[..., : sum(head.sizes)], starts, -1).all(-1))

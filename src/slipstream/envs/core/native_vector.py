@@ -1,0 +1,177 @@
+"""An environment's own vector form as rows, whichever way it begins new episodes."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+from gymnasium.vector import AutoresetMode
+from numpy.typing import NDArray
+
+from slipstream.envs.core import infos, snapshot
+from slipstream.envs.core.spaces import Actions, actions, observations
+from slipstream.envs.core.sync_vector import close
+from slipstream.errors import RunFailed
+from slipstream.rollout import Step
+
+Array = NDArray[Any]
+
+
+class Native:
+    """An environment's own vector form; every autoreset mode of Gymnasium is understood."""
+
+    agents = 1  # rows of each copy
+
+    def __init__(
+        self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
+    ) -> None:
+        self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
+        self.env = build()
+        self.mode = AutoresetMode(self.env.metadata.get("autoreset_mode", AutoresetMode.NEXT_STEP))
+        self.encoder = observations(self.env.single_observation_space, parts)
+        self.decoder = actions(self.env.single_action_space)
+        self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
+        self.rng = np.random.Generator(np.random.PCG64(seeds))
+        self.ended = np.zeros(copies, bool)
+        self.afresh = False
+        self.steps = 0
+        self.infos = infos.Infos(copies)
+        self.masked = infos.masked(self.env.single_observation_space, self.head)
+
+    def reset(self) -> tuple[Array, Array | None]:
+        """Begin an episode in every copy."""
+        obs, info = self.env.reset(seed=int(self.rng.integers(2**31)))
+        self.ended = np.zeros(self.copies, bool)
+        self.afresh = False
+        return self.encoder.encode(obs, (self.copies,)), self._mask(obs, info, ~self.ended)
+
+    def step(self, action: Array) -> Step:
+        """Step every copy; where the environment raises, all copies are made anew."""
+        try:
+            return self._begin_again() if self.afresh else self._step(action)
+        except RunFailed:
+            raise
+        except Exception as e:
+            return self._failed(e)
+
+    def _step(self, action: Array) -> Step:
+        obs, reward, terminated, truncated, info = self.env.step(self.decoder.unpack(self.decoder.decode(action)))
+        self.steps += 1
+        ended = np.logical_or(terminated, truncated)
+        valid, final = ~self.ended, None
+        same = self.mode == AutoresetMode.SAME_STEP
+        mask = self._mask(obs, info, np.ones_like(ended) if same else ~ended)
+        if info:
+            self.infos.add_batch(info, valid & ~ended if same else valid)
+            self.infos.add_batch(info.get("final_info", {}), ended)
+        if self.mode == AutoresetMode.NEXT_STEP:
+            starts, self.ended = self.ended, ended
+        else:
+            starts = ended
+            if ended.any():
+                obs, final, mask = self._resetting(obs, ended, info, mask)
+        return Step(
+            self.encoder.encode(obs, (self.copies,)),
+            reward if reward.shape == ended.shape else reward.reshape(ended.shape),
+            terminated,
+            truncated,
+            valid,
+            starts,
+            final,
+            mask,
+            **self.infos.take(),
+        )
+
+    def _mask(self, obs: Any, info: dict[str, Any], rows: Array, before: Array | None = None) -> Array | None:
+        if self.masked and infos.MASK not in info:
+            info = {infos.MASK: obs[infos.MASK]}
+        return _mask(info, rows, self.decoder, before)
+
+    def _resetting(
+        self, obs: Any, ended: Array, info: dict[str, Any], mask: Array | None
+    ) -> tuple[Any, tuple[Array, Array], Array | None]:
+        """Final observations of rows that ended, and observations and masks that begin the next episodes."""
+        rows = np.flatnonzero(ended)
+        if self.mode == AutoresetMode.SAME_STEP:
+            finals = info["final_obs"]
+            seen = np.stack([self.encoder.encode(_row(finals, int(b))) for b in rows])
+            return obs, (rows, seen), mask
+        seen = self.encoder.encode(obs, (self.copies,))[rows]  # a copy
+        obs, info = self.env.reset(options={"reset_mask": ended})
+        return obs, (rows, seen), self._mask(obs, info, ended, mask)
+
+    def _begin_again(self, failures: tuple[str, ...] = ()) -> Step:
+        obs, mask = self.reset()
+        no, yes = np.zeros(self.copies, bool), np.ones(self.copies, bool)
+        return Step(obs, np.zeros(self.copies, np.float32), no, no, no, yes, None, mask, failures)
+
+    def _failed(self, error: Exception) -> Step:
+        """Make all copies anew; gives up when that has happened too often."""
+        trace = "".join(traceback.format_exception(error))
+        self.restarts += 1
+        if self.restarts > self.max_restarts:
+            raise RunFailed(f"environment raised {self.restarts} times; last at its step {self.steps}:\n{trace}")
+        try:
+            self.env = self.build()
+            return self._begin_again((f"step {self.steps}, all copies made anew: {trace}",))
+        except Exception as e:
+            return self._failed(e)
+
+    def close(self) -> None:
+        """Release what the environment holds."""
+        close(self.env)
+
+    def replace(self, row: int) -> None:
+        """Make all copies begin anew at the next step: a vector form has no reset of one."""
+        self.afresh = True
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+        """State of the environment, if its attributes are plain."""
+        try:
+            values, arrays = snapshot.capture(self.env)
+            values = {"env": values, "rng": snapshot.generator_state(self.rng), "afresh": self.afresh}
+        except snapshot.Unsupported:
+            return None
+        arrays["ended"] = self.ended.copy()
+        return values, arrays
+
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+        """Go on from `save`."""
+        arrays = dict(arrays)
+        self.ended, self.afresh = arrays.pop("ended").astype(bool), values["afresh"]
+        snapshot.restore(self.env, values["env"], arrays)
+        self.rng = snapshot.generator_from(values["rng"])
+
+
+def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:
+    """Allowed actions `[B, actions]` from a vector form's info: all where a copy gave no mask.
+
+    Only `rows` choose an action next; the others are as `before`, else all allowed.
+    """
+    head = decoder.head
+    if "action_mask" in info:
+        given = info["action_mask"]
+        if isinstance(given, np.ndarray) and given.dtype == object:  # each environment's own
+            mask = np.stack([infos.whole(one, head, decoder.space) for one in given])
+        else:
+            mask = infos.whole(given, head, decoder.space, (len(rows),)).copy()
+        mask[~np.broadcast_to(info.get("_action_mask", True), len(mask))] = True
+    elif before is not None:
+        mask = np.ones_like(before)
+    else:
+        return None
+    stuck = np.flatnonzero(rows & infos.stuck(mask, head))
+    if stuck.size:
+        raise RunFailed(f"copy {stuck[0]}: the environment's action_mask allows no action")
+    mask[~rows] = True if before is None else before[~rows]
+    return mask
+
+
+def _row(batch: Any, b: int) -> Any:
+    if isinstance(batch, dict):
+        return {k: _row(v, b) for k, v in batch.items()}
+    if isinstance(batch, tuple):
+        return tuple(_row(v, b) for v in batch)
+    return batch[b]

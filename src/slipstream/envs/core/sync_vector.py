@@ -1,0 +1,275 @@
+"""Copies of one environment that are stepped in turn, and what is done where one raises.
+
+`multi_agent.rows` has copies of environments with many agents, which are mended, saved and opened again likewise.
+"""
+
+from __future__ import annotations
+
+import threading
+import traceback
+import warnings
+from collections.abc import Callable
+from typing import Any, Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.envs import factories
+from slipstream.envs.core import infos, snapshot
+from slipstream.envs.core.spaces import actions, observations
+from slipstream.errors import ConfigError, RunFailed
+from slipstream.rollout import Step
+
+Array = NDArray[Any]
+HISTORY = 200_000  # steps of an episode that can be executed again on resume
+OLD_API = (
+    "the environment follows the old Gym API ({}); wrap it with gymnasium's "
+    "`shimmy.GymV21CompatibilityV0` or return (obs, info) from reset and "
+    "(obs, reward, terminated, truncated, info) from step"
+)
+
+
+def old_api(error: Exception) -> ConfigError | None:
+    """The sentence for an environment of the old Gym API, which wrappers and Python meet before we do."""
+    reasons = {
+        "unexpected keyword argument 'seed'": "reset takes no seed",
+        "(expected 5, got 4)": "step returned 4 values",
+        "must inherit from the gymnasium.Env class": "it is no gymnasium.Env",
+    }
+    for symptom, reason in reasons.items():
+        if symptom in str(error):
+            return ConfigError(f"env: {OLD_API.format(reason)}")
+    return None
+
+
+ALONE = threading.RLock()
+"""Held while an environment is closed, or one of many agents is made: closing one of mpe2's ends pygame for the whole
+process, and a thread that makes another at that moment crashes it."""
+
+
+def close(env: Any) -> None:
+    """Release what one environment holds; never raises."""
+    try:
+        with ALONE:
+            if factories.release(getattr(env, "wrapped", env)):
+                env.close()
+    except Exception as e:
+        warnings.warn(f"closing the environment: {e}", stacklevel=1)
+
+
+def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
+    """The environments of a batch; if one cannot be made, those before it are closed."""
+    made: list[Any] = []
+    try:
+        made.extend(factories.for_row(build, row) for row in range(copies))
+    except BaseException:
+        for env in made:
+            close(env)
+        raise
+    return made
+
+
+class Kept(Protocol):
+    """Copies that are stepped in turn here: what is needed to mend one, and to execute open episodes again."""
+
+    build: Callable[[], Any]
+    envs: list[Any]
+    rngs: list[np.random.Generator]
+    seeds: list[int]
+    histories: list[list[Any]]
+    ended: Array
+    obs: Array
+    restarts: int
+    max_restarts: int
+    failures: list[str]
+
+    def _begin(self, b: int) -> None: ...  # an episode, with a new seed
+    def _open(self, b: int) -> None: ...  # the episode of `seeds[b]`
+    def _step(self, b: int, action: Any) -> Any: ...
+
+
+def mend(rows: Kept, b: int, error: Exception) -> None:
+    """Replace copy b, which raised; gives up when that has happened too often."""
+    wrong = error if isinstance(error, ConfigError) else old_api(error)
+    if wrong is not None:
+        raise wrong from None
+    step, trace = len(rows.histories[b]), "".join(traceback.format_exception(error))
+    where = f"copy {b}, episode step {step}"
+    rows.restarts += 1
+    if isinstance(error, RunFailed) or rows.restarts > rows.max_restarts:
+        raise RunFailed(f"environment failed {rows.restarts} times; last in {where}:\n{trace}") from error
+    close(rows.envs[b])
+    rows.failures.append(f"{where}, copy made anew: {trace}")
+    try:
+        rows.envs[b] = factories.for_row(rows.build, b)
+        rows._begin(b)
+    except Exception as e:
+        mend(rows, b, e)
+
+
+def opened(rows: Kept) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    """Seeds and actions of the open episodes; None if one is too long to execute again."""
+    if any(len(h) >= HISTORY for h in rows.histories):
+        return None
+    arrays = {f"actions.{b}": np.array(h) for b, h in enumerate(rows.histories) if h}
+    arrays["ended"], arrays["obs"] = rows.ended.copy(), rows.obs.copy()
+    return {"seeds": list(rows.seeds), "rngs": [snapshot.generator_state(r) for r in rows.rngs]}, arrays
+
+
+def reopen(rows: Kept, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    """Execute again what `opened` gave.
+
+    Raises:
+        ValueError: an environment did not come back to the same observation.
+    """
+    try:
+        for b in range(len(rows.envs)):
+            rows.seeds[b], rows.histories[b] = values["seeds"][b], []
+            rows._open(b)
+            for action in arrays.get(f"actions.{b}", ()):
+                rows._step(b, action)
+    except Exception as e:
+        raise ValueError(f"the environment raised when its episode was executed again: {e}") from e
+    if not np.array_equal(rows.obs, arrays["obs"], equal_nan=True):
+        raise ValueError("the environment is not deterministic: the same seed and actions led elsewhere")
+    rows.ended = arrays["ended"].astype(bool)
+    rows.rngs = [snapshot.generator_from(state) for state in values["rngs"]]
+
+
+class Copies:
+    """Copies of one environment stepped in turn. An ended copy is reset in its next row, which is not valid.
+
+    Every episode has its own seed and its actions are remembered until it ends, so that a resumed run
+    can execute the open episodes again, whatever the environment is written in.
+    """
+
+    agents = 1  # rows of each copy
+
+    def __init__(
+        self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
+    ) -> None:
+        self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
+        self.envs = build_all(build, copies)
+        first = self.envs[0]
+        try:
+            for name in ("observation_space", "action_space"):
+                if getattr(first, name, None) is None:
+                    raise ConfigError(f"env: {type(first).__name__} has no {name}; set it in its __init__")
+            self.encoder, self.decoder = observations(first.observation_space, parts), actions(first.action_space)
+        except ConfigError:
+            self.close()
+            raise
+        self.kept_info: infos.KeptInfo | None = None
+        self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
+        self.rngs = [np.random.Generator(np.random.PCG64(s)) for s in seeds.spawn(copies)]
+        self.seeds, self.histories = [0] * copies, [[] for _ in range(copies)]  # type: ignore[var-annotated]
+        self.obs = np.zeros((copies, *self.shape), self.dtype)
+        self.ended = np.zeros(copies, bool)
+        self.mask: Array | None = None
+        self.infos = infos.Infos(copies)
+        self.masked, self.asks = infos.masked(first.observation_space, self.head), infos.asks(first) is not None
+        self.failures: list[str] = []  # not yet reported
+
+    def reset(self) -> tuple[Array, Array | None]:
+        """Begin an episode in every copy."""
+        for b in range(self.copies):
+            try:
+                self._begin(b)
+            except Exception as e:
+                mend(self, b, e)
+        return self.obs.copy(), None if self.mask is None else self.mask.copy()
+
+    def _begin(self, b: int) -> None:
+        self.seeds[b], self.histories[b] = int(self.rngs[b].integers(2**31)), []
+        self._open(b)
+
+    def _open(self, b: int) -> None:
+        result = self.envs[b].reset(seed=self.seeds[b])
+        if not (isinstance(result, tuple) and len(result) == 2 and isinstance(result[1], dict)):
+            raise ConfigError(f"env: {OLD_API.format('reset returned no info')}")
+        self._see(b, *result)
+        self.ended[b] = False
+
+    def _see(self, b: int, obs: Any, info: dict[str, Any], ended: bool = False, terminated: bool = False) -> None:
+        try:
+            self.obs[b] = self.encoder.encode(obs)  # copies: environments reuse their arrays
+        except ConfigError:
+            if not terminated:  # a terminal observation, often one step off the grid, has no value to learn
+                raise
+        if not self.head.choices or not (self.masked or self.asks or self.mask is not None or "action_mask" in info):
+            return
+        if self.mask is None:
+            self.mask = np.ones((self.copies, self.head.outputs), bool)
+        if ended:  # nothing is chosen in a final state, and its mask may well be empty
+            self.mask[b] = True
+            return
+        allowed = info.get(infos.MASK)
+        if allowed is None and self.masked:
+            allowed = obs[infos.MASK]
+        if allowed is None and self.asks and (method := infos.asks(self.envs[b])) is not None:
+            allowed = method()
+        self.mask[b] = True if allowed is None else infos.whole(allowed, self.head, self.decoder.space)
+        if infos.stuck(self.mask[b : b + 1], self.head)[0]:
+            raise RunFailed(f"copy {b}: the environment's action mask allows no action")
+
+    def step(self, action: Array) -> Step:
+        """Step each copy, or reset it where its episode has ended; replace it where it raises."""
+        n = self.copies
+        reward = np.zeros(n, np.float32)
+        terminated, truncated = np.zeros(n, bool), np.zeros(n, bool)
+        valid, starts = ~self.ended, self.ended.copy()
+        chosen = self.decoder.decode(action)
+        for b in range(n):
+            try:
+                if self.ended[b]:
+                    self._begin(b)
+                else:
+                    reward[b], terminated[b], truncated[b] = self._step(b, chosen[b])
+            except Exception as e:
+                mend(self, b, e)
+                valid[b], starts[b], reward[b] = False, True, 0.0
+                terminated[b] = truncated[b] = False
+        self.ended = terminated | truncated
+        mask = None if self.mask is None else self.mask.copy()
+        failures, self.failures = tuple(self.failures), []
+        said = self.infos.take()
+        if self.kept_info is not None:
+            said["kept_info"] = self.kept_info.rows
+        return Step(self.obs.copy(), reward, terminated, truncated, valid, starts, None, mask, failures, **said)
+
+    def _step(self, b: int, action: Any) -> tuple[float, bool, bool]:
+        if len(self.histories[b]) < HISTORY:
+            self.histories[b].append(action)
+        result = self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
+        if not isinstance(result, tuple | list) or len(result) != 5:
+            returned = f"{len(result)} values" if isinstance(result, tuple | list) else type(result).__name__
+            raise ConfigError(f"env: {OLD_API.format(f'step returned {returned}')}")
+        obs, reward, terminated, truncated, info = result
+        paid = infos.paid(reward)
+        self._see(b, obs, info, bool(terminated or truncated), bool(terminated))
+        if self.kept_info is not None:
+            self.kept_info.put(b, info)
+        if info:
+            self.infos.add(b, info)
+        return paid, bool(terminated), bool(truncated)
+
+    def close(self) -> None:
+        """Release what the copies hold."""
+        for env in self.envs:
+            close(env)
+
+    def replace(self, row: int) -> None:
+        """Begin a new episode in one copy at its next step."""
+        self.ended[row] = True
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+        """Seeds and actions of the open episodes; None if one is too long to execute again."""
+        return opened(self)
+
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+        """Execute the open episodes again.
+
+        Raises:
+            ValueError: the environment did not come back to the same observation.
+        """
+        reopen(self, values, arrays)

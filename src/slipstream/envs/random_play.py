@@ -1,0 +1,216 @@
+"""Random play in an environment: its episode lengths, returns, ranges and speed, and whether copies are independent."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+from numpy.typing import NDArray
+
+from slipstream.envs.core.fingerprint import layers
+from slipstream.envs.core.spaces import is_image, is_picture, paths, width
+from slipstream.envs.description import Description, describe
+from slipstream.errors import ConfigError
+from slipstream.nets import distributions
+from slipstream.rollout import Environment
+
+Array = NDArray[Any]
+COMPARED_STEPS = 24  # of the trajectories that are compared
+
+
+@dataclass
+class Feature:
+    """A Box among the observations, other than an image, and what random play saw of it.
+
+    Attributes:
+        name: such as `observation['speed']`.
+        place: of its components among the floats of an encoded observation.
+        low, high: of each component; NaN where none was finite.
+    """
+
+    name: str
+    space: spaces.Box
+    place: slice
+    low: Array
+    high: Array
+
+    def outside(self) -> str:
+        """The first component that was outside the space by more than rounding, in words; empty if none was."""
+        low, high = (bound.ravel().astype(np.float64) for bound in (self.space.low, self.space.high))
+        for i in np.flatnonzero((self.low < low - 1e-5 * np.abs(low)) | (self.high > high + 1e-5 * np.abs(high))):
+            name = self.name if len(low) == 1 else f"{self.name}[{i}]"
+            return f"{name} was {self.low[i]:g} to {self.high[i]:g}, outside its space's {low[i]:g} to {high[i]:g}"
+        return ""
+
+
+@dataclass
+class RandomPlay:
+    """What came of uniformly random actions.
+
+    Attributes:
+        returns, lengths: of the episodes that ended.
+        truncated: lengths of those that a time limit ended.
+        time_limit: `max_episode_steps` of the environment, if it declares one.
+        rewards: of every step.
+        not_finite: what was NaN or infinite first, in words.
+        failures: tracebacks of steps that raised.
+    """
+
+    description: Description
+    time_limit: int | None = None
+    steps: int = 0
+    seconds: float = 0.0
+    returns: list[float] = field(default_factory=list)
+    lengths: list[int] = field(default_factory=list)
+    truncated: list[int] = field(default_factory=list)
+    rewards: list[float] = field(default_factory=list)
+    features: list[Feature] = field(default_factory=list)
+    masks: bool = False
+    not_finite: str = ""
+    failures: list[str] = field(default_factory=list)
+
+    @property
+    def raised(self) -> str:
+        """How often the environment raised, and what first, in words; empty if it did not."""
+        first = self.failures[0].strip().splitlines()[-1] if self.failures else ""
+        return first and f"the environment raised {len(self.failures)} times in random play, first {first}"
+
+    @property
+    def horizon(self) -> int | None:
+        """The length of an episode that does not end early; None where random play cannot tell."""
+        if self.truncated:
+            return max(self.truncated)
+        longest = max(self.lengths, default=0)
+        if len(self.lengths) > 1 and self.lengths.count(longest) > len(self.lengths) / 2:
+            return longest
+        return self.time_limit
+
+
+def random_actions(head: distributions.Head, rows: int, rng: np.random.Generator, mask: Array | None) -> Array:
+    """Raw actions `[rows, ...]`, uniform among those that are allowed."""
+    if head.choices:
+        return distributions.sample(head, np.zeros((rows, head.parameters), np.float32), rng, mask)
+    return rng.uniform(-1, 1, (rows, *head.action_shape)).astype(np.float32)
+
+
+def _time_limit(env: Any) -> int | None:
+    one = env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None)
+    limits = [getattr(layer, "__dict__", {}).get("_max_episode_steps") for layer in layers(one)]
+    limits.append(getattr(getattr(one, "spec", None), "max_episode_steps", None))
+    return min((int(limit) for limit in limits if limit), default=None)
+
+
+def _features(described: Description) -> list[Feature]:
+    found, at = [], 0
+    for path, leaf in paths(described.observation_space) if described.team is None else ():
+        if described.images_apart and is_picture(leaf):
+            continue
+        place, at = slice(at, at + width(leaf)), at + width(leaf)
+        if isinstance(leaf, spaces.Box) and not is_image(leaf):
+            name = "observation" + "".join(f"[{key!r}]" for key in path)
+            found.append(Feature(name, leaf, place, *np.full((2, width(leaf)), np.nan)))
+    return found
+
+
+def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Generator) -> RandomPlay:
+    """Step one copy at random until any of the three limits is reached."""
+    found = RandomPlay(describe(env), _time_limit(env))
+    found.features = _features(found.description)
+    obs, mask = env.reset()
+    origin = np.zeros(env.encoder.floats if found.features else 0)
+    if found.features:  # from now on differences from the first observation, which float32 does not round away
+        for feature in found.features:
+            origin[feature.place] = np.nan_to_num(env.encoder.numbers(obs).ravel()[feature.place], posinf=0, neginf=0)
+        env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
+    low, high = np.full((2, len(origin)), np.nan)
+    total, length, begun = 0.0, 0, time.perf_counter()
+    while found.steps < steps and len(found.returns) < episodes and found.seconds < seconds:
+        step = env.step(random_actions(env.head, env.agents, rng, mask))
+        mask, found.seconds = step.mask, time.perf_counter() - begun
+        found.masks |= mask is not None
+        found.failures += step.failures
+        found.steps += max(int(step.valid.sum()), len(step.failures))
+        found.rewards += step.reward[step.valid].tolist()
+        numbers = env.encoder.numbers(step.obs).ravel() if found.features else step.obs
+        if not found.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):
+            what = "the observation" if np.isfinite(step.reward).all() else "the reward"
+            found.not_finite = f"{what} was NaN or infinite at step {found.steps:,} of random play"
+        if found.features:
+            finite = np.where(np.isfinite(numbers), numbers, np.nan)
+            low, high = np.fmin(low, finite), np.fmax(high, finite)
+        ended = [(returned, n) for returned, n, who, _ in step.over if not who]
+        if found.description.team is None:
+            total, length = (total + float(step.reward[0]), length + 1) if step.valid[0] else (0.0, 0)
+            if (step.terminated[0] or step.truncated[0]) and (step.lost is None or not step.lost[0]):
+                ended, total, length = [(total, length)], 0.0, 0
+        for returned, n in ended:
+            found.returns.append(returned)
+            found.lengths.append(n)
+            found.truncated += [n] * bool(step.truncated.any())
+    for feature in found.features:
+        feature.low, feature.high = (origin + low)[feature.place], (origin + high)[feature.place]
+    return found
+
+
+def _trajectory(env: Environment) -> list[Array]:
+    """Observations and rewards of the first copy under random actions that do not depend on the other copies."""
+    n, rngs = env.agents, [np.random.default_rng(copy) for copy in range(env.copies)]
+    with closing(env):
+        obs, mask = env.reset()
+        seen = [obs[:n].copy()]
+        for _ in range(COMPARED_STEPS):
+            masks = [None if mask is None else mask[c * n : (c + 1) * n] for c in range(env.copies)]
+            each = [random_actions(env.head, n, rng, own) for rng, own in zip(rngs, masks, strict=True)]
+            step = env.step(np.concatenate(each))
+            mask = step.mask
+            seen += [step.obs[:n].copy(), step.reward[:n].copy()]
+    return seen
+
+
+def _same(a: list[Array], b: list[Array]) -> bool:
+    return all(np.array_equal(x, y, equal_nan=True) for x, y in zip(a, b, strict=True))
+
+
+def _global_generators() -> Any:
+    return random.getstate(), repr(np.random.get_state())  # noqa: NPY002
+
+
+@dataclass(frozen=True)
+class Independence:
+    """Whether a seed determines an episode, and whether copies leave each other alone.
+
+    Attributes:
+        repeats: the same seed and actions gave the same trajectory.
+        global_generator: the environment uses `random` or `numpy.random`, which all copies of a process share.
+        conflict: why two copies cannot be open at once; empty if they can, or if that cannot be told.
+    """
+
+    repeats: bool
+    global_generator: bool
+    conflict: str
+
+
+def independence(make: Callable[[int], Environment], two: bool) -> Independence:
+    """Compare trajectories of `make(copies)`, which always has the same seeds; with `two`, also of two copies."""
+    before = _global_generators()
+    alone = _trajectory(make(1))
+    shared_generator = before != _global_generators()
+    again = make(1)
+    separate = hasattr(again, "envs")  # the seeds of a vectorized environment depend on its size
+    repeats, conflict = _same(alone, _trajectory(again)), ""
+    if two and separate:
+        try:
+            both = make(2)
+        except Exception as e:
+            cause = str(e) if isinstance(e, ConfigError) else f"{type(e).__name__}: {e}"
+            conflict = f"a second copy cannot be opened beside the first ({cause})"
+        else:
+            if not _same(alone, _trajectory(both)) and repeats and not shared_generator:
+                conflict = "copies share state: stepping one changes the observations of another"
+    return Independence(repeats, shared_generator, conflict)

@@ -1,0 +1,1 @@
+"""Wrappers that change an environment, or fix one of another package."""

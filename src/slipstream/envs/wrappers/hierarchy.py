@@ -1,0 +1,181 @@
+"""Two levels of one agent: the upper sets a sub-goal every few steps, the lower acts and is paid for getting there.
+
+They are two agents of one environment, each with its own network (Nachum et al. 2018, arXiv 1805.08296). The upper
+waits between its turns, and what is earned meanwhile is for its last choice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+from gymnasium import spaces
+from numpy.typing import NDArray
+
+from slipstream.envs.core.goals import REACHED, WANTED
+from slipstream.envs.core.infos import SUCCESS, paid
+from slipstream.envs.core.spaces import observations
+from slipstream.envs.gym import Maker
+from slipstream.envs.multi_agent.rows import Agents, Episode, Seen
+from slipstream.errors import ConfigError
+
+Array = NDArray[Any]
+UPPER, LOWER = "upper", "lower"
+FAILURE_COST = 0.25  # what an end without success costs the lower level, in ways of `reach`
+MARKED = (1.0, 0.85, 0.0, 1.0)  # the colour of a sub-goal, RGBA
+
+
+class TwoLevels:
+    """An environment with goals, as PettingZoo's parallel interface has its two levels."""
+
+    possible_agents = [UPPER, LOWER]  # noqa: RUF012  (as in PettingZoo)
+
+    def __init__(self, env: gym.Env[Any, Any], every: int, reach: float) -> None:
+        """`every`: steps of a sub-goal; `reach`: how far it may be from where the agent is, in each direction.
+
+        Raises:
+            ConfigError: the environment does not say where the agent is, or its actions are choices.
+        """
+        space = env.observation_space
+        if not isinstance(space, spaces.Dict) or not {REACHED, WANTED} <= set(space.spaces):
+            raise ConfigError(
+                "hierarchy.every: sub-goals are for environments with goals, whose observations are a Dict with "
+                f"achieved_goal and desired_goal, not for {space}"
+            )
+        if not isinstance(env.action_space, spaces.Box):
+            raise ConfigError(f"hierarchy.every: both levels act by numbers, but the actions are {env.action_space}")
+        self.env, self.every, self.reach = env, every, np.float32(reach)
+        self.metadata, self.agents = env.metadata, list(self.possible_agents)
+        self.all = observations(space)  # what the upper level sees
+        own = {name: part for name, part in space.spaces.items() if name != WANTED}
+        self.own = observations(spaces.Dict(own))  # the lower has nothing to do with what is wanted in the end
+        self.width = int(np.prod(space[REACHED].shape or (1,)))
+        self.place = self.goal = np.zeros(self.width, np.float32)
+        self.age = 0
+
+    @property
+    def wrapped(self) -> gym.Env[Any, Any]:
+        """The environment that a factory made."""
+        return self.env
+
+    def observation_space(self, agent: str) -> spaces.Space[Any]:
+        """What a level sees: all, or itself and the way to the sub-goal."""
+        size = self.all.shape[0] if agent == UPPER else self.own.shape[0] + self.width
+        return spaces.Box(-np.inf, np.inf, (size,), np.float32)
+
+    def action_space(self, agent: str) -> spaces.Space[Any]:
+        """Where to go from here, or what the environment takes."""
+        return spaces.Box(-1, 1, (self.width,), np.float32) if agent == UPPER else self.env.action_space
+
+    def see(self, obs: dict[str, Any]) -> dict[str, Array]:
+        """What each level observes."""
+        self.place = np.asarray(obs[REACHED], np.float32).reshape(-1)
+        way = (self.goal - self.place) / self.reach
+        own = self.own.encode({name: value for name, value in obs.items() if name != WANTED})
+        return {UPPER: self.all.encode(obs), LOWER: np.concatenate([own, way])}
+
+    def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, Any]:
+        """Begin an episode, at first with the sub-goal to stay."""
+        obs, info = self.env.reset(seed=seed, options=options)
+        self.agents = list(self.possible_agents)
+        return self.begin(obs), {UPPER: {}, LOWER: info}
+
+    def begin(self, obs: dict[str, Any]) -> dict[str, Array]:
+        """What the levels see where an episode begins."""
+        self.age, self.goal = 0, np.asarray(obs[REACHED], np.float32).reshape(-1)
+        return self.see(obs)
+
+    def aim(self, action: Any) -> None:
+        """Set a sub-goal, from where the agent was when that was chosen."""
+        self.goal = self.place + self.reach * np.asarray(action, np.float32)
+
+    def step(self, actions: dict[str, Any]) -> tuple[Any, Any, Any, Any, Any]:
+        """One step of the environment. A sub-goal holds from the next on: the lower level has seen the one before."""
+        obs, reward, terminated, truncated, info = self.env.step(actions[LOWER])
+        before = np.linalg.norm(self.goal - self.place)
+        self.age += 1
+        place = np.asarray(obs[REACHED], np.float32).reshape(-1)
+        nearer = float(before - np.linalg.norm(self.goal - place)) / float(self.reach)
+        succeeded = [info[name] for name in SUCCESS if name in info]
+        if terminated and succeeded and not any(succeeded):
+            nearer -= FAILURE_COST
+        if UPPER in actions:
+            self.aim(actions[UPPER])
+        seen, over = self.see(obs), {UPPER: bool(terminated), LOWER: bool(terminated)}
+        cut = {UPPER: bool(truncated), LOWER: bool(truncated)}
+        if terminated or truncated:
+            self.agents = []
+        left = {"waits": self.age % self.every != 0}
+        said = {**info, "subgoal_distance": float(np.linalg.norm(self.goal - place))}
+        return seen, {UPPER: paid(reward), LOWER: nearer}, over, cut, {UPPER: left, LOWER: said}
+
+    def render(self) -> Any:
+        """As the environment does, with the sub-goal as a ball where MuJoCo draws places in a plane or a room."""
+        renderer = _renderer(self.env.unwrapped) if self.width in (2, 3) else None
+        if renderer is None:
+            return self.env.render()
+        if renderer.viewer is None:  # it is made with the first picture
+            drawn = self.env.render()
+            if renderer.viewer is None:
+                return drawn
+        at = np.append(self.goal, [0.0] * (3 - self.width)).astype(np.float64)
+        renderer.viewer.add_marker(pos=at, size=np.full(3, 0.15 * self.reach), rgba=np.array(MARKED), type=2, label="")
+        return self.env.render()
+
+    def close(self) -> None:
+        """Release what the environment holds."""
+        self.env.close()
+
+
+def _renderer(env: Any) -> Any:
+    """What draws an environment of MuJoCo's, or the one that it holds, as a maze does its walker; else None."""
+    each = (getattr(holder, "mujoco_renderer", None) for holder in (env, *vars(env).values()))
+    return next((found for found in each if found is not None), None)
+
+
+class Levels(Agents):
+    """Copies of an agent with two levels: an episode's return is that of the environment."""
+
+    @property
+    def level(self) -> TwoLevels:
+        """The first copy."""
+        first: TwoLevels = self.envs[0]
+        return first
+
+    def standing(self, c: int) -> tuple[Episode, ...]:
+        """The episode as it stands."""
+        (_, steps, who, success), *each = super().standing(c)
+        return (float(self.totals[c, 0]), steps, who, success), *each
+
+    def shown(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
+        """The rows of the first copy while the environment shows this; `forget` says where an episode begins."""
+        level: TwoLevels = self.envs[0]
+        return super().shown(level.begin(observations) if level.age < 0 else level.see(observations), masks)
+
+    def decided(self, raw: Array) -> Any:
+        """The action of the environment, from raw ones of both levels."""
+        level: TwoLevels = self.envs[0]
+        chosen = super().decided(raw)
+        if level.age % level.every == 0:
+            level.aim(chosen[UPPER])
+        level.age += 1
+        return chosen[LOWER]
+
+    def forget(self) -> None:
+        """What is shown next begins an episode."""
+        self.envs[0].age = -1
+
+
+def make(
+    env: str | Callable[..., Any], copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int,
+    every: int, reach: float,
+) -> Levels:  # fmt: skip
+    """Copies of an environment, given by name or by a callable that makes one, whose agent has two levels.
+
+    Raises:
+        ConfigError: there is no such environment, or it is not one for sub-goals.
+    """
+    one = env if callable(env) else Maker(env)
+    return Levels(lambda: TwoLevels(one(**kwargs), every, reach), copies, seeds, failures, Seen("per-agent"))

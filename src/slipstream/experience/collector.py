@@ -1,0 +1,333 @@
+"""Steps environments with a policy and fills rollouts. The order of time is that of rollout.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import zip_longest
+from time import perf_counter
+from typing import Any, cast
+
+import numpy as np
+
+from slipstream.envs.description import Description, describe
+from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.exploration.counts import Counts
+from slipstream.exploration.places import Places, Visits
+from slipstream.exploration.rnd import Distillation
+from slipstream.nets import distributions
+from slipstream.rollout import Array, Environment, Rollout, Step, aligned, shapes
+from slipstream.store.counters import Counter
+from slipstream.store.named_numbers import NamedNumbers
+from slipstream.store.timing import Spans
+
+ENVIRONMENT = int(Counter.T_ENVIRONMENT)
+
+
+class Collector:
+    """Steps environments with a policy and fills one rollout, the same memory each time."""
+
+    def __init__(
+        self,
+        env: Environment,
+        steps: int,
+        act: Callable[[Array, Array, Array], tuple[Array, Array]],
+        value: Callable[[Array, Array, Array], tuple[Array, Array]],
+        choose: Callable[[Array, np.random.Generator, Array | None], Array],
+        rng: np.random.Generator,
+        state_size: int,
+        normalizer: Normalizer | Normalizers,
+        row: Array,
+        behaviour: bool = False,
+        reward_scale: float = 1.0,
+        raw: bool = False,
+        spans: Spans | None = None,
+        numbers: NamedNumbers | None = None,
+    ) -> None:
+        """`behaviour`: keep the log-probabilities of the actions taken, for a learner with other weights.
+
+        `raw`: normalize what is acted on only; rollouts hold what the environment gave. `numbers`: where what the
+        environment says of itself is summed up.
+        """
+        described = describe(env)
+        self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
+        self.env, self.act, self.value, self.choose, self.rng = env, act, value, choose, rng
+        self.normalizer, self.counters, self.spans = normalizer, row, spans or Spans(row)
+        self.numbers = numbers or NamedNumbers()
+        T, B, shape = steps, env.copies * env.agents, env.shape
+        self.raw = np.zeros((T + 1, B, *shape), env.dtype) if normalizer.obs else None
+        self.stack = stack_of(described, normalizer.obs)
+        self.params: Array | None = None  # [T, B, P], what the network said
+        self.behaviour, self.as_given = behaviour, raw
+
+        dtype = np.float32 if normalizer.obs else env.dtype
+        places = None if raw or normalizer.novelty is None else normalizer.novelty.places
+        self.visits = None if places is None else Visits(B, places.size)
+        # where the count of each action taken is, if actions are hoped for
+        self.tried = np.zeros((T, B), np.int64) if hopes(normalizer) else None
+        again = isinstance(normalizer.novelty, Distillation) and places is not None
+        arrays = shapes(described, T, B, state_size, self.stack, dtype, behaviour, again)
+        arrays.pop("mask", None)  # until one comes
+        made: Any = {k: aligned(*v) for k, v in arrays.items()}
+        self.rollout = Rollout(**made, stack=self.stack)
+        self.raw_reward = np.zeros((T, B), np.float32)
+        self.lost = np.zeros((T, B), bool)
+        self.side = np.ones((T, B), np.float32)  # -1 where the reward is not of whom an episode's return is of
+        self.opponent = np.zeros((T, B), np.int32)  # number of the member of a pool that was played, 0 none
+        self.success = np.full((T, B), np.nan, np.float32)  # what the environment says of it
+        self.state = np.zeros((B, state_size), np.float32)  # recurrent state now
+        self.starts = np.ones(B, bool)
+        self.returns, self.lengths = np.zeros(B), np.zeros(B, np.int64)
+        self.discounted = np.zeros(B)
+        self.obs, self.mask = env.reset()
+
+    def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
+        """Act for T steps with the weights pulled last; None if `stopped()` before the end.
+
+        The rollout returned is overwritten by the next call.
+        """
+        return self.rollout if together([self], version, stopped) else None
+
+    def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
+        """Fill the rollout; yields at every step: while it goes on in the environment if `overlap`."""
+        r, norm = self.rollout, cast(Any, self.normalizer)
+        env: Any = self.env  # `send` and `recv` are only where it steps beside the interpreter
+        obs_out = r.obs if self.raw is None else self.raw
+        r.version, r.episodes, r.failures = version, [], []
+        r.has_bootstrap[:] = False
+        r.state[:] = self.state
+        self._open(obs_out)
+        r.starts[0] = self.starts
+        state, obs = self.state, self.obs
+        for t in range(len(r.action)):
+            seen = r.obs[t] if self.stack == 1 else obs
+            if self.raw is not None:
+                norm.observations(self.raw[t], out=seen)
+            params, state = self.act(seen, state, r.starts[t])
+            if self.tried is None:
+                action = self.choose(params, self.rng, self.mask)
+            else:
+                tries = norm.novelty.tries(obs_out[t + self.stack - 1])
+                action = self.choose(params + norm.novelty.hope(tries), self.rng, self.mask)
+                self.tried[t] = tries[np.arange(len(tries)), action]
+            if self.behaviour or self.mask is not None or r.mask is not None:
+                self._note(t, params)
+            if r.flip is not None:
+                self.side[t], self.opponent[t] = env.side, env.opponent
+            if overlap:
+                env.send(action)
+                yield
+                begun = perf_counter()
+                step = env.recv()
+                self.spans.add(ENVIRONMENT, begun)
+            else:
+                begun = perf_counter()
+                step = env.step(action)
+                self.spans.add(ENVIRONMENT, begun)
+                yield
+            obs = step.obs
+            obs_out[t + self.stack] = obs if self.stack == 1 else self._frames(obs)[:, -1]
+            r.action[t], self.raw_reward[t] = action, step.reward
+            r.terminated[t], r.truncated[t] = step.terminated, step.truncated
+            r.valid[t], r.starts[t + 1] = step.valid, step.starts
+            if r.flip is not None:
+                r.flip[t] = step.flip
+            if r.kept_info is not None:
+                r.kept_info[t] = step.kept_info
+            self.lost[t] = False if step.lost is None else step.lost
+            self.mask = step.mask
+            if step.success is not None:
+                self.success[t] = step.success
+            for name, (total, count) in (step.info or {}).items():
+                self.numbers.add(f"info/{name}", total, count)
+            if step.final is not None:
+                self._value_final(t, step, state)
+            if step.failures:
+                r.failures += step.failures
+            if step.over:
+                r.episodes += [(t, total, n, who, well) for total, n, who, well in step.over if np.isfinite(total)]
+        self.obs, self.starts, r.mask_after = obs.copy(), r.starts[-1].copy(), self.mask
+        self.state = np.array(state)
+        if self.raw is not None:
+            norm.observations(self.raw[-1], out=r.obs[-1])
+        self._finish(r)
+
+    def _frames(self, obs: Array) -> Array:
+        """Observations `[B, stack * channels, ...]` as `[B, stack, channels, ...]`."""
+        return obs.reshape(len(obs), self.stack, -1, *obs.shape[2:])
+
+    def _open(self, obs_out: Array) -> None:
+        """Put what is seen first where the rollout begins."""
+        if self.stack == 1:
+            obs_out[0] = self.obs
+        else:
+            obs_out[: self.stack] = self._frames(self.obs).swapaxes(0, 1)
+
+    def _note(self, t: int, params: Array) -> None:
+        """Keep what of the choice at row t is not in the action itself."""
+        r, T = self.rollout, len(self.rollout.action)
+        if self.behaviour:
+            if self.params is None:
+                self.params = np.zeros((T, *params.shape), np.float32)
+            self.params[t] = params
+        if self.mask is not None and r.mask is None:  # the first one need not come with the reset
+            r.mask = aligned((T, *self.mask.shape), np.dtype(bool))
+            r.mask[:t] = True
+        if r.mask is not None:
+            r.mask[t] = True if self.mask is None else self.mask
+
+    def _value_final(self, t: int, step: Step, state: Array) -> None:
+        """Value of final observations that the environment has already replaced by reset ones."""
+        assert step.final is not None
+        rows, obs = step.final
+        seen = np.zeros((len(rows), *self.env.shape), self.rollout.obs.dtype)
+        if self.raw is None:
+            seen[:] = obs
+        else:
+            self.normalizer.observations(obs, out=seen)
+        value, _ = self.value(seen, state[rows], np.zeros(len(rows), bool))
+        self.rollout.bootstrap[t, rows], self.rollout.has_bootstrap[t, rows] = value, True
+
+    def _finish(self, r: Rollout) -> None:
+        """Scale rewards, gather moments and the statistics of finished episodes."""
+        r.samples = int(r.valid.sum())
+        ended = r.terminated | r.truncated | (~r.valid & r.starts[1:])
+        self._episodes(r, ended & ~self.lost)
+        r.reward[:] = self.raw_reward
+        if self.params is not None and r.log_prob is not None:
+            r.log_prob[:] = distributions.log_prob(self.env.head, self.params, r.action, r.mask)
+        paid = self.raw_reward
+        if self.reward_clip:  # learned from, never reported
+            paid = np.clip(paid, -1, 1)
+            r.reward[:] = paid
+        # the spread that rewards are divided by is that of what is learned from
+        statistics = self.normalizer.gather(self.raw, paid, r.valid, ended, self.discounted)
+        if self.normalizer.invariant and not self.as_given:
+            self._include(r, statistics)
+        if self.as_given:
+            if self.raw is not None:
+                r.obs[:] = self.raw
+        elif self.normalizer.reward:
+            self.normalizer.rewards(r.reward)
+        if self.reward_scale != 1:
+            r.reward *= np.float32(self.reward_scale)
+        self._explored(r)
+        novelty = self.normalizer.novelty
+        r.moments = statistics if novelty is None else np.concatenate([statistics, novelty.gather()])
+
+    def _include(self, r: Rollout, statistics: Array) -> None:
+        """Normalize a rollout by statistics that include it."""
+        if np.isfinite(statistics).all() and self.normalizer.include(statistics) and self.raw is not None:
+            for raw, seen in zip(self.raw, r.obs, strict=True):
+                self.normalizer.observations(raw, out=seen)
+
+    def _explored(self, r: Rollout) -> None:
+        """Count visits and reward them, note which lead to nothing new, or say what has been hoped for."""
+        novelty = self.normalizer.novelty
+        if isinstance(novelty, Counts):
+            places = self._places(novelty.places, 0) if self.tried is None else self.tried
+            bonus = novelty.reward(places, r.valid)
+            if self.visits is not None:  # else whoever draws from replay adds what it is worth by then
+                bonus[~self.visits.first(places, r.starts[:-1])] = 0
+                r.reward += bonus
+            self.numbers.add("exploration_bonus", float(bonus.sum()), r.samples)
+        elif self.visits is not None and novelty is not None and novelty.places is not None:
+            np.logical_not(self.visits.first(self._places(novelty.places, 1), r.starts[1:]), out=r.again)
+        elif isinstance(self.choose, distributions.Optimistic):
+            self.numbers.add("exploration_bonus", self.choose.bonus, self.choose.taken)
+            self.choose.bonus, self.choose.taken = 0.0, 0
+
+    def _places(self, number: Places, after: int) -> Array:
+        """Places `[T, B]` of what was seen before each step, or after it (1)."""
+        T, B = self.rollout.valid.shape
+        seen = self.rollout.obs[self.stack - 1 :] if self.raw is None else self.raw
+        return number(seen[after : T + after].reshape(T * B, *seen.shape[2:])).reshape(T, B)
+
+    def _episodes(self, r: Rollout, ended: Array) -> None:
+        reward = self.raw_reward if r.flip is None else self.raw_reward * self.side
+        if not ended.any():
+            self.returns += reward.sum(0)
+            self.lengths += r.valid.sum(0)
+            return
+        for t in range(len(ended)):
+            self.returns += reward[t]
+            self.lengths += r.valid[t]
+            for b in np.flatnonzero(ended[t]):
+                # an episode lost to a failure, or to NaN, is not counted
+                if (r.terminated[t, b] or r.truncated[t, b]) and np.isfinite(self.returns[b]):
+                    against = int(self.opponent[t, b])
+                    success = float(self.success[t, b])
+                    r.episodes.append((t, float(self.returns[b]), int(self.lengths[b]), against, success))
+                self.returns[b], self.lengths[b] = 0.0, 0
+
+    def save(self) -> tuple[dict[str, Any] | None, dict[str, Array]]:
+        """What it would go on from: the environment's values, None where its state cannot be had, and arrays."""
+        arrays = {
+            "obs": self.obs, "starts": self.starts, "state": self.state, "returns": self.returns,
+            "lengths": self.lengths, "discounted": self.discounted,
+        }  # fmt: skip
+        if self.mask is not None:
+            arrays["mask"] = self.mask
+        if self.visits is not None:
+            arrays["visited"] = np.packbits(self.visits.visited, 1)
+        env = self.env.save()
+        if env is None:
+            return None, arrays
+        return env[0], arrays | {f"env.{k}": v for k, v in env[1].items()}
+
+    def restore(self, env: dict[str, Any] | None, arrays: dict[str, Array]) -> None:
+        """Go on from what `save` gave.
+
+        Raises:
+            ValueError: the environment's state could not be saved or does not come back.
+        """
+        if env is None:
+            raise ValueError("the state of this environment cannot be saved")
+        if arrays["obs"].shape != self.obs.shape:
+            raise ValueError("the number of environment copies has changed")
+        self.env.restore(env, {k[4:]: v for k, v in arrays.items() if k.startswith("env.")})
+        self.obs, self.starts = arrays["obs"].copy(), arrays["starts"].astype(bool)
+        self.state, self.returns = arrays["state"].copy(), arrays["returns"].copy()
+        self.lengths, self.discounted = arrays["lengths"].copy(), arrays["discounted"].copy()
+        self.mask = arrays["mask"].astype(bool) if "mask" in arrays else None
+        if self.visits is not None and "visited" in arrays:
+            size = self.visits.visited.shape[1]
+            self.visits.visited = np.unpackbits(arrays["visited"], 1, size).astype(bool)
+
+    def blank(self) -> None:
+        """Make a rollout of which nothing can be learned of the one that holds numbers that are not finite."""
+        r = self.rollout
+        r.valid[:], r.samples, r.moments = False, 0, np.zeros_like(r.moments)
+        for array in (r.obs, r.reward, r.bootstrap, r.state):
+            if array.dtype.kind == "f":
+                array[~np.isfinite(array)] = 0
+
+    def drop(self, rows: Array) -> None:
+        """Begin anew in `rows`: their copies gave numbers that are not finite."""
+        for b in rows:
+            self.env.replace(int(b))
+            self.returns[b], self.lengths[b], self.discounted[b] = 0.0, 0, 0.0
+        self.state[rows] = 0
+        self.obs = np.where(np.isfinite(self.obs), self.obs, 0).astype(self.obs.dtype)
+
+
+def together(collectors: list[Collector], version: int, stopped: Callable[[], bool]) -> bool:
+    """Have each collector fill its rollout; False if `stopped()` before the end.
+
+    Several take turns: while the copies of one step, actions are chosen for those of another (double buffering).
+    """
+    counters = collectors[0].counters
+    for _ in zip_longest(*(c.steps(version, overlap=len(collectors) > 1) for c in collectors)):
+        counters[Counter.BEAT] += 1
+        if counters[Counter.BEAT] % 16 == 0 and stopped():
+            return False
+    return True
+
+
+def hopes(normalizer: Normalizer | Normalizers) -> bool:
+    """Whether actions that were seldom tried are hoped to be worth more."""
+    return isinstance(normalizer.novelty, Counts) and normalizer.novelty.actions.size > 0
+
+
+def stack_of(env: Description, normalized: bool) -> int:
+    """Frames that an environment stacks in an observation, each to be stored once; 1 where it does not."""
+    return 1 if normalized else env.stack

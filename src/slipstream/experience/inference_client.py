@@ -1,0 +1,130 @@
+"""What actors ask of the inference server, and its answers, in shared memory.
+
+Each collector has a mailbox for one question at a time: what it sees, the recurrent state of each row, and where
+episodes start. The answer is what its own network would have said. All that a row remembers is in the mailbox, so a
+server that is killed takes nothing along, and an actor that finds none computes its network itself and goes on.
+"""
+
+from __future__ import annotations
+
+from time import perf_counter
+from typing import Any
+
+import numpy as np
+
+from slipstream.experience.rollout_queue import arrays_at, slot_bytes
+from slipstream.nets.acting import Forward
+from slipstream.rollout import Array, Form, Shapes
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import LINE, Snapshot, as_memoryview
+from slipstream.store.messages import Tally
+from slipstream.store.parameters import Store
+
+
+def shapes(env: Form, rows: int, state: int, dtype: Any) -> Shapes:
+    """The arrays of a question, `obs`, `before` and `starts`, and of its answer, `params` and `after`."""
+    f, outputs = np.dtype(np.float32), env.head.parameters
+    return {
+        "obs": ((rows, *env.shape), np.dtype(dtype)), "before": ((rows, state), f), "starts": ((rows,), np.dtype(bool)),
+        "params": ((rows, outputs), f), "after": ((rows, state), f),
+    }  # fmt: skip
+
+
+def size(arrays: Shapes) -> int:
+    """Bytes of a mailbox."""
+    return 2 * LINE + slot_bytes(arrays, 0)
+
+
+class Mailbox:
+    """Questions of one collector, one at a time, numbered from 1; either end may be opened again at any time."""
+
+    def __init__(self, store: Store, actor: int, place: int, arrays: Shapes) -> None:
+        """`place`: which of the actor's collectors."""
+        base = store.questions + actor * store.layout.questions + place * size(arrays)
+        self.tally = Tally(store, actor, base, 1, hub=store.layout.workers - 1)
+        self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, base + 2 * LINE))
+        self.time = as_memoryview(np.frombuffer(store.memory, np.float64, 1, base + 2 * LINE + 16))
+        made = arrays_at(store.memory, base + 3 * LINE, arrays)
+        self.obs, self.before, self.starts = made["obs"], made["before"], made["starts"]
+        self.params, self.after = made["params"], made["after"]
+
+    # -- the actor's end ---------------------------------------------------------------------------
+
+    def ask(self, obs: Array, state: Array, starts: Array, least: int) -> int:
+        """Put a question, to be answered with the weights of tick `least` or later ones; returns its number."""
+        number = self.tally.next
+        self.obs[:], self.before[:], self.starts[:] = obs, state, starts
+        self.numbers[0], self.time[0] = least, perf_counter()
+        self.tally.publish(number)
+        return number
+
+    def answered(self, number: int) -> bool:
+        """Whether this question has its answer: `params`, `after` and `version`."""
+        there = int(self.tally.tail[0]) == number
+        if there:
+            self.tally.store.fence()
+        return there
+
+    @property
+    def version(self) -> int:
+        """Version of the weights that gave the answer."""
+        return int(self.numbers[1])
+
+    # -- the server's end --------------------------------------------------------------------------
+
+    def asked(self) -> int:
+        """Number of the question that waits for an answer; 0: none."""
+        number = int(self.tally.head[0])
+        if number == self.tally.tail[0]:
+            return 0
+        self.tally.store.fence()
+        return number
+
+    @property
+    def least(self) -> int:
+        """The tick of the oldest weights that may answer."""
+        return int(self.numbers[0])
+
+    @property
+    def since(self) -> float:
+        """When the question was put, in seconds of perf_counter."""
+        return float(self.time[0])
+
+    def answer(self, number: int, params: Array, after: Array, version: int) -> None:
+        """Give the answer. One that its actor no longer waits for is overwritten by the next."""
+        self.params[:], self.after[:], self.numbers[1] = params, after, version
+        self.tally.acknowledge(number)
+
+
+class Asking:
+    """What a collector acts by in place of its own network: the inference server's, and its own where that is away."""
+
+    def __init__(self, store: Store, box: Mailbox, snapshot: Snapshot, alone: Forward) -> None:
+        """`alone` computes the network with the weights of `snapshot`."""
+        self.store, self.row, self.box, self.snapshot, self.alone = store, store.row, box, snapshot, alone
+        self.server = as_memoryview(store.rows[-1])
+        self.oldest = -1  # version that has acted since this was set to -1
+
+    def __call__(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+        """Distribution parameters `[B, P]` and the state after, `[B, S]`."""
+        box, number = self.box, 0
+        while not self.away:
+            if not number:
+                number = box.ask(obs, state, starts, self.snapshot.tick)
+            elif box.answered(number):
+                self._acted(box.version)
+                return box.params.copy(), box.after.copy()
+            self.row[Counter.BEAT] += 1
+            self.store.bell.wait()
+        self.row[Counter.ALONE] += len(obs)
+        self._acted(self.snapshot.version)
+        return self.alone(obs, state, starts)
+
+    @property
+    def away(self) -> bool:
+        """Whether there is no server: it has ended, or its successor is starting. The first one is waited for."""
+        phase, beat = self.server[Counter.PHASE], self.server[Counter.BEAT]
+        return bool(phase == Phase.LEFT or (phase == Phase.STARTING and beat))
+
+    def _acted(self, version: int) -> None:
+        self.oldest = version if self.oldest < 0 else min(self.oldest, version)

@@ -1,0 +1,209 @@
+"""Running mean and variance that many workers can add to (Chan, Golub & LeVeque 1979), and normalizing by them.
+
+A set of moments is one float64 vector `[count, mean (D), sum of squared deviations (D)]`, so it
+lives in a parameter slot beside the weights it belongs to.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.exploration.counts import Counts
+from slipstream.exploration.rnd import Distillation
+from slipstream.store.running_stats import (
+    Vector,
+    invariant_mean_and_scale,
+    mean_and_scale,
+    merge,
+    stats_of,
+    stats_size,
+)
+
+Array = NDArray[Any]
+CLIP = 10.0  # bound of normalized observations and rewards
+
+
+class Normalizer:
+    """Normalizes with the moments pulled last; gathers new ones for the next push.
+
+    Observations: minus mean, over standard deviation. Rewards: over the standard deviation of the
+    discounted return, never minus its mean, which would change the task.
+    """
+
+    def __init__(
+        self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, epsilon: float = 0.0,
+        alike: tuple[slice, slice] | None = None, novelty: Counts | Distillation | None = None,
+        *, invariant: bool = False,
+    ) -> None:  # fmt: skip
+        """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
+
+        `novelty`: the state of the exploration bonus, kept with the statistics. `invariant`: see
+        `Run.unit_invariant`.
+        """
+        self.invariant = invariant
+        self.mean_and_scale = invariant_mean_and_scale if invariant else mean_and_scale
+        self.epsilon, self.alike, self.novelty = epsilon, alike, novelty
+        self.features = int(np.prod(shape))
+        self.obs, self.reward, self.gamma = obs, reward, gamma
+        self.obs_size = stats_size(self.features) if obs else 0
+        self.statistics = self.obs_size + (stats_size(1) if reward else 0)
+        self.size = self.statistics + (novelty.size if novelty is not None else 0)
+        self.mean: Array = np.zeros(shape, np.float32)
+        self.scale: Array = np.ones(shape, np.float32)
+        self.reward_scale = 1.0
+        self.pulled: Vector = np.zeros(self.statistics)
+
+    def use(self, pulled: Array) -> None:
+        """Normalize with these moments from now on."""
+        self.pulled[:] = pulled[: self.statistics]
+        if self.obs:
+            self._use_observations(pulled[: self.obs_size])
+        if self.reward:
+            self._use_returns(pulled[self.obs_size : self.statistics])
+        if self.novelty is not None:
+            self.novelty.use(pulled[self.statistics :])
+
+    def _use_observations(self, moments: Vector) -> None:
+        mean, scale = self.mean_and_scale(moments)
+        self.mean[:] = mean.reshape(self.mean.shape)
+        self.scale[:] = scale.reshape(self.scale.shape)
+
+    def _use_returns(self, moments: Vector) -> None:
+        (mean,), (scale,) = self.mean_and_scale(moments)
+        if self.invariant and mean:  # returns that hardly vary still have a size
+            scale = min(scale or np.inf, CLIP / abs(mean))
+        self.reward_scale = float(scale)
+
+    def include(self, gathered: Array) -> bool:
+        """Add a rollout's own moments before it is normalized; True if its observations need normalizing again.
+
+        Otherwise the first rollout, and the first sparse reward, would be learned from in the environment's units.
+        """
+        first = self.obs and not self.pulled[0]
+        if first:
+            self._use_observations(gathered[: self.obs_size])
+        if self.reward:
+            returns = self.pulled[self.obs_size :].copy()
+            merge(returns, gathered[self.obs_size : self.statistics])
+            self._use_returns(returns)
+        return first
+
+    def observations(self, raw: Array, out: Array, columns: Array | None = None) -> None:
+        """Write normalized `raw [B, *shape]` to `out`. (`columns` is for many networks, see `Normalizers`.)"""
+        np.subtract(raw, self.mean, out=out, casting="unsafe")
+        out *= self.scale
+        np.clip(out, -CLIP, CLIP, out=out)
+
+    def rewards(self, reward: Array, columns: Array | None = None) -> None:
+        """Scale rewards in place."""
+        reward *= self.reward_scale
+        np.clip(reward, -CLIP, CLIP, out=reward)
+
+    def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
+        """Moments of this rollout's observations and discounted returns; `discounted [B]` goes on."""
+        parts = []
+        if self.obs and raw is not None:
+            # every observation but the last row's, which opens the next rollout
+            parts.append(self.adjusted(stats_of(raw[:-1].reshape(-1, self.features))))
+        if self.reward:
+            parts.append(of_returns(reward, valid, ended, discounted, self.gamma))
+        return np.concatenate(parts) if parts else np.zeros(0)
+
+    def adjusted(self, stats: Vector) -> Vector:
+        """Statistics of observations as they are to be used, in place."""
+        rows, mean, squares = stats[0], *np.split(stats[1:], 2)
+        if self.alike is not None:
+            a, b = self.alike
+            apart = mean[a] - mean[b]
+            mean[a] = mean[b] = (mean[a] + mean[b]) / 2
+            squares[a] = squares[b] = (squares[a] + squares[b]) / 2 + rows * apart * apart / 4
+        squares += rows * self.epsilon**2
+        return stats
+
+
+def of_returns(reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float) -> Vector:
+    """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` goes on."""
+    seen = []
+    for t in range(len(reward)):
+        discounted *= gamma
+        discounted += reward[t]
+        seen.append(discounted[valid[t]].copy())
+        discounted[ended[t]] = 0.0
+    return stats_of(np.concatenate(seen)[:, None])
+
+
+class Normalizers:
+    """One `Normalizer` for each network of a team, with the same methods. Rows of agents that are not there count not.
+
+    Moments lie side by side: of the observations of each network, then of the rewards of each. `columns [B]` says of
+    which columns of the environment the rows of an argument are, where they are not all of them in order.
+    """
+
+    novelty = None
+
+    def __init__(
+        self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, network: Array, epsilon: float = 0.0,
+        last_frozen: bool = False, *, invariant: bool = False,
+    ) -> None:  # fmt: skip
+        """`network`: the number of each agent's, `[agents]`; `last_frozen`: what the last observes is not gathered."""
+        self.network, count = network, int(network.max()) + 1
+        self.each = [Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant) for _ in range(count)]
+        self.invariant = invariant
+        self.obs, self.reward, self.gamma, self.last_frozen = obs, reward, gamma, last_frozen
+        self.obs_size = count * self.each[0].obs_size
+        self.size = count * self.each[0].size
+
+    def use(self, pulled: Array) -> None:
+        """Normalize with these moments from now on."""
+        for one, own in zip(self.each, self._apart(pulled), strict=True):
+            one.use(own)
+
+    def include(self, gathered: Array) -> bool:
+        """As `Normalizer.include`, for each network."""
+        first = [one.include(own) for one, own in zip(self.each, self._apart(gathered), strict=True)]
+        return any(first)
+
+    def _apart(self, moments: Array) -> list[Array]:
+        """The moments of each network."""
+        obs, reward = (part.reshape(len(self.each), -1) for part in np.split(moments, [self.obs_size]))
+        return [np.concatenate(pair) for pair in zip(obs, reward, strict=True)]
+
+    def _mine(self, columns: Array) -> list[Array]:
+        """Places among `columns` of those of each network."""
+        of = self.network[columns % len(self.network)]
+        return [np.flatnonzero(of == g) for g in range(len(self.each))]
+
+    def observations(self, raw: Array, out: Array, columns: Array | None = None) -> None:
+        """Write normalized `raw [B, *shape]` to `out`."""
+        columns = np.arange(len(raw)) if columns is None else columns
+        for one, mine in zip(self.each, self._mine(columns), strict=True):
+            part = np.empty((len(mine), *raw.shape[1:]), out.dtype)
+            one.observations(raw[mine], out=part)
+            if len(self.each) > 1:
+                part[:, -1] = raw[mine, -1]  # the number of the network
+            out[mine] = part  # which may be `raw` itself
+
+    def rewards(self, reward: Array, columns: Array | None = None) -> None:
+        """Scale rewards `[T, B]` in place."""
+        columns = np.arange(reward.shape[1]) if columns is None else columns
+        for one, mine in zip(self.each, self._mine(columns), strict=True):
+            part = reward[:, mine]
+            one.rewards(part)
+            reward[:, mine] = part
+
+    def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
+        """Moments of this rollout's observations and discounted returns; `discounted [B]` goes on."""
+        of_obs, of_reward = [], []
+        for one, mine in zip(self.each, self._mine(np.arange(valid.shape[1])), strict=True):
+            if self.obs and raw is not None:
+                rows = raw[:-1, mine][valid[:, mine]].reshape(-1, one.features)
+                frozen = self.last_frozen and one is self.each[-1]
+                of_obs.append(one.adjusted(stats_of(rows[:0] if frozen else rows)))
+            if self.reward:
+                part = discounted[mine]
+                of_reward.append(of_returns(reward[:, mine], valid[:, mine], ended[:, mine], part, self.gamma))
+                discounted[mine] = part
+        return np.concatenate([*of_obs, *of_reward]) if self.size else np.zeros(0)

@@ -1,0 +1,379 @@
+"""What a learner with replay has in place of a collector: batches drawn from the memory that actors write.
+
+Environment steps are counted by the learner, with the batch it draws next (`Slot.applied` says how many of each actor
+have been), so that a learner that is killed counts none twice and none in vain. `samples_per_insert` is held from both
+sides: the learner waits for experience, actors wait for the learner, and both waits are measured.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from operator import itemgetter
+from time import perf_counter
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role
+from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.experience.replay_buffer.buffer import MOMENTS, STEPS, ReplayBuffer
+from slipstream.experience.replay_buffer.demonstrations import Demonstrations
+from slipstream.experience.replay_buffer.flags import BEGINS, VALID
+from slipstream.experience.replay_buffer.hindsight import AGAIN, Hindsight
+from slipstream.experience.replay_buffer.sequences import gather
+from slipstream.exploration.counts import Counts
+from slipstream.rollout import Array, Batch, Drawn, Rollout, Source
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Word, as_memoryview
+from slipstream.store.messages import sending
+from slipstream.store.parameters import Store
+from slipstream.store.running_stats import merge_each
+
+WAIT = int(Phase.WAIT)
+NOWHERE = -1  # the row of a transition that is not in memory: its error becomes no priority
+AHEAD = 1 << 19  # bytes of the batches that are drawn at once
+LATE = 16  # of them at most, where errors change what is drawn: they do after the last, as where learners prefetch
+
+
+def reach(run: Run) -> int:
+    """Rows from the first of what is drawn to the last that must have been written, that included."""
+    return 1 if run.chain is None else run.chain.burn_in + run.chain.steps + run.n_step - 1
+
+
+class Limiter:
+    """How many updates the experience there is allows for."""
+
+    def __init__(self, run: Run, memory: ReplayBuffer) -> None:
+        self.memory, self.store, self.options = memory, memory.store, run.replay
+        round_ = run.algo.rollout_steps * memory.columns * memory.actors
+        self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
+        self.start = self.options.start
+        if run.chain is not None:  # not before one can be drawn
+            self.start = max(self.start, reach(run) * memory.columns * memory.actors + round_)
+        self.rows, self.made = (
+            as_memoryview(memory.numbers[:, i]) for i in (0, 8)
+        )  # and environment steps, of each actor
+
+    @property
+    def per_insert(self) -> float:
+        """Times each transition is to be learned from; 0: any number."""
+        o = self.options
+        return float(o.updates_per_step * o.batch or o.samples_per_insert)
+
+    def ahead(self) -> float:
+        """Updates that are allowed for and not made; below 0 until `start` steps are there (again, after a resume)."""
+        slot, o = self.store.current, self.options
+        steps: int = slot.steps + sum(self.made) - sum(slot.applied.tolist())
+        if min(steps, self.written()) < self.start:
+            return -1.0
+        if not self.per_insert:
+            return 1.0
+        return (steps - self.start) * self.per_insert / o.batch - slot.version
+
+    def blocked(self) -> bool:
+        """Whether actors are so far ahead that they wait for the learner."""
+        return bool(self.per_insert) and self.ahead() > self.slack
+
+    def written(self) -> int:
+        """Transitions that have been put into the memory, which a resumed run may begin without."""
+        rows: int = sum(self.rows)
+        return rows * self.memory.columns
+
+
+class Inserter:
+    """An actor's end: where `RolloutRing` is without replay."""
+
+    def __init__(self, run: Run, memory: ReplayBuffer, actor: int, arrays: dict[str, Array]) -> None:
+        self.memory, self.actor, self.limiter = memory, actor, Limiter(run, memory)
+        self.learners = range(memory.actors, memory.actors + run.replay.learners)
+        self.rollout = Rollout(**arrays, stack=memory.stack)  # type: ignore[arg-type]
+
+    def full(self, rollouts: int) -> bool:
+        """Whether the actor must wait before it collects."""
+        return self.limiter.blocked() or self.memory.crowded(self.actor)
+
+    def free(self, ahead: int = 0) -> Rollout:
+        """Memory of the next rollout."""
+        return self.rollout
+
+    def send(self, rollout: Rollout) -> int:
+        """Insert a rollout; returns its bytes."""
+        size = self.memory.append(self.actor, rollout)
+        for learner in self.learners:
+            self.memory.store.bell.ring(learner)
+        return size
+
+
+class ReplayBatches:
+    """Draws batches; one a learner. Of several learners the first counts the environment steps for all."""
+
+    def __init__(
+        self, run: Run, store: Store, memory: ReplayBuffer, sampler: Any, rng: np.random.Generator,
+        sizes: tuple[int, ...] = (), index: int = 0, hindsight: Hindsight | None = None,
+        demonstrations: Demonstrations | None = None,
+    ) -> None:  # fmt: skip
+        """`sizes` are the parts of moments, `index` the learner's number among the run's processes."""
+        self.hindsight, self.demonstrations = hindsight, demonstrations
+        self.seeds = run.seed, int(Role.NOISE), index
+        self.run, self.store, self.row, self.memory, self.sampler = run, store, store.row, memory, sampler
+        self.rng, self.limiter, self.sizes = rng, Limiter(run, memory), sizes
+        self.counts = index <= memory.actors
+        self.progress = 0  # environment steps of the weights that are learned from with
+        self.steps_each = 1 if run.chain is None else run.chain.steps  # of what is drawn
+        self.each, self.reach = run.replay.batch // self.steps_each, reach(run)
+        # the flag of rows at which that begins, and how far apart these are
+        self.opens = VALID if run.chain is None else BEGINS
+        self.apart = 1 if run.chain is None else int(run.algo.rollout_steps)
+        self.phases = as_memoryview(store.rows[: memory.actors, Counter.PHASE])
+        self.heads = np.zeros(memory.actors, np.int64)  # rows of each actor that the sampler knows
+        self.counted = store.current.applied.copy()  # environment steps of each actor
+        self.steps, self.seen = self.counted.copy(), store.current.noted.copy()  # steps and rollouts it has looked at
+        if not self.counts:  # one that it knows of already: then the record says how far it has looked
+            self.seen = np.maximum(self.seen - 1, 0)
+        self.new: list[tuple[int, int, Array]] = []  # (actor, `early`, journal) looked at since the last batch
+        self.sources: tuple[Source, ...] = ()  # the same with the batch, for the record
+        self.taken: tuple[tuple[int, int], ...] = ()
+        self.cells = self.actor = self.first = np.zeros(0, np.int64)  # of the batch: where, and which row of whom
+        self.rollout = self._empty()
+        self.drawn: Any = self.rollout  # what was drawn at once
+        self.used = 0  # how much of it has been in a batch
+        self.places: tuple[Array, ...] = self.cells, self.actor, self.first
+        self.judged: list[tuple[Array, ...]] = []  # the same and the errors of its batches that were learned from
+        self.together = 1  # batches drawn at once; all together are a small part of the memory
+        if run.chain is None:
+            bytes_, batch = 2 * int(np.prod(self.rollout.obs.shape[1:])) * self.rollout.obs.itemsize, run.replay.batch
+            self.together = max(1, min(AHEAD // (bytes_ * batch), memory.cells // (64 * batch)))
+            if not sampler.blind:
+                self.together = min(self.together, LATE)
+
+    def _empty(self) -> Drawn:
+        return self._gather(np.zeros(0, np.int64), np.zeros(0, np.float32))
+
+    def _gather(self, cells: Array, weight: Array) -> Drawn:
+        hyper, chain = self.run.algo, self.run.chain
+        if chain is None:
+            return self.memory.gather(cells, self.heads, self.run.n_step, hyper.gamma, weight)
+        return gather(self.memory, cells, self.heads, chain, self.run.n_step, hyper.gamma, weight)
+
+    def collect(self, version: int, stopped: Callable[[], bool]) -> Drawn | None:
+        """The next batch, which may be empty where there are only steps to count; None if stopped, or all pause."""
+        row = self.row
+        while True:
+            row[Counter.BEAT] += 1
+            paused = self.paused()  # then what is looked at is all there is
+            self.look()
+            if not paused and self.sampler.size and self.limiter.ahead() >= 1:
+                if self.draw(version):
+                    return self.count()
+                continue
+            if self.new and self.counts:
+                return self.pass_by()
+            if paused or stopped():
+                return None
+            row[Counter.PHASE] = Phase.WAIT
+            begun = perf_counter()
+            self.store.bell.wait()
+            self.store.spans.add(Counter.T_IDLE, begun)
+
+    def look(self, early: int = 0) -> None:
+        """Tell the sampler of rows that have been written, and of those that are about to be overwritten.
+
+        `early` is for the record, see `Source`.
+        """
+        if self.limiter.rows.tolist() == self.heads.tolist():  # nothing new, as nearly always
+            return
+        m, T = self.memory, self.run.algo.rollout_steps
+        heads, margin = m.heads, m.margin(2 * T)
+        self.store.fence()
+        for actor in np.flatnonzero(heads != self.heads).tolist():
+            head = int(heads[actor])
+            new = m.rollouts(actor, int(self.seen[actor]), head)
+            if len(new):  # else a learner before has looked at them, or the parent has put them there
+                self.seen[actor] += len(new)
+                if self.counts:
+                    self.steps[actor] = new[-1, STEPS]
+                self.new.append((actor, early, new))
+            if self.hindsight is not None:
+                self.hindsight.note(actor, int(self.heads[actor]), head)
+            known = max(0, int(self.heads[actor]) + 1 - self.reach)  # what begins before could be drawn already
+            rows = np.arange(max(known, head - m.rows + margin), head + margin)
+            cells = m.cell(actor, rows[:, None], np.arange(m.columns))
+            valid = ((m.flat["flags"][cells] & self.opens) > 0) & (rows + self.reach <= head)[:, None]
+            self.sampler.put(cells.ravel(), valid.ravel())
+        self.heads = heads
+        self.row[Counter.REPLAY_SIZE] = self.sampler.size * self.apart
+
+    def draw(self, version: int) -> bool:
+        """Make a batch; False if a row was overwritten while it was copied."""
+        if self.used >= len(self.places[0]) and not self._draw(version):
+            return False
+        part = slice(self.used, self.used + self.each)
+        self.used = part.stop
+        if self.run.chain is None:
+            self.rollout = self.drawn.cut(part)
+            self.rollout.version, self.rollout.seeds = version, (*self.seeds, version)
+        else:
+            self.rollout = self.drawn
+        self.cells, self.actor, self.first = (a[part] for a in self.places)
+        return True
+
+    def _draw(self, version: int) -> bool:
+        """Draw what there is for this batch and those that follow."""
+        m, o, hyper, row = self.memory, self.run.replay, self.run.algo, self.row
+        done = min(1.0, self.progress / max(1, self.run.total_steps))
+        beta = o.beta + (1 - o.beta) * done
+        before = self.rng.bit_generator.state
+        cells, weight = self.sampler.sample(self.each, self.rng, beta, self.together)
+        drawn = self._gather(cells, weight) if self.hindsight is None else self._in_hindsight(cells, weight, beta)
+        actor, first, _ = m.place(cells, self.heads)
+        behind = version + np.arange(len(cells)) // self.each - m.fields["version"][actor, first % m.rows]
+        self.store.fence()
+        if (first < m.oldest(m.heads[actor], hyper.rollout_steps)).any():
+            row[Counter.SAMPLES_AGAIN] += len(cells)
+            self.rng.bit_generator.state = before  # as if it had not been: the record does not know of it
+            return False
+        self.drawn, self.places, self.used = drawn, (cells, actor, first), 0
+        row[Counter.TAKEN] += len(cells) * self.steps_each
+        row[Counter.SAMPLE_AGE] += float((self.heads[actor] - first).sum()) * m.columns * m.actors * self.steps_each
+        row[Counter.LAG] += float(behind.sum()) * self.steps_each
+        row[Counter.LAG_MAX] = max(row[Counter.LAG_MAX], float(behind.max()))
+        if self.demonstrations is not None and isinstance(drawn, Batch):
+            first[self.demonstrations.mix(drawn, self.rng)] = NOWHERE
+        return True
+
+    def _in_hindsight(self, cells: Array, weight: Array, beta: float) -> Drawn:
+        """The transitions that begin at `cells`, some with other goals; cells may be drawn again, in place."""
+        assert self.hindsight is not None
+        o = self.run.replay
+
+        def redraw(at: Array) -> None:
+            cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)
+            if o.moved:
+                self._prefer_moved(cells, weight, beta, at)
+
+        if o.moved:
+            self._prefer_moved(cells, weight, beta)
+        self.hindsight.balance(cells, self.heads, self.rng)
+        picked = self.hindsight.filter(cells, self.heads, self.rng, redraw) if o.filtered else None
+        drawn = self._gather(cells, weight)
+        if isinstance(drawn, Batch):
+            if picked is None:
+                self.hindsight.relabel(drawn, cells, self.heads, self.rng)
+            else:
+                self.hindsight.give(drawn, *picked, cells)
+        return drawn
+
+    def _prefer_moved(self, cells: Array, weight: Array, beta: float, among: Array | None = None) -> None:
+        """Draw again what is of episodes in which nothing has changed; what is so each time stays."""
+        assert self.hindsight is not None
+        at = np.arange(len(cells)) if among is None else among
+        for _ in range(AGAIN):
+            at = at[self.hindsight.still(cells[at], self.heads)]
+            if not len(at):
+                return
+            cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)
+
+    def normalize(self, by: Normalizer | Normalizers) -> None:
+        """Normalize the batch by today's statistics: the memory holds what the environments gave."""
+        batch, columns, bonus = self.rollout, self.cells % self.memory.columns, None
+        if isinstance(by.novelty, Counts):
+            if by.novelty.actions.size:
+                batch.bonus = by.novelty.hope(by.novelty.tries(batch.then_seen))
+            else:
+                bonus = by.novelty.worth(batch.first_seen)
+        if by.obs:
+            for seen in batch.seen:
+                by.observations(seen, seen, np.resize(columns, len(seen)))
+        if by.reward:
+            by.rewards(np.atleast_2d(batch.reward), columns)
+        if bonus is not None:
+            batch.reward += bonus.reshape(batch.reward.shape)
+
+    def pass_by(self) -> Drawn:
+        """A batch of nothing, for steps that are only counted."""
+        self.cells, self.rollout = np.zeros(0, np.int64), self._empty()
+        return self.count()
+
+    def count(self) -> Drawn:
+        """Count the steps looked at since the last batch with this one."""
+        if not self.new:
+            self.sources = self.taken = ()
+            return self.rollout
+        now, new, self.new = self.steps.copy(), self.new, []
+        self.sources = tuple(Source(actor, *n, early) for actor, early, found in new for n in found[:, :4].tolist())  # type: ignore[call-arg]
+        self.rollout.steps = int((now - self.counted).sum())
+        if self.sizes and self.counts:
+            self.rollout.moments = moments = np.zeros(sum(self.sizes))
+            for _, _, found in sorted(new, key=itemgetter(0)):  # however often it looked, the sums are the same
+                for entry in found:
+                    merge_each(moments, entry[MOMENTS:].view(np.float64), self.sizes)
+        self.taken = tuple((int(a), int(now[a])) for a in np.flatnonzero(now != self.counted))
+        self.counted = now
+        return self.rollout
+
+    def paused(self) -> bool:
+        """Whether every actor has obeyed a request to pause."""
+        control = self.store.control
+        return bool(control[Word.RESUME] < control[Word.PAUSE]) and not sending(self.store).any()
+
+    def left(self) -> int:
+        """Environment steps made and not counted, or rollouts without any that are not in the record."""
+        if not self.counts:
+            return 0
+        return int((self.memory.steps - self.counted).sum()) or len(self.new)
+
+    def release(self) -> None:
+        """The update made of the batch is published: its errors are new priorities, and actors may go on."""
+        if len(self.cells) and not self.sampler.blind:
+            self.judged.append((self.cells, self.actor, self.first, self.rollout.error))
+            if self.used >= len(self.places[0]):
+                self._weigh()
+        waiting = [actor for actor, phase in enumerate(self.phases) if phase == WAIT]
+        if waiting and not self.limiter.blocked():  # to wake one for nothing costs more than an update's arithmetic
+            for actor in waiting:
+                self.store.bell.ring(actor)
+        self.taken = ()
+
+    def _weigh(self) -> None:
+        """Make priorities of the errors of all that was drawn at once."""
+        self.look(early=1)
+        cells, actor, first, error = (np.concatenate(a) for a in zip(*self.judged, strict=True))
+        self.judged = []
+        # those that the sampler has given up meanwhile may hold other transitions already
+        there = first >= self.memory.oldest(self.heads[actor], 2 * self.run.algo.rollout_steps)
+        self.sampler.update(cells[there], error[there])
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+        """What it would go on from; without what is in memory where that is larger than `replay.save_mib`."""
+        if not self.counts:  # the first has it
+            return {"memory": False}, {}
+        arrays = {f"sampler.{k}": v for k, v in self.sampler.save().items()}
+        arrays |= {f"memory.{k}": v for k, v in self.memory.save(self.heads).items()}
+        if self.used < len(self.places[0]):
+            rest = slice(self.used, None)
+            arrays |= {f"drawn.{k}": v for k, v in vars(self.drawn.cut(rest)).items() if isinstance(v, np.ndarray)}
+            arrays |= {f"places.{i}": a[rest] for i, a in enumerate(self.places)}
+        if self.judged:
+            arrays |= {f"judged.{i}": np.concatenate(a) for i, a in enumerate(zip(*self.judged, strict=True))}
+        if sum(a.nbytes for a in arrays.values()) > self.run.replay.save_mib * 2**20:
+            return {"memory": False}, {}
+        return {"memory": True, "rows": self.memory.rows}, arrays
+
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+        """Go on from what `save` gave, if the parent has put that into the memory.
+
+        Where the rings have another length now, all transitions are new to the sampler.
+        """
+        there = values.get("memory") and np.array_equal(self.memory.filled, arrays["memory.heads"])
+        if there and values["rows"] == self.memory.rows:
+            self.sampler.restore({k[8:]: v for k, v in arrays.items() if k.startswith("sampler.")})
+            self.heads = arrays["memory.heads"].copy()
+            for actor, head in enumerate(self.heads.tolist() if self.hindsight is not None else ()):
+                self.hindsight.note(actor, 0, head)  # type: ignore[union-attr]
+            if "places.0" in arrays:
+                drawn: dict[str, Any] = {k[6:]: v for k, v in arrays.items() if k.startswith("drawn.")}
+                self.drawn = Batch(**drawn)
+                self.places, self.used = tuple(arrays[f"places.{i}"] for i in range(3)), 0
+            if "judged.0" in arrays:
+                self.judged = [tuple(arrays[f"judged.{i}"] for i in range(4))]

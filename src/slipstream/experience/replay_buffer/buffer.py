@@ -1,0 +1,307 @@
+"""Replay in shared memory: rows of all actors, each written to a ring of its own, read by anybody without a lock.
+
+A row is one step of all columns of an actor: what was seen (of stacked frames the newest), what was done and what came
+of it. The row after the newest holds only what is seen there. Nothing of a transition is stored twice: its n-step
+return, its stacked frames and the observation it leads to are put together when it is sampled. Cells are numbered
+through actors, rows and columns.
+
+A row is there once the number of rows (`heads`) says so, which is written last; a reader that has copied looks at that
+number again, and knows what has been overwritten meanwhile. The parent fills it when a run is resumed: no torch here.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
+from slipstream.experience.replay_buffer.redistribute import redistribute
+from slipstream.rollout import Batch, Rollout, Shapes, Source, aligned, stacked
+from slipstream.store.layout import LINE, padded
+from slipstream.store.parameters import Store
+
+Array = NDArray[Any]
+JOURNAL = 4096  # rollouts of an actor that the learner may be behind,
+WIDE = 2**25  # and bytes that they may take where statistics are large
+TURNS = 3  # in the numbers of an actor: whether anybody has waited for a turn
+HEAD, STEPS, MOMENTS = 4, 5, 6  # in the journal, after the four numbers of a `Source`; the last as float64
+
+
+def row_of(arrays: Shapes, stack: int, mask: int) -> Shapes:
+    """Shape and type of what one row holds, of the arrays of a rollout; `mask` is the number of actions."""
+    made: Shapes = {name: (arrays[name][0][1:], arrays[name][1]) for name in ("obs", "action", "reward")}
+    columns = made["reward"][0]
+    made["flags"] = (columns, np.dtype(np.uint8))
+    made["mask"] = ((*columns, mask), np.dtype(bool))
+    made["version"] = ((), np.dtype(np.int64))  # of the policy that acted
+    if arrays["state"][0][1]:  # what the policy remembered, in the first row of each rollout
+        made["state"] = arrays["state"]
+    if "kept_info" in arrays:
+        made["kept_info"] = (arrays["kept_info"][0][1:], arrays["kept_info"][1])
+    return made
+
+
+def size(row: Shapes, actors: int, rows: int, moments: int = 0) -> int:
+    """Bytes of the whole memory; `moments`: elements of the statistics that come with each rollout."""
+    each = 2 * LINE + 8 * (MOMENTS + moments) * behind(moments)
+    return each * actors + sum(padded(actors * rows * _bytes(*v)) for v in row.values())
+
+
+def behind(moments: int) -> int:
+    """Rollouts of an actor that the learner may be behind."""
+    return min(JOURNAL, max(64, WIDE // (8 * (MOMENTS + moments))))
+
+
+def _bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
+    return int(np.prod(shape)) * dtype.itemsize
+
+
+class ReplayBuffer:
+    """One process's view of the whole memory."""
+
+    def __init__(self, store: Store, row: Shapes, stack: int) -> None:
+        """`row`: what a row holds (`row_of`); `stack`: frames in an observation."""
+        self.store, self.row, self.stack = store, row, stack
+        self.actors, self.rows = store.layout.actors, store.layout.replay[0]
+        self.columns, self.row_bytes = row["reward"][0][0], sum(_bytes(*v) for v in row.values())
+        memory, at = store.replay
+        # rows written, and environment steps among them, of each actor; a line each
+        self.numbers = np.frombuffer(memory, np.int64, 16 * self.actors, at).reshape(self.actors, 16)
+        at += 2 * LINE * self.actors
+        # of each rollout written: whence it is (`Source`), the two numbers above with it, and its statistics
+        wide = MOMENTS + store.layout.moments
+        self.behind = behind(store.layout.moments)
+        self.journal = np.frombuffer(memory, np.int64, wide * self.behind * self.actors, at)
+        self.journal = self.journal.reshape(-1, self.behind, wide)
+        at += self.journal.nbytes
+        self.fields: dict[str, Array] = {}
+        for name, (shape, dtype) in row.items():
+            shape = (self.actors, self.rows, *shape)
+            made = np.frombuffer(memory, dtype, int(np.prod(shape)), at).reshape(shape)
+            self.fields[name] = made
+            at += padded(_bytes(shape, dtype))
+        # by cell; versions are those of rows
+        self.flat = {
+            n: a.reshape(self.cells // (1 if n != "version" else self.columns), *a.shape[2 + (n != "version") :])
+            for n, a in self.fields.items()
+        }
+
+    @property
+    def cells(self) -> int:
+        """How many transitions there is room for."""
+        return self.actors * self.rows * self.columns
+
+    @property
+    def heads(self) -> NDArray[np.int64]:
+        """Rows each actor has written so far."""
+        return np.asarray(self.numbers[:, 0].copy())
+
+    @property
+    def filled(self) -> NDArray[np.int64]:
+        """Of the rows of each actor those that were put there by `fill`."""
+        return np.asarray(self.numbers[:, 1].copy())
+
+    @property
+    def steps(self) -> NDArray[np.int64]:
+        """Environment steps among them."""
+        return np.asarray(self.numbers[:, 8].copy())
+
+    def append(self, actor: int, r: Rollout) -> int:
+        """Write a rollout's rows; returns their bytes. Only one writer an actor may be at it."""
+        T, rows, head = len(r.action), self.rows, int(self.numbers[actor, 0])
+        self.store.fence()  # who sees a row overwritten sees the head that allowed it
+        f = {name: a[actor] for name, a in self.fields.items()}
+        goes_on, before = self._goes_on(f, head, r), 0
+        if head and not goes_on:  # what was led to stays, and ends there
+            f["flags"][head % rows] = 0
+            head += 1
+        if not goes_on and not r.starts[0].all():  # frames seen before, in rows of which nothing is learned
+            before = self.stack - 1
+        at = (head + np.arange(before + T + 1)) % rows
+        head += before
+        flags = np.zeros((before + T + 1, self.columns), np.uint8)
+        flags[before:] = r.starts * np.uint8(STARTS)
+        known = r.valid & ~(r.truncated & r.has_bootstrap)  # else what it led to is not kept
+        ends = r.terminated * np.uint8(TERMINATED) | r.truncated * np.uint8(TRUNCATED)
+        flags[before:-1] |= ends | known * np.uint8(VALID)
+        if r.samples and (waits := r.waits) is not None:  # else it is blank
+            flags[before:-1] |= waits * np.uint8(WAITS)
+            self.numbers[actor, TURNS] = True
+        if r.flip is not None:
+            flags[before:-1] |= r.flip * np.uint8(FLIP)
+        flags[before] |= BEGINS
+        f["obs"][at], f["flags"][at] = r.obs[self.stack - 1 - before :], flags
+        at = at[before:]
+        if "state" in f:
+            f["state"][at[0]] = r.state
+        f["action"][at[:T]], f["reward"][at[:T]], f["version"][at[:T]] = r.action, r.reward, r.version
+        if "kept_info" in f:
+            f["kept_info"][at[:T]] = r.kept_info
+        f["mask"][at[:T]] = True if r.mask is None else r.mask
+        f["mask"][at[T]] = True if r.mask_after is None else r.mask_after
+        self._enter(actor, head + T, r)
+        self.store.fence()
+        self.numbers[actor, 8] += r.samples
+        self.numbers[actor, 0] = head + T
+        return T * self.row_bytes
+
+    def _enter(self, actor: int, head: int, r: Rollout) -> None:
+        """Put a rollout into the journal; it counts once the number of rows says so."""
+        n, s = int(self.numbers[actor, 2]), r.source or Source(actor, 0, 0, 0)
+        if self.journal[actor, n % self.behind, HEAD] <= self.numbers[actor, 0]:
+            n += 1  # else the last entry is of an actor that was killed at this point
+        steps = int(self.journal[actor, (n - 1) % self.behind, STEPS]) + r.samples
+        entry = self.journal[actor, n % self.behind]
+        entry[:MOMENTS] = s.incarnation, s.rollout, s.tick, s.fingerprint, head, steps
+        entry[MOMENTS:].view(np.float64)[:] = r.moments
+        self.store.fence()
+        self.numbers[actor, 2] = n
+
+    def rollouts(self, actor: int, after: int, head: int) -> Array:
+        """The journal `[n, numbers]` of an actor's rollouts after the first `after` that end by row `head`."""
+        last = int(self.numbers[actor, 2])
+        found = self.journal[actor, np.arange(max(after, last - self.behind) + 1, last + 1) % self.behind]
+        return np.asarray(found[found[:, HEAD] <= head])
+
+    def crowded(self, actor: int) -> bool:
+        """Whether an actor must wait for the learner to look at what it has written."""
+        return int(self.numbers[actor, 2] - self.store.current.noted[actor]) > self.behind - 4
+
+    def _goes_on(self, f: dict[str, Array], head: int, r: Rollout) -> bool:
+        """Whether a rollout begins where the last ended; else it is of another environment, or of a new worker."""
+        at = head % self.rows
+        if not head or not np.array_equal(f["obs"][at], r.obs[self.stack - 1]):
+            return False
+        return np.array_equal((f["flags"][at] & STARTS) > 0, r.starts[0])
+
+    def margin(self, steps: int) -> int:
+        """Rows, the oldest first, some frame of which may go while an actor writes `steps` more."""
+        return steps + 2 * self.stack  # the row after the newest, frames written before others, frames needed
+
+    def oldest(self, head: Any, steps: int) -> Any:
+        """The oldest row that stays whole while an actor that has written `head` rows writes `steps` more."""
+        return np.maximum(head - self.rows + self.margin(steps), 0)
+
+    def place(self, cells: NDArray[np.int64], heads: NDArray[np.int64]) -> tuple[Array, Array, Array]:
+        """(actor, row counted from its first, column) of each cell, when the actors had written `heads` rows."""
+        rows, column = np.divmod(cells, self.columns)
+        actor, place = np.divmod(rows, self.rows)
+        newest = heads[actor] - 1
+        return actor, newest - (newest - place) % self.rows, column
+
+    def cell(self, actor: Any, row: Any, column: Any) -> Any:
+        """Number of a cell."""
+        return (actor * self.rows + row % self.rows) * self.columns + column
+
+    def gather(
+        self, cells: NDArray[np.int64], heads: NDArray[np.int64], steps: int, gamma: float, weight: Array
+    ) -> Batch:
+        """The transitions that begin at cells, up to `steps` steps long, none beyond the end of an episode.
+
+        A return ends at a row of which nothing can be learned (a reset, an unknown outcome), and at the newest row. A
+        step of who waits for the next turn lasts until then, and has the rewards of all its rows.
+        """
+        turns = bool(self.numbers[:, TURNS].any())
+        actor, first, column = self.place(cells, heads)
+        row, alive = first.copy(), np.ones(len(cells), bool)
+        reward, discount = np.zeros(len(cells), np.float32), np.ones(len(cells), np.float32)
+        for _ in range(steps):
+            at = self.cell(actor, row, column)
+            flags = self.flat["flags"][at]
+            alive &= ((flags & VALID) > 0) & (row < heads[actor])
+            reward += np.where(alive, discount * self.flat["reward"][at], 0).astype(np.float32)
+            onward = np.where(flags & FLIP, -gamma, gamma) * ((flags & TERMINATED) == 0)
+            before, discount = discount, np.where(alive, discount * onward, discount).astype(np.float32)
+            row += alive
+            alive &= (flags & (TERMINATED | TRUNCATED)) == 0
+            if turns:
+                self._pass_turns(actor, row, column, heads, alive, reward, discount, before)
+        then = self.cell(actor, row, column)
+        return Batch(
+            self.observations(actor, first, column), self.flat["action"][cells], reward, discount,
+            self.observations(actor, row, column), self.flat["mask"][then], weight, np.zeros(len(cells), np.float32),
+        )  # fmt: skip
+
+    def _pass_turns(
+        self, actor: Array, row: Array, column: Array, heads: Array, alive: Array, reward: Array, discount: Array,
+        before: Array,
+    ) -> None:  # fmt: skip
+        """Go on, in place, from the rows of who waits to the next turn, the end of the episode or the newest row.
+
+        `before`: the discount of the step that lasts so long.
+        """
+        while True:
+            at = self.cell(actor, row, column)
+            flags = self.flat["flags"][at]
+            waits = np.flatnonzero(alive & (row < heads[actor]) & ((flags & WAITS) > 0))
+            if not len(waits):
+                return
+            reward[waits] += before[waits] * self.flat["reward"][at[waits]]
+            discount[waits] *= (flags[waits] & TERMINATED) == 0
+            row[waits] += 1
+            alive[waits] = (flags[waits] & (TERMINATED | TRUNCATED)) == 0
+
+    def observations(self, actor: Array, row: Array, column: Array) -> Array:
+        """What was seen at rows `[N]`, frames stacked; none is of an episode before."""
+        if self.stack == 1:
+            return np.asarray(self.flat["obs"][self.cell(actor, row, column)])
+        places = np.empty((len(row), self.stack), np.int64)
+        back = row.copy()
+        for k in range(self.stack - 1, -1, -1):
+            places[:, k] = at = self.cell(actor, back, column)
+            back -= (self.flat["flags"][at] & STARTS) == 0
+        return stacked(self.flat["obs"], places)
+
+    def save(self, heads: NDArray[np.int64]) -> dict[str, Array]:
+        """Everything in it, of the rows up to `heads` and what is seen after the last."""
+        filled = min(self.rows, int(heads.max(initial=0)) + 1)
+        return {"heads": heads, **{name: a[:, :filled] for name, a in self.fields.items()}}
+
+    def fill(self, arrays: dict[str, Array]) -> bool:
+        """Go on from what `save` gave, of any number of actors; False, and nothing is done, if rows are others."""
+        if any(arrays[n].shape[2:] != a.shape[2:] for n, a in self.fields.items()):
+            return False
+        actors, filled = arrays["flags"].shape[:2]
+        turned = int(arrays["heads"].max(initial=0)) >= filled  # round the ring: its rows lie as in one of that length
+        if actors != self.actors or filled > self.rows or (turned and filled != self.rows):
+            arrays = redistribute(arrays, self.actors, self.rows, self.stack)
+            filled = arrays["flags"].shape[1]
+        for name, a in self.fields.items():
+            a[:, :filled] = arrays[name]
+        self.numbers[:, 0] = self.numbers[:, 1] = arrays["heads"]
+        self.numbers[:, TURNS] = bool((arrays["flags"] & WAITS).any())
+        return True
+
+
+def apart(store: Store, described: dict[str, Any]) -> Store:
+    """The same store with replay of its own, as empty, of the form `described`."""
+    other = copy(store)
+    row, _ = form(described)
+    bytes_ = size(row, store.layout.actors, store.layout.replay[0], store.layout.moments)
+    other.replay = aligned((bytes_,), np.dtype(np.uint8)), 0
+    return other
+
+
+def refill(store: Store, described: dict[str, Any], saved: dict[str, Array]) -> bool:
+    """Put what a learner saved (`ReplayBatches.save`) into memory of the form `described`; False if it does not fit."""
+    arrays = {k[7:]: v for k, v in saved.items() if k.startswith("memory.")}
+    return bool(arrays) and open_replay(store, described).fill(arrays)
+
+
+def open_replay(store: Store, described: dict[str, Any]) -> ReplayBuffer:
+    """The memory of a store, of the form that `describe` gave."""
+    return ReplayBuffer(store, *form(described))
+
+
+def form(described: dict[str, Any]) -> tuple[Shapes, int]:
+    """Rows and frames in an observation of what `describe` gave."""
+    row = {name: (tuple(shape), np.dtype(dtype)) for name, (shape, dtype) in described["row"].items()}
+    return row, described["stack"]
+
+
+def describe(row: Shapes, stack: int) -> dict[str, Any]:
+    """The form of the memory as JSON holds it."""
+    return {"stack": stack, "row": {name: [list(shape), str(dtype)] for name, (shape, dtype) in row.items()}}

@@ -1,0 +1,145 @@
+"""Hindsight experience replay (Andrychowicz et al. 2017, arXiv 1707.01495): what was reached is taken for the goal.
+
+Nothing is stored twice: goals are put in place, and rewards computed, in the batch that was drawn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.envs.core.goals import Goals
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer
+from slipstream.experience.replay_buffer.flags import STARTS, VALID
+from slipstream.rollout import Batch
+
+Array = NDArray[Any]
+AGAIN = 3  # times that another is drawn for a transition that has little to tell
+
+
+class Hindsight:
+    """Knows which rows are of one episode, and gives a share of each batch other goals."""
+
+    def __init__(self, memory: ReplayBuffer, goals: Goals, kind: str, share: float, scale: float, gamma: float) -> None:
+        """`kind`: whence goals are taken; `share` of the transitions get one; `scale` is that of rewards."""
+        self.memory, self.goals, self.kind, self.share, self.scale = memory, goals, kind, share, np.float32(scale)
+        self.gamma = gamma
+        self.ending: bool | None = None  # whether an episode ends where its goal is reached; not yet asked
+        self.first = np.full(memory.cells, -1, np.int64)  # the row at which the episode of each cell began
+        self.last = np.full(memory.cells, -1, np.int64)  # at that cell: the newest row of the episode
+        self.begun = np.full((memory.actors, memory.columns), -1, np.int64)
+
+    def note(self, actor: int, start: int, stop: int) -> None:
+        """Look at the rows of an actor that are new."""
+        m = self.memory
+        rows, columns = np.arange(max(start, stop - m.rows), stop)[:, None], np.arange(m.columns)
+        cells = m.cell(actor, rows, columns)
+        flags = m.flat["flags"][cells]
+        begun = np.maximum.accumulate(np.where(flags & STARTS, rows, -1), 0)
+        begun = np.maximum(begun, self.begun[actor])
+        known = (flags & VALID > 0) & (begun >= 0)
+        self.first[cells] = begun
+        # of equal places the last counts, which is the newest row
+        self.last[m.cell(actor, begun, columns)[known]] = np.broadcast_to(rows, known.shape)[known]
+        if len(rows):
+            self.begun[actor] = begun[-1]
+
+    def still(self, cells: Array, heads: Array) -> Array:
+        """Which of these transitions are of episodes so far without a change: what is reached is what was at first."""
+        m = self.memory
+        actor, row, column = m.place(cells, heads)
+        first, last = self._episode(actor, row, column, cells)
+        first = np.maximum(first, np.maximum(heads[actor] - m.rows + m.margin(1), 0))
+        before, after = (self.goals.reached(m.observations(actor, at, column)) for at in (first, last + 1))
+        return self._there(before, after)
+
+    def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
+        """Put others in the place of some of the cells drawn, where one kind would hardly be among them."""
+
+    def _episode(self, actor: Array, row: Array, column: Array, cells: Array) -> tuple[Array, Array]:
+        """First and last row of the episode of each cell; the step's own where no more is known."""
+        first = self.first[cells]
+        last = self.last[self.memory.cell(actor, first, column)]
+        # the place of an episode's first row may hold another's by now
+        known = (first >= 0) & (last >= row) & (last < first + self.memory.rows)
+        return np.where(first >= 0, first, row), np.where(known, last, row)
+
+    def _drawn(
+        self, actor: Array, row: Array, first: Array, last: Array, heads: Array, rng: np.random.Generator
+    ) -> Array:
+        """Steps of the same episodes, what each led to is to be the goal."""
+        m = self.memory
+        if self.kind == "final":
+            return last
+        least = np.maximum(first, heads[actor] - m.rows + m.margin(1)) if self.kind == "episode" else row
+        least = np.minimum(np.maximum(least, 0), row)
+        return np.asarray(least + (rng.random(len(row)) * (last - least + 1)).astype(np.int64))
+
+    def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
+        """Give some transitions of a batch, which begin at `cells`, a goal that was reached in their episode."""
+        chosen = np.flatnonzero(rng.random(len(cells)) < self.share)
+        self.give(batch, chosen, self._other_goals(cells[chosen], heads, rng), cells)
+
+    def filter(
+        self, cells: Array, heads: Array, rng: np.random.Generator, redraw: Callable[[Array], None]
+    ) -> tuple[Array, Array]:
+        """Which transitions get another goal, and these goals; few of all are at their goal before their step.
+
+        Filtered hindsight (Manela & Biess 2021, arXiv 1905.05498), but some stay: they tell what it is worth to be
+        there. `redraw` is to put other cells at the places that it is given.
+        """
+        m, at = self.memory, np.arange(len(cells))
+        chosen, seen = rng.random(len(cells)) < self.share, m.observations(*m.place(cells, heads))
+        goals = self.goals.wanted(seen).copy()
+        for left in range(AGAIN, -1, -1):
+            others = at[chosen[at]]
+            goals[others] = self._other_goals(cells[others], heads, rng)
+            if not left or not len(at := at[self._there(self.goals.reached(seen), goals[at])]):
+                break
+            redraw(at)
+            seen = m.observations(*m.place(cells[at], heads))
+            goals[at] = self.goals.wanted(seen)
+        return np.flatnonzero(chosen), goals[chosen]
+
+    def _there(self, reached: Array, goals: Array) -> Array:
+        """Where what is reached is as good as the goal itself."""
+        return np.asarray(self.goals.rewards(reached, goals) >= self.goals.rewards(goals, goals))
+
+    def _other_goals(self, cells: Array, heads: Array, rng: np.random.Generator) -> Array:
+        """For each transition something that was reached in its episode."""
+        actor, row, column = self.memory.place(cells, heads)
+        first, last = self._episode(actor, row, column, cells)
+        drawn = self._drawn(actor, row, first, last, heads, rng)
+        return self.goals.reached(self.memory.observations(actor, drawn + 1, column))
+
+    def give(self, batch: Batch, chosen: Array, goals: Array, cells: Array | None = None) -> None:
+        """Relabel the `chosen` transitions of a batch, which begins at `cells`: goals, rewards and terminations."""
+        reached, kept = self.goals.reached(batch.following)[chosen], self.memory.flat.get("kept_info")
+        info = None if kept is None or cells is None else kept[cells[chosen]]
+        otherwise = self._otherwise(batch, chosen, reached, info)
+        for seen in batch.seen:
+            self.goals.want(seen, chosen, goals)
+        batch.reward[chosen] = self.scale * self.goals.rewards(reached, goals, info)
+        if (over := self._ends(reached, goals, info)) is not None:
+            batch.discount[chosen] = np.where(over | otherwise, 0, self.gamma)
+
+    def _otherwise(self, batch: Batch, rows: Array, reached: Array, info: Array | None = None) -> Array:
+        """Which of these transitions ended their episode otherwise than by what was wanted: so whatever is wanted."""
+        over: Array = batch.discount[rows] == 0
+        wanted = self.goals.wanted(batch.following)[rows[over]]
+        if (by_goal := self._ends(reached[over], wanted, None if info is None else info[over])) is not None:
+            over[over] = ~by_goal
+        return over
+
+    def _ends(self, reached: Array, goals: Array, info: Array | None = None) -> Array | None:
+        """Whether the episode would have ended with what was reached; None where none does.
+
+        Else it would be learned to stay near a goal for ever, and not to enter it.
+        """
+        if self.ending is None and len(goals):
+            over = self.goals.ends(goals[:1], goals[:1])
+            self.ending = over is not None and bool(over.any())
+        return self.goals.ends(reached, goals, info) if self.ending else None

@@ -1,0 +1,118 @@
+"""Hindsight on both levels of an agent (Levy et al. 2019, arXiv 1712.00948, in the form for sub-goals as directions).
+
+Either level learns as if the place that was reached had been wanted: the upper from another goal, and half of the time
+as if it had chosen the sub-goal that the lower did reach, so that it matters less how well the lower followed when that
+was collected; what it did choose tells it which sub-goals cannot be reached. The lower learns from another sub-goal:
+half of the time with another step's way to go, so that an ant that hardly moves learns where each step leads.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.envs.core.goals import REACHED, Goals, places
+from slipstream.envs.wrappers.hierarchy import TwoLevels
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer
+from slipstream.experience.replay_buffer.hindsight import Hindsight
+from slipstream.rollout import Batch
+
+Array = NDArray[Any]
+UPPER, LOWER = 0, 1  # columns of each copy, and numbers of the networks
+OFTEN = 0.5  # share of the lower level's steps in whose place the turn that they are of is drawn; see `balance`
+SWAPPED = 0.5  # share of the lower level's relabelled steps that get the way to go of another
+CHOSEN = 0.5  # share of relabelled turns that keep the sub-goal which was chosen
+
+
+class LevelsHindsight(Hindsight):
+    """As `Hindsight`, for the rows of two levels."""
+
+    def __init__(
+        self, memory: ReplayBuffer, goals: Goals, kind: str, share: float, scale: float, gamma: float, level: TwoLevels
+    ) -> None:
+        """`goals`: those of the upper level's rows."""
+        super().__init__(memory, goals, kind, share, scale, gamma)
+        self.every, self.reach = level.every, level.reach
+        self.places = memory.flat["obs"][:, goals.parts[REACHED]]  # of the upper level's rows: a view, no copy
+        self.place = places(level.own)[REACHED]  # in what the lower level observes
+        self.way = slice(level.own.shape[0], level.own.shape[0] + level.width)
+
+    def still(self, cells: Array, heads: Array) -> Array:
+        """Which transitions are of episodes so far without a change."""
+        return super().still(cells - cells % 2, heads)
+
+    def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
+        """Have the upper level learn as often as the lower, which acts many times as often."""
+        mine = np.flatnonzero((cells % 2 == LOWER) & (rng.random(len(cells)) < OFTEN))
+        m = self.memory
+        actor, row, column = (a[mine] for a in m.place(cells, heads))
+        first = self.first[cells[mine]]
+        turn = first + (row - first) // self.every * self.every
+        known = (first >= 0) & (turn >= m.oldest(heads[actor], 2 * self.every)) & (turn + self.every < heads[actor])
+        cells[mine[known]] = m.cell(actor, turn, column - LOWER)[known]
+
+    def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
+        """Give some transitions of a batch, which begin at `cells`, what was reached as goal or sub-goal."""
+        chosen = rng.random(len(cells)) < self.share
+        number = cells % 2
+        for level, relabel in ((UPPER, self._upper), (LOWER, self._lower)):
+            mine = np.flatnonzero(chosen & (number == level))
+            if len(mine):
+                actor, row, column = (a[mine] for a in self.memory.place(cells, heads))
+                # the lower level acts at each step, so its rows say how long an episode was
+                column += LOWER - level
+                first, last = self._episode(actor, row, column, self.memory.cell(actor, row, column))
+                relabel(batch, mine, (actor, row, column - LOWER), first, last, heads, rng)
+
+    def _reached(self, actor: Array, row: Array, column: Array) -> Array:
+        """Places `[N, width]`, by the upper level's rows."""
+        return np.asarray(self.places[self.memory.cell(actor, row, column)])
+
+    def _upper(
+        self, batch: Batch, mine: Array, at: tuple[Array, Array, Array], first: Array, last: Array, heads: Array,
+        rng: np.random.Generator,
+    ) -> None:  # fmt: skip
+        actor, row, column = at
+        goals = self._reached(actor, self._drawn(actor, row, first, last, heads, rng) + 1, column)
+        otherwise = self._otherwise(batch, mine, self.goals.reached(batch.following)[mine])
+        for seen in batch.seen:
+            self.goals.want(seen, mine, goals)
+        then = np.minimum(row + self.every, last + 1)  # its next turn, or the end
+        steps = row + 1 + np.arange(self.every)[:, None]
+        n, counted = len(row), steps <= then
+        places = self._reached(*(np.broadcast_to(a, steps.shape)[counted] for a in (actor, steps, column)))
+        wanted = np.broadcast_to(goals, (self.every, *goals.shape))[counted]
+        paid, ended = np.zeros(steps.shape, np.float32), np.zeros(steps.shape, bool)
+        paid[counted] = self.goals.rewards(places, wanted)
+        if (over := self._ends(places, wanted)) is not None:
+            ended[counted] = over
+            paid[1:][np.logical_or.accumulate(ended, 0)[:-1]] = 0  # the episode would have been over
+            batch.discount[mine] = np.where(ended.any(0) | otherwise, 0, self.gamma)
+        batch.reward[mine] = self.scale * paid.sum(0)
+        way = (self._reached(actor, then, column) - self._reached(actor, row, column)) / self.reach
+        other = rng.random(n) >= CHOSEN
+        batch.action[mine[other], : way.shape[1]] = np.clip(way, -1, 1)[other]
+
+    def _lower(
+        self, batch: Batch, mine: Array, at: tuple[Array, Array, Array], first: Array, last: Array, heads: Array,
+        rng: np.random.Generator,
+    ) -> None:  # fmt: skip
+        actor, row, column = at
+        drawn = row + (rng.random(len(row)) * np.minimum(last - row + 1, self.every)).astype(np.int64)
+        goal = self._reached(actor, drawn + 1, column)
+        swapped = rng.random(len(row)) < SWAPPED
+        others = batch.obs[mine, self.place] + self.reach * batch.obs[rng.permutation(mine), self.way]
+        goal[swapped] = others[swapped]
+        moved = (batch.following[mine, self.place] - batch.obs[mine, self.place]) / self.reach
+        paid = -_nearer(batch.obs[mine, self.way], moved)
+        for seen in batch.seen:
+            seen[mine, self.way] = (goal - seen[mine, self.place]) / self.reach
+        paid += _nearer(batch.obs[mine, self.way], moved)
+        batch.reward[mine] += self.scale * paid  # what else it was paid stays, as for a fall
+
+
+def _nearer(way: Array, moved: Array) -> Array:
+    """How much less of the ways `[N, width]` is left after these moves."""
+    return np.asarray(np.linalg.norm(way, axis=1) - np.linalg.norm(way - moved, axis=1))

@@ -1,0 +1,45 @@
+"""Replay for another number of actors than wrote it: a run may be resumed with more workers, or fewer."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.experience.replay_buffer.flags import VALID
+
+
+def redistribute(saved: dict[str, NDArray[Any]], actors: int, rows: int, stack: int) -> dict[str, NDArray[Any]]:
+    """What `ReplayBuffer.save` gave, dealt out evenly to `actors` with room for `rows` rows each.
+
+    Where there is less room than before, each loses its oldest. What one actor wrote stays together but where a part
+    ends, there the row after its last is in both: a transition needs what it led to. `stack`: frames in an observation;
+    rows whose earlier frames are in another part are not learned from.
+    """
+    room = saved["flags"].shape[1]
+    heads = [int(h) for h in saved["heads"]]
+    most = min(room, actors * rows // max(1, sum(head > 0 for head in heads)))
+    written = [np.arange(max(0, head - most + 1), head + 1) for head in heads if head]
+    actor = np.repeat(np.flatnonzero(heads), [len(w) for w in written])
+    row = np.concatenate([*written, np.zeros(0, np.int64)])
+    newest = np.zeros(len(row) + 1, bool)  # of who wrote it: holds only what was seen
+    newest[np.cumsum([len(w) for w in written], dtype=np.int64) - 1] = True
+    bounds = np.linspace(0, len(row), actors + 1).astype(np.int64)
+    parts = []
+    for begin, end in pairwise(bounds):
+        part = np.arange(begin, end if begin == end or newest[end - 1] else end + 1)
+        parts.append(part[-rows:])
+    filled = max(map(len, parts))
+    made = {n: np.zeros((actors, filled, *a.shape[2:]), a.dtype) for n, a in saved.items() if n != "heads"}
+    for i, part in enumerate(parts):
+        for name, a in made.items():
+            a[i, : len(part)] = saved[name][actor[part], row[part] % room]
+        flags = made["flags"][i, : len(part)]
+        flags[newest[part]] = 0
+        flags[-1:] = 0
+        begins = np.flatnonzero(np.r_[True, newest[part[:-1]]][: len(part)])
+        for at in begins[row[part[begins]] > 0]:
+            flags[at : at + stack - 1] &= ~np.uint8(VALID)
+    return {"heads": np.array([max(0, len(p) - 1) for p in parts]), **made}

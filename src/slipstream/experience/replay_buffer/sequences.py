@@ -1,0 +1,69 @@
+"""Sequences drawn from replay, for networks with a memory (Kapturowski et al. 2019, "R2D2").
+
+An actor writes what its policy remembered at the beginning of each rollout, and sequences begin there. Their first
+steps (`burn_in`) only bring that memory up to date with today's weights; the others are learned from.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.config.options import Chain
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer
+from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
+from slipstream.returns import by_turns
+from slipstream.rollout import Sequences
+
+Array = NDArray[Any]
+
+
+def gather(
+    memory: ReplayBuffer, cells: NDArray[np.int64], heads: NDArray[np.int64], chain: Chain, steps: int, gamma: float,
+    weight: Array,
+) -> Sequences:  # fmt: skip
+    """The sequences that begin at cells, which hold the first rows of rollouts; returns are up to `steps` steps long.
+
+    A sequence ends where rows are missing between what an actor did before and what it did after: when it was killed,
+    or had its environment replaced. (An episode's end is no such place.)
+    """
+    L, first = chain.steps, chain.burn_in
+    actor, row, column = memory.place(cells, heads)
+    rows = row + np.arange(first + L + steps)[:, None]
+    at = memory.cell(actor, rows, column)
+    flags = memory.flat["flags"][at]
+    starts, known, waits = ((flags & bit) > 0 for bit in (STARTS, VALID, WAITS))
+    over = (flags & (TERMINATED | TRUNCATED)) > 0
+    goes_on = waits[-1] & ~over[-2]  # who waits in the last row, of which only what is seen there counts
+    known[-1] = waits[-1] = False
+    joined = np.ones_like(known)
+    joined[1:] = known[:-1] | waits[:-1] | starts[1:]
+    known &= np.logical_and.accumulate(joined)
+    paid, terminated = memory.flat["reward"][at], (flags & TERMINATED) > 0
+    lands = np.broadcast_to(np.arange(1, len(at) + 1)[:, None], at.shape)
+    if waits.any():
+        paid, lands, terminated, over = by_turns(paid, lands, terminated, over, waits)
+    onward = np.where(flags & FLIP, -gamma, gamma) * ~terminated
+    valid = alive = known[first : first + L]
+    reward, discount = np.zeros(alive.shape, np.float32), np.ones(alive.shape, np.float32)
+    then, columns = np.broadcast_to(first + np.arange(L)[:, None], alive.shape), np.arange(len(cells))
+    for _ in range(steps):
+        now = then, columns
+        alive = alive & known[now]
+        reward += np.where(alive, discount * paid[now], 0).astype(np.float32)
+        discount = np.where(alive, discount * onward[now], discount).astype(np.float32)
+        then = np.where(alive, lands[now], then)
+        alive = alive & ~over[now]
+    if goes_on.any():  # what lasts longer than the sequence is left to that which sees most of it
+        others = (flags[:L] & BEGINS) > 0  # where later ones begin
+        others[0] = False
+        valid = valid & ~(goes_on & np.logical_or.accumulate(others) & (then == len(at) - 1))
+    learned = at[first : first + L]
+    seen = memory.observations(*(np.broadcast_to(a, at.shape).reshape(-1) for a in (actor, rows, column)))
+    return Sequences(
+        seen.reshape(*at.shape, *seen.shape[1:]), starts, memory.flat["state"][cells], memory.flat["action"][learned],
+        reward, discount, then, memory.flat["mask"][at[then, columns]], weight, valid,
+        np.zeros(len(cells), np.float32), first,
+    )  # fmt: skip

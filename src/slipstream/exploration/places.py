@@ -1,0 +1,125 @@
+"""What of observations counts as the same place, and which places each episode has been to.
+
+Where every episode has a grid or a map of its own, what is new in the whole run says little: what is new in the episode
+is what leads on (Raileanu & Rocktaschel 2020, arXiv 2002.12292; Zhang et al. 2020, arXiv 2012.08621).
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+from numpy.typing import NDArray
+
+from slipstream.envs.core.spaces import Observations, is_picture, leaves, width
+from slipstream.nets.images import image_like
+
+Array = NDArray[Any]
+BITS = 14
+PLACES = 1 << BITS  # that are told apart; states whose places are the same are taken for one
+BIT = (1 << np.arange(BITS)).astype(np.float32)  # a product of such numbers is quicker, and exact
+CELLS = 16  # that each number is divided into where its bounds are known
+FEW = 8  # of such numbers; more would make every state a new one
+
+
+class Places:
+    """The number of the place of each observation."""
+
+    def __init__(self, encoder: Observations, width: int) -> None:
+        """`width`: numbers in an encoded observation, of stacked frames in one.
+
+        Choices, and a few numbers with bounds, are told apart as they are, if there are not too many of their
+        combinations: then their places may coincide. Others are told apart by the sides of random planes that they lie
+        on: what is alike is alike there, too.
+        """
+        self.encoder, space = encoder, encoder.space
+        if encoder.parts is not None:  # numbers as their bytes, then pictures
+            width -= 3 * encoder.parts.numbers
+        rng = np.random.default_rng(0)
+        planes = rng.standard_normal((width + 1, BITS)).astype(np.float32)
+        self.planes, self.from_origin = planes[:-1], -planes[-1]
+        self.low: Array | None = None
+        if isinstance(space, spaces.Box) and width <= FEW and space.is_bounded() and space.dtype != np.uint8:
+            self.low = space.low.reshape(-1).astype(np.float32)
+            self.cell = np.maximum(space.high.reshape(-1).astype(np.float32) - self.low, 1e-8) / CELLS
+        factors, states = number(space) if self.low is not None or not any_box(space) else ([], PLACES)
+        self.whole = not factors and told_apart(space)  # bytes, too
+        self.mixed = states > PLACES or self.whole
+        if self.mixed:
+            factors = [int(f) | 1 for f in rng.integers(1, 2**63, width)]
+        self.factors = np.array(factors, np.uint64)
+        self.size = min(PLACES, states)
+
+    def __call__(self, obs: Array) -> NDArray[np.int64]:
+        """Of observations `[N, ...]`."""
+        x, parts = obs.reshape(len(obs), -1), self.encoder.parts
+        if parts is not None:
+            pictures = x[:, 4 * parts.numbers :]
+            x = np.concatenate(
+                [self.encoder.numbers(x), pictures if self.whole else pictures / np.float32(127.5) - 1], -1
+            )
+        if x.dtype != np.uint8 and not math.isfinite(np.add.reduce(x, None)):
+            x = np.nan_to_num(x, posinf=0, neginf=0)  # a rollout with such numbers is not learned from
+        if self.factors.size:
+            whole = x if self.low is None else np.clip((x - self.low) // self.cell, 0, CELLS - 1)
+            found = (whole.astype(np.uint64) * self.factors).sum(-1, dtype=np.uint64)
+            return np.asarray(found >> np.uint64(64 - BITS) if self.mixed else found).astype(np.int64)
+        if x.dtype == np.uint8:
+            x = x / np.float32(127.5) - 1
+        sides = x.astype(np.float32, copy=False) @ self.planes > self.from_origin
+        return np.asarray(sides.astype(np.float32) @ BIT).astype(np.int64)
+
+
+class Visits:
+    """The places that the episodes that go on have been to."""
+
+    def __init__(self, rows: int, places: int) -> None:
+        self.visited = np.zeros((rows, places), bool)
+
+    def first(self, places: Array, starts: Array) -> Array:
+        """Whether each visit `[T, B]` is the first one of its episode; `starts` `[T, B]` says where these begin."""
+        found, rows = np.empty(places.shape, bool), np.arange(places.shape[1])
+        begun = set(np.flatnonzero(starts) // places.shape[1])
+        for t, row in enumerate(places):
+            if t in begun:
+                self.visited[starts[t]] = False
+            found[t] = ~self.visited[rows, row]
+            self.visited[rows, row] = True
+        return found
+
+
+def told_apart(space: spaces.Space[Any]) -> bool:
+    """Whether what differs at all is another place."""
+    return all(exact(leaf) for leaf in leaves(space))
+
+
+def exact(space: spaces.Space[Any]) -> bool:
+    """Whether each value is a state of its own: choices, texts, and pictures of a few cells."""
+    return not isinstance(space, spaces.Box) or (is_picture(space) and not image_like(space.shape or ()))
+
+
+def any_box(space: spaces.Space[Any]) -> bool:
+    """Whether there are numbers among the choices."""
+    return any(isinstance(leaf, spaces.Box) for leaf in leaves(space))
+
+
+def number(space: spaces.Space[Any]) -> tuple[list[int], int]:
+    """Factors of the numbers that an observation is encoded as, by which each combination gets a number of its own.
+
+    Also says how many there are. A choice is encoded as a 1 among zeros. Numbers have `CELLS` values, bits two.
+    """
+    factors: list[int] = []
+    total = 1
+    for leaf in leaves(space):
+        if isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete):
+            for n in [int(leaf.n)] if isinstance(leaf, spaces.Discrete) else leaf.nvec.ravel().tolist():
+                factors += [total * i for i in range(n)]
+                total *= n
+        else:
+            each = CELLS if isinstance(leaf, spaces.Box) else 2
+            for _ in range(width(leaf)):
+                factors.append(total)
+                total *= each
+    return (factors, total) if total <= PLACES else ([], total)

@@ -1,0 +1,149 @@
+"""A run's environments, made from its options by the registry, and their description. Nothing here imports torch."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.config import arguments
+from slipstream.config.contracts import Critics
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Given, Run
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs import registry
+from slipstream.envs.core import instances, registrations
+from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.spaces import bounded, leaves
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import Description, describe
+from slipstream.envs.multi_agent.policy_mapping import joined
+from slipstream.envs.multi_agent.rows import Agents, Seen
+from slipstream.errors import ConfigError
+from slipstream.nets.distributions import Head
+from slipstream.nets.images import TORSOS
+from slipstream.rollout import Environment
+
+EVALUATION_COPIES = 16
+
+
+def request(run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, first: int = 0) -> registry.Request:
+    """What the registry is asked for; `first`: `env_index` of the first environment, among those of the run."""
+    registrations.register(given.registered)
+    env = given.env or run.env
+    return registry.Request(
+        env=env,
+        copies=copies,
+        seeds=sequence,
+        kwargs={} if isinstance(env, instances.Instance) else arguments.joined(run.env_kwargs, given.arguments),
+        failures=run.limits.max_env_failures,
+        seen=Seen(run.policies, run.agent_id, run.net.critic == "central"),
+        images_apart=bool(run.net.parts) and given.torso is None and run.net.torso in ("auto", *TORSOS),
+        first_index=given.first_index + first,
+        exclusive=bool(run.exclusive),
+        levels=(run.hierarchy.every, run.hierarchy.reach) if run.hierarchy.every else None,
+        discrete=find_algorithm(run.algorithm).by_value,
+    )
+
+
+def environment(
+    run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, training: bool = False, first: int = 0
+) -> Environment:
+    """`copies` of the run's environment; `training`: with the run's `time_limit`; `first`: see `request`.
+
+    Raises:
+        ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
+    """
+    asked = replace(request(run, given, copies, sequence, first), time_limit=run.time_limit if training else 0)
+    family = registry.family_of(asked.env)
+    if family.copies is not None and run.copies > family.copies:
+        raise ConfigError(
+            f"copies: {run.copies}: a worker has one simulation of {family.name}; more --workers simulate more"
+        )
+    made = registry.make(asked)
+    try:
+        if not isinstance(made, Agents) and asked.seen != Seen():
+            name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
+            value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
+            raise ConfigError(f"{name}: {value} is for environments of many agents (pettingzoo:...), not for {run.env}")
+        fit(run, made)
+    except ConfigError:
+        made.close()
+        raise
+    if training and isinstance(made, Copies) and given.description is not None and given.description.info:
+        made.kept_info = KeptInfo(given.description.info, copies)
+    return made
+
+
+def description_of(run: Run, given: Given) -> Description:
+    """The description that the run was given; without one, an environment is made for a moment."""
+    if given.description is not None:
+        return describe(given.description)
+    with closing(environment(run, given, 1, seeds(run, Role.EVALUATION, 0))) as env:
+        return describe(env)
+
+
+def indices(run: Run) -> dict[str, int]:
+    """The first `env_index` of each user of environments; workers have those from 0."""
+    if run.exclusive:
+        return dict.fromkeys(("learners", "evaluation", "video", "end"), 0)
+    learners = run.worker_count * run.copies
+    evaluation = learners + run.hub_kinds.count("learner")
+    video = evaluation + (min(EVALUATION_COPIES, run.evaluate_episodes) if run.evaluate_every else 0)
+    return {"learners": learners, "evaluation": evaluation, "video": video, "end": video + bool(run.watch.video_every)}
+
+
+def fit(run: Run, env: Any) -> None:
+    """Have an environment's observations and actions look as the run takes them; raises as `check_bounds`."""
+    if run.observation_offset:
+        if isinstance(env, Agents) or len(run.observation_offset) != env.encoder.floats:
+            raise ConfigError(
+                f"observation_offset: its {len(run.observation_offset)} numbers are not one for each feature of a "
+                f"single agent's observations in {run.env}"
+            )
+        env.encoder = replace(env.encoder, offset=run.observation_offset, scale=run.observation_scale)
+    critics = critics_of(run)
+    if critics is None:
+        return
+    if isinstance(env, Agents):
+        for decoder in env.decoders:
+            check_bounds(run, decoder.head, decoder.space)
+        env.parts = tuple(replace(part, head=squashed(part.head, critics)) for part in env.parts)
+        env.head = joined(env.parts)
+    else:
+        check_bounds(run, env.head, env.decoder.space)
+        env.head = squashed(env.head, critics)
+
+
+def critics_of(run: Run) -> Critics | None:
+    """The Q-networks of continuous actions, where the algorithm has them."""
+    made = find_algorithm(run.algorithm).critics
+    return None if made is None else made(run.algo)
+
+
+def check_bounds(run: Run, head: Head, space: Any) -> None:
+    """Refuse actions that a policy cannot keep within bounds.
+
+    Raises:
+        ConfigError: the actions are not continuous, or have no bounds.
+    """
+    others = "a3c, ppo, impala and appo take them"
+    if head.kind != "gaussian":
+        raise ConfigError(
+            f"algorithm: {run.algorithm!r} acts by numbers, so it needs a Box of actions; those of {run.env} are "
+            f"{head.kind} ({others}{', and dqn' if head.kind == 'categorical' else ''})"
+        )
+    for leaf in leaves(space):
+        if isinstance(leaf, spaces.Box) and not bounded(leaf).all():
+            raise ConfigError(
+                f"algorithm: {run.algorithm!r} needs actions with finite bounds, those of {run.env} are {leaf}; wrap "
+                "the environment in gymnasium.wrappers.TransformAction, or use a3c, ppo, impala or appo"
+            )
+
+
+def squashed(head: Head, critics: Critics) -> Head:
+    """The same actions, as the policies of SAC, TD3 and TQC take them."""
+    return Head("squashed" if critics.noise is None else "noisy", head.sizes)

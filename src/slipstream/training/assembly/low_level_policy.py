@@ -1,0 +1,113 @@
+"""A lower level that another run has trained: an agent of two levels begins with its weights and statistics.
+
+A run keeps its own copy, from which it can be executed again when the other is gone.
+"""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.config.run import Run
+from slipstream.envs.wrappers.hierarchy import LOWER
+from slipstream.errors import ConfigError
+from slipstream.nets.multi_policy import Network
+from slipstream.nets.policy import Piece, pieces
+from slipstream.store import checkpoint
+from slipstream.store.checkpoint import Arrays
+
+FILE = "lower.safetensors"  # in a run's directory
+FIELD = "hierarchy.lower"
+MOMENTS = "moments"
+
+
+def read(run: Run, directory: Path | None) -> Arrays:
+    """The parameters of the lower level by name, and `moments`, the statistics of what it observes.
+
+    Raises:
+        ConfigError: `run.hierarchy.lower` has no such level, or its options do not go with this run's.
+    """
+    file = None if directory is None else directory / FILE
+    if file is not None and file.exists():
+        return checkpoint.read_part(file)[1]
+    source = run.hierarchy.lower
+    try:
+        loaded = checkpoint.policy_of(Path(source))
+        parts = checkpoint.newest(checkpoint.home(Path(source))).state["parts"]  # which a best policy has not
+    except ConfigError as e:
+        raise ConfigError(f"{FIELD}: {e}") from None
+    config = loaded.state["config"]
+    theirs = config.get("hierarchy", {})
+    if not theirs.get("every"):
+        raise ConfigError(f"{FIELD}: {source} has one level; it must be a run with hierarchy.every")
+    if theirs["reach"] != run.hierarchy.reach:
+        raise ConfigError(
+            f"hierarchy.reach: {run.hierarchy.reach} is not that of {source}, whose lower level measures ways by "
+            f"{theirs['reach']}"
+        )
+    if config["normalize_observations"] != run.normalize_observations:
+        have = "normalized" if config["normalize_observations"] else "plain"
+        raise ConfigError(f"normalize_observations: {source} ({FIELD}) was trained with {have} observations")
+    weights, found = loaded.arrays["weights"], {}
+    for one in (Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]):
+        if _is_lower(one):
+            found[one.name] = weights[_span(one)].reshape(one.shape)
+    size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the upper level's are before them
+    return found | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
+
+
+def put(level: Arrays, policy: Network, weights: NDArray[np.float32], source: str) -> None:
+    """Give a policy's flat weights this lower level.
+
+    Raises:
+        ConfigError: it is of another form.
+    """
+    places = [piece for piece in pieces(policy)[0] if _is_lower(piece)]
+    here = {piece.name: piece.shape for piece in places}
+    there = {name: array.shape for name, array in level.items() if name != MOMENTS}
+    for name in here | there:
+        if here.get(name) != there.get(name):
+            raise ConfigError(
+                f"{FIELD}: the lower level of {source} has another form: {name} is {_said(there, name)}, here "
+                f"{_said(here, name)}; what it observes, its actions and the options of net must be the same"
+            )
+    for piece in places:
+        weights[_span(piece)] = level[piece.name].reshape(-1)
+
+
+def keep(level: Arrays, directory: Path) -> None:
+    """Put it into a run's directory."""
+    if not (directory / FILE).exists():
+        checkpoint.write_part(directory / FILE, {}, level)
+
+
+def moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
+    """The statistics that a run begins with, whose parts have these sizes."""
+    made, kept = np.zeros(sum(sizes)), level[MOMENTS]
+    if len(kept):
+        part = made[sizes[0] : sizes[0] + sizes[1]]
+        part[0] = kept[0]
+        for there, here in zip(np.split(kept[1:], 2), np.split(part[1:], 2), strict=True):
+            both = min(len(there), len(here))  # the rest is what only an upper level observes
+            here[:both] = there[:both]
+    return made
+
+
+def begin(policy: Network) -> int:
+    """Where the lower level begins in a policy's flat weights; it is the last."""
+    return next(piece.offset for piece in pieces(policy)[0] if _is_lower(piece))
+
+
+def _is_lower(piece: Piece) -> bool:
+    return piece.name.startswith(f"members.1_{LOWER}.")
+
+
+def _span(piece: Piece) -> slice:
+    return slice(piece.offset, piece.offset + math.prod(piece.shape))
+
+
+def _said(shapes: dict[str, tuple[int, ...]], name: str) -> str:
+    return str(list(shapes[name])) if name in shapes else "missing"

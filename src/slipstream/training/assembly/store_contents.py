@@ -1,0 +1,272 @@
+"""What the store of a run must hold, its first weights, and what the run's files say of its parts.
+
+Environment and network are made once for it, and so are options refused that do not fit them.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any, cast
+
+import numpy as np
+import torch
+from gymnasium import spaces
+from numpy.typing import NDArray
+
+from slipstream.config.checks import unused
+from slipstream.config.run import Given, Run
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs import description, registry
+from slipstream.envs.board_games import rows as boards
+from slipstream.envs.board_games.programs import program
+from slipstream.envs.core import instances
+from slipstream.envs.core.fingerprint import fingerprint
+from slipstream.envs.core.goals import REACHED, WANTED, GoalFunction, goals_of, info_needed, outermost
+from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.spaces import is_image, leaves
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.multi_agent import rows as agents
+from slipstream.envs.wrappers.hierarchy import Levels
+from slipstream.errors import ConfigError
+from slipstream.experience import inference_client
+from slipstream.experience.replay_buffer import demonstrations
+from slipstream.experience.replay_buffer.buffer import describe
+from slipstream.experience.replay_buffer.buffer import size as memory_size
+from slipstream.experience.rollout_queue import slot_bytes
+from slipstream.nets import device
+from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.policy import decaying, flatten, pieces
+from slipstream.nets.torsos import MLP, Joined, remember_background
+from slipstream.rollout import Environment
+from slipstream.store.layout import Layout
+from slipstream.store.optimizer import state_layout
+from slipstream.training.assembly import factory, low_level_policy
+
+
+def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
+    """What the store must hold, the first weights, and a description of the parts.
+
+    `directory` is the run's, where it keeps its demonstrations.
+    """
+    device.there(run.device)
+    with closing(factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
+        return _layout(run, given, env, directory)
+
+
+def _layout(
+    run: Run, given: Given, env: Environment, directory: Path | None
+) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
+    check_opponents(run, env)
+    factory.hindsight_rollouts(run, env)
+    policy = factory.policy_for(run, given, env)
+    places, _ = pieces(policy)
+    weights, _ = flatten(policy)
+    if run.net.background and not run.normalize_observations:
+        show_first(policy, env)
+    if run.hierarchy.lower:
+        level = low_level_policy.read(run, directory)
+        low_level_policy.put(level, policy, weights, run.hierarchy.lower)
+        if directory is not None:
+            low_level_policy.keep(level, directory)
+    notes = keep_info(run, env)
+    described = description.describe(env)
+    goals = described.goals or bool(run.hierarchy.every)
+    single = getattr(env, "envs", None) if registry.family_of(given.env or run.env).wraps else None
+    parts: dict[str, Any] = {
+        "environment": described.to_dict(),
+        "fingerprint": fingerprint(single[0], callable(given.env)) if single else None,
+        "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
+        "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
+        "parameters": sum(int(np.prod(p.shape)) for p in places),
+        "pieces": [[p.name, list(p.shape), p.offset] for p in places],
+        "moment_sizes": factory.moment_sizes(run, env),
+        "said": [*scaled(run, described), *notes, *shortened(run)],
+        "ignored": unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
+    }
+    if isinstance(env, agents.Agents):
+        parts["agents"] = env.names
+        parts["networks"] = {
+            p.name: [env.names[i] for i in np.flatnonzero(env.network == g)] for g, p in enumerate(env.parts)
+        }
+    replay = (0, 0)
+    if run.has_replay:
+        if run.replay.demonstrations:
+            check_demonstrations(run, env)
+            if directory is not None:
+                source: Any = env
+                demonstrations.keep(run.replay.demonstrations, directory, source.encoder, source.decoder)
+        row, stack = factory.memory_row(run, env, policy)
+        rows = run.replay_rows // env.agents
+        if rows < run.least_rows:
+            least = run.least_rows * env.agents * run.worker_count * run.copies
+            raise ConfigError(
+                f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
+                f"copies of {run.worker_count} actors: the least is {least}"
+            )
+        replay = rows, memory_size(row, run.worker_count, rows, sum(factory.moment_sizes(run, env)))
+        parts["memory"] = describe(row, stack)
+    replicas = run.worker_count if run.update_rule.replicated else 0
+    made = Layout(
+        weights=len(weights),
+        optimizer=state_layout(
+            run.algo.optimizer, len(weights), run.rule_options, factory.target_update(run) is not None, replicas
+        ),
+        moments=sum(factory.moment_sizes(run, env)),
+        workers=run.worker_count + len(run.hubs),
+        offers=run.update_rule.meets,
+        in_place=run.update_rule.in_place,
+        checksums=run.check_reads,
+        uplink=_uplink(run, len(weights)),
+        rollouts=_ring(run, env, policy),
+        replay=replay,
+        questions=run.halves * inference_client.size(factory.question(run, env, policy))
+        if run.split.inference == "server"
+        else 0,
+        pieces=tuple(p.offset for p in places) if len(places) <= 1000 else (),
+        learners=run.replay.learners,
+        replicas=replicas,
+        resting=policy.resting,
+        decaying=decaying(policy) if factory.weight_decay(run) else (),
+    )
+    return made, weights, parts
+
+
+def keep_info(run: Run, env: Environment) -> list[str]:
+    """Have an environment keep the `info` that HER passes to its `compute_reward`; returns what to say about it.
+
+    Raises:
+        ConfigError: it has goals that HER cannot relabel.
+    """
+    if not factory.relabels(run):
+        return []
+    if isinstance(env, Levels) and run.hindsight_info and info_needed(env.level.env):
+        return ["compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"]
+    if isinstance(env, Copies) and goals_of(env) is not None and run.hindsight_info:
+        shapes = info_needed(env.envs[0])
+        env.kept_info = KeptInfo(shapes, env.copies) if shapes else None
+    return []
+
+
+def reward_model(run: Run, given: Given) -> bytes:
+    """A copy of a closed environment for learners to call `compute_reward` on, where the real one exists once.
+
+    Raises:
+        ConfigError: its `compute_reward` needs the open environment.
+    """
+    rows: Any = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
+    with closing(rows):
+        env = rows.level.env if isinstance(rows, Levels) else rows.envs[0]
+        obs, _ = env.reset(seed=0)
+        info = {key: np.zeros(shape) for key, shape in given.description.info.items()}
+        arguments = obs[REACHED], obs[WANTED], info
+        expected = cast(GoalFunction, outermost(env, "compute_reward"))(*arguments)
+    try:
+        data = instances.snapshot(env, hollow=True)
+        if cast(GoalFunction, outermost(instances.copy_of(data), "compute_reward"))(*arguments) == expected:
+            return data
+        why = "it gives another reward"
+    except Exception as e:
+        why = f"{type(e).__name__}: {e}"
+    raise ConfigError(
+        f"hindsight: compute_reward does not work on a closed copy of the environment ({why}), and with workers=1, "
+        "copies=1 no second one is opened. Give exclusive=False, or replay.hindsight none"
+    )
+
+
+def show_first(policy: Network, env: Environment) -> None:
+    """Let the convolutions of a policy keep what an episode begins with as their background."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    if not any(name.endswith("background") for name, _ in policy.named_parameters()):
+        return
+    obs, _ = env.reset()
+    for one, mine in zip(each, policy.networks(obs[None]), strict=True):
+        seen = policy.seen(one, obs[mine]) if isinstance(policy, MultiPolicy) else obs
+        remember_background(one, torch.from_numpy(np.ascontiguousarray(seen)))
+
+
+def first_moments(run: Run, parts: dict[str, Any], directory: Path | None = None) -> NDArray[np.float64]:
+    """The statistics that a run begins with, after `layout` has described its parts."""
+    sizes = tuple(parts["moment_sizes"])
+    return (
+        low_level_policy.moments(low_level_policy.read(run, directory), sizes)
+        if run.hierarchy.lower
+        else np.zeros(sum(sizes))
+    )
+
+
+def scaled(run: Run, env: description.Description) -> list[str]:
+    """What becomes of observations before the network sees them, in words; nothing where they stay as they are."""
+    if env.images_apart:
+        return ["pictures among the observations go through convolutions, the rest through an MLP"]
+    if env.dtype == np.uint8:
+        return [f"observations {tuple(env.shape)} are bytes: the network sees them divided by 255"]
+    space = env.observation_space
+    if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, leaves(space))):
+        return ["pictures among the observations are divided by 255, and joined to the rest as numbers"]
+    if run.normalize_observations and not run.unit_invariant:  # else the derived configuration says so
+        return ["observations are normalized by their running mean and deviation"]
+    return []
+
+
+def shortened(run: Run) -> list[str]:
+    """That the returns of training are not those of whole episodes, where it is so."""
+    said = f"returns and successes are of episodes cut off after {run.time_limit} steps; evaluations play whole ones"
+    return [said] if run.time_limit else []
+
+
+def check_opponents(run: Run, env: Environment) -> None:
+    """Refuse a pool where there is no opponent.
+
+    Raises:
+        ConfigError: the environment is no board game, the policy has a memory, or an anchor cannot play.
+    """
+    if run.self_play == "mirror":
+        return
+    if not isinstance(env, boards.Boards):
+        raise ConfigError(f"self_play: {run.self_play!r} is for games of two players, which {run.env} is not")
+    if run.net.core != "none":
+        raise ConfigError(
+            f"net.core: {run.net.core!r} does not go with self_play: {run.self_play}: opponents see single positions "
+            "(which tell all in these games); use none"
+        )
+    for anchor in run.pool.anchors:
+        program(anchor, env.game, np.random.default_rng(0), "pool.anchors")
+
+
+def check_demonstrations(run: Run, env: Environment) -> None:
+    """Refuse demonstrations where single steps of one agent are not what is learned from.
+
+    Raises:
+        ConfigError: says why not.
+    """
+    said = "replay.demonstrations: they are for "
+    if run.chain is not None:
+        raise ConfigError(f"{said}networks without a memory, not for net.core: {run.net.core!r}")
+    if isinstance(env, agents.Agents | boards.Boards) or not hasattr(env, "decoder"):
+        raise ConfigError(f"{said}environments of Gymnasium with one agent, not for {run.env}")
+    if isinstance(env.decoder.space, spaces.Dict | spaces.Tuple):
+        raise ConfigError(f"{said}actions without parts, those of {run.env} are {env.decoder.space}")
+
+
+def _has(policy: Network, *torsos: type) -> bool:
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    return any(isinstance(one.torso, torsos) for one in each)
+
+
+def _uplink(run: Run, size: int) -> tuple[int, int, int]:
+    """Messages a worker may have on the way to the server, bytes of each gradient, weights sent with it."""
+    if not run.update_rule.served:
+        return 0, 0, 0
+    made = factory.compressor(run, 0, 0, size)
+    capacity = 4 * size if made is None else made.capacity
+    options = run.rule_options
+    return options.under_way(run.worker_count), capacity, size if options.delay_compensation != "none" else 0
+
+
+def _ring(run: Run, env: Environment, policy: Network) -> tuple[int, int]:
+    """Rollouts in an actor's ring, and bytes of one."""
+    if not run.has_learner or run.has_replay:
+        return 0, 0
+    shapes, _ = factory.rollout_shapes(run, env, policy)
+    return run.slots_per_actor, slot_bytes(shapes, sum(factory.moment_sizes(run, env)))

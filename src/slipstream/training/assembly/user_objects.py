@@ -1,0 +1,165 @@
+"""What a run was given in Python, found again by later commands: environment, torso, registrations, arguments."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from slipstream.config import arguments
+from slipstream.config.run import Given, Run
+from slipstream.config.values import KWARGS
+from slipstream.envs import factories, registry
+from slipstream.envs.core import instances, registrations
+from slipstream.errors import ConfigError
+from slipstream.store import checkpoint
+
+Maker = Callable[..., Any]
+FILE = "given.json"  # in a run's directory: where its callables are
+
+
+def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> str | Maker | None:
+    """An environment as the registry takes it: a name as it is, an object or `lambda: env` as an `Instance`.
+
+    Raises:
+        ConfigError: it is none of these, or an object together with arguments.
+    """
+    if env is None or isinstance(env, str | instances.Instance):
+        return env
+    instances.refuse_vectorized(env)
+    existing = env if instances.is_instance(env) else instances.behind(env, kwargs or {})
+    if existing is not None:
+        if kwargs:
+            instances.Instance(existing, borrow=True)(**kwargs)
+        return instances.Instance(existing, borrow)
+    if not callable(env):
+        raise ConfigError(
+            f"env: {type(env).__name__} is no environment; give an id, 'file.py:Name', a class, a function that makes "
+            "one, or an environment"
+        )
+    return env  # type: ignore[no-any-return]
+
+
+def given_now(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> Given:
+    """What a new run is given: callables, and the environments that this process has registered."""
+    return Given(None if isinstance(env, str) else environment_given(env, kwargs, borrow), torso, registrations.own())
+
+
+def separated(run: Run, given: Given) -> Run:
+    """The run with large and unstorable arguments of its environment moved to `given`."""
+    moved: dict[str, Any] = {name: arguments.separate(getattr(run, name), given.arguments, name) for name in KWARGS}
+    return replace(run, **moved)
+
+
+def places(made: Given) -> dict[str, dict[str, Any]]:
+    """Of the environment and the torso that were given: how to import each, and where it is defined."""
+    return {name: _place(thing) for name in ("env", "torso") if (thing := getattr(made, name)) is not None}
+
+
+def _place(thing: Any) -> dict[str, Any]:
+    if isinstance(thing, Remembered):
+        return thing.place
+    if isinstance(thing, str):
+        return {"import": thing, "defined": thing, "name": True}
+    if isinstance(thing, instances.Instance):
+        return {"import": None, "defined": f"a {thing} object"}
+    return dict(zip(("import", "defined"), registrations.place_of(thing), strict=True))
+
+
+def write_given(directory: Path, made: Given, run: Run | None = None) -> None:
+    """Leave in a run's directory where its callables are, what it had registered, and its large arguments."""
+    registrations.write(directory, made.registered)
+    if told := places(made):
+        checkpoint.write_file(directory / FILE, json.dumps(told).encode())
+    for name in KWARGS if run is not None else ():
+        for path, data in arguments.files(getattr(run, name), made.arguments, directory).items():
+            path.parent.mkdir(exist_ok=True)
+            checkpoint.write_file(path, data)
+
+
+class Remembered:
+    """A callable that a run was trained with. It is imported when it is needed, which loading a policy does not."""
+
+    def __init__(self, directory: Path, option: str, place: dict[str, Any]) -> None:
+        self.directory, self.option, self.place = directory, option, place
+        self.__name__: str = place["defined"].partition(" of ")[0]
+
+    def target(self) -> Any:
+        """The callable.
+
+        Raises:
+            ConfigError: it cannot be imported; says where it was.
+        """
+        if self.place["import"]:
+            module, _, path = self.place["import"].rpartition(":")
+            with suppress(ConfigError, AttributeError):
+                return functools.reduce(getattr, path.split("."), factories.module_of(module, path))
+        flag = ", or `--env FILE.py:NAME` on the command line" if self.option == "env" else ""
+        raise ConfigError(
+            f"{self.directory}: was trained with {self.option}={self.place['defined']}, which cannot be imported here; "
+            f"give it as {self.option}= in Python{flag}"
+        )
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self.target()(*args, **kwargs)
+
+
+def remembered(directory: Path, option: str, place: dict[str, Any]) -> Any:
+    """What `places` has written down, as `Given` holds it."""
+    return place["import"] if place.get("name") else Remembered(directory, option, place)
+
+
+def given_again(run: str | os.PathLike[str], env: Any = None, torso: Maker | None = None, once: bool = False) -> Given:
+    """What a run was given when it was trained.
+
+    Args:
+        run: its directory, a checkpoint in it, or the result of `train`, which knows it by itself.
+        env: takes the place of its environment: anything that `train` takes.
+        torso: the torso's maker; if it is not given it is imported where it can be.
+        once: the environment exists once, so an object is used and not copied.
+
+    Raises:
+        ConfigError: the run was trained with a torso that cannot be imported; says where it was.
+    """
+    directory = checkpoint.home(Path(run))
+    known = getattr(run, "given", None) or Given()
+    registrations.read(directory)
+    env = registry.find(env) if isinstance(env, str) else environment_given(env, borrow=once)
+    made = Given(env or known.env, torso or known.torso, registrations.own(), dict(known.arguments))
+    try:
+        told = json.loads((directory / FILE).read_text(encoding="utf-8"))
+    except (OSError, ValueError):
+        told = {n: {"import": None, "defined": "a callable"} for n in _callables(directory)}
+    if made.env is None and "env" in told:
+        made.env = remembered(directory, "env", told["env"])
+    if made.torso is None and "torso" in told:
+        made.torso = Remembered(directory, "torso", told["torso"]).target()
+    return made
+
+
+def with_arguments(run: Run, given: Given, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
+    """The run with `kwargs` over its `env_kwargs`; `given` gets the values of those that are in `directory`."""
+    if kwargs is not None and not isinstance(kwargs, dict):
+        raise ConfigError(f"env_kwargs: {kwargs!r} is not a dictionary")
+    if kwargs and isinstance(given.env, instances.Instance):
+        given.env(**kwargs)
+    if kwargs:
+        run = separated(replace(run, env_kwargs={**run.env_kwargs, **kwargs}), given)
+    for name in KWARGS:
+        lacking = {k: v for k, v in getattr(run, name).items() if getattr(v, "key", None) not in given.arguments}
+        given.arguments |= arguments.read(checkpoint.home(directory), lacking)
+    return run
+
+
+def _callables(directory: Path) -> list[str]:
+    """Names of what a run was given, of a time when only they were written."""
+    try:
+        parts = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
+        return [str(n) for n in parts[-1]["callables"]]
+    except (OSError, ValueError, LookupError, TypeError):
+        return []

@@ -1,0 +1,1 @@
+"""Starting, supervising and restarting worker processes."""

@@ -1,0 +1,375 @@
+"""The launcher: one small process that has imported everything and forks workers in milliseconds.
+
+Importing torch takes seconds and 150 MB. The launcher does it once, while the parent still reads its
+options, and never runs a tensor operation, so it has a single thread and forking it is safe (forking
+after torch's threads have started is not). It ignores Ctrl-C and SIGTERM, dies with the parent, and its
+workers die with it. Run as `python -m slipstream.training.processes.launcher FD fork|solo PARENT`; `solo` runs one job in the
+process itself, for systems where forking is not safe. `acquire` gives a thread the launcher of its last run again, so
+that the next run of a script or notebook need not wait for imports; `standby` does so for one command after another.
+
+This file imports the standard library alone: the parent starts a launcher before anything slow is loaded.
+"""
+
+from __future__ import annotations
+
+import atexit
+import ctypes
+import faulthandler
+import gc
+import json
+import os
+import pickle
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from slipstream.config.machine import PATIENT, SINGLE_THREADED
+from slipstream.training.processes import standby
+from slipstream.training.processes.allocator import keep_freed_memory
+from slipstream.training.processes.launcher_channel import LENGTH, framed, receive, say
+
+PR_SET_PDEATHSIG = 1
+STOPPING = {signal.SIGINT, signal.SIGTERM}
+IDLE_SECONDS = 300.0  # after which a launcher without a run ends
+
+
+class Launcher:
+    """A launcher process and the channel to it; see the module."""
+
+    def __init__(self, solo: bool = False) -> None:
+        self.inherited = inherited()
+        self.key = standby.key_of(self.inherited) if not solo and standby.seconds() else ""
+        self.channel: socket.socket
+        self.process: subprocess.Popen[bytes] | standby.Adopted
+        found = standby.adopt(self.key, self.inherited) if self.key else None
+        self.channel, self.process = found or self._begin(solo)
+        self.channel.setblocking(False)
+        self.solo, self.data, self.unsent = solo, bytearray(), bytearray()
+        self.started: dict[int, int] = {}  # job -> pid
+        self.open: set[int] = set()  # jobs sent of which it has not said that they ended
+        self.idle_since = time.monotonic()
+        self.threads = 0
+        self.whole = False  # it has imported everything
+        self.closed = False
+
+    def _begin(self, solo: bool) -> tuple[socket.socket, subprocess.Popen[bytes]]:
+        ours, theirs = socket.socketpair()
+        os.set_inheritable(theirs.fileno(), True)
+        command = [sys.executable, "-m", "slipstream.training.processes.launcher", str(theirs.fileno())]
+        command += [
+            "solo" if solo else "fork",
+            *([self.key, str(standby.seconds())] if self.key else []),
+            str(os.getpid()),
+        ]
+        before = signal.pthread_sigmask(signal.SIG_BLOCK, STOPPING)  # until the child can ignore them
+        try:
+            process = subprocess.Popen(
+                command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, env=self.inherited["environ"],
+            )  # fmt: skip
+        except OSError as e:
+            from slipstream.errors import RunFailed, limit_of
+
+            raise (RunFailed(limit) if (limit := limit_of(e)) else e) from None
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        theirs.close()
+        return ours, process
+
+    def send(self, job: dict[str, Any]) -> None:
+        """Ask for a job; it starts as soon as the launcher has imported everything."""
+        self.open.add(job["id"])
+        self._write(job)
+        if self.solo:
+            self.started[job["id"]] = self.process.pid
+
+    def _write(self, message: dict[str, Any]) -> None:
+        self.unsent += framed(pickle.dumps(message))
+        self._flush()
+
+    def _flush(self) -> None:
+        """Send what goes now: the launcher may be importing or forking, and the caller has signals to look after."""
+        with suppress(BlockingIOError, ConnectionError):
+            while self.unsent:
+                del self.unsent[: self.channel.send(self.unsent)]
+
+    def messages(self) -> list[dict[str, Any]]:
+        """What the launcher has said since the last look."""
+        self._flush()
+        with suppress(BlockingIOError, ConnectionError):
+            while part := self.channel.recv(65536):
+                self.data += part
+        found = []
+        while len(self.data) >= LENGTH.size:
+            end = LENGTH.size + LENGTH.unpack(self.data[: LENGTH.size])[0]
+            if len(self.data) < end:
+                break
+            found.append(json.loads(self.data[LENGTH.size : end]))
+            del self.data[:end]
+        for m in found:
+            if "ready" in m:
+                self.threads, self.whole = m["threads"], not m["broken"]
+                if m["ready"] != self.process.pid:  # the one that was started stands by, and has forked this
+                    _stand_by(self.process)
+                    self.process = standby.Adopted(m["ready"])
+            elif "started" in m:
+                self.started[m["started"]] = m["pid"]
+            elif "ended" in m:
+                self.open.discard(m["ended"])
+        return found
+
+    def keep(self) -> None:
+        """End its workers and keep it for the next run of this thread."""
+        deadline = time.monotonic() + 5
+        while self.whole and not self.solo and time.monotonic() < deadline and self.process.poll() is None:
+            self.messages()
+            for pid in [self.started[j] for j in self.open if j in self.started]:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            if not self.open:  # the next run numbers its jobs from 0 again
+                self.started.clear()
+                if self.key and threading.current_thread() is not threading.main_thread():
+                    break  # the thread may end, and nobody else would have it
+                self.idle_since = time.monotonic()
+                _kept[self.inherited["thread"]] = self
+                return
+            time.sleep(0.001)
+        self.close()  # it has not finished its imports, or could not
+
+    def close(self) -> None:
+        """End the launcher and all its workers; what stands by for other commands stays."""
+        if not self.closed:
+            self.closed = True
+            self.channel.close()
+            if self.key and isinstance(self.process, subprocess.Popen):
+                _stand_by(self.process)  # it goes on importing for the next
+            else:
+                self.process.kill()
+                self.process.wait()
+
+
+_kept: dict[int, Launcher] = {}  # by the thread with which each ends
+_standing: list[subprocess.Popen[bytes] | standby.Adopted] = []
+
+
+def _stand_by(process: subprocess.Popen[bytes] | standby.Adopted) -> None:
+    """Look after what stands by and was started here: who has ended stays a zombie else."""
+    _standing[:] = [p for p in (*_standing, process) if p.poll() is None]
+
+
+def acquire() -> Launcher:
+    """The launcher of this thread's last run, or a new one where workers would not inherit what they should."""
+    now = inherited()
+    launcher = _kept.pop(threading.get_ident(), None)
+    if launcher is not None:
+        fresh = time.monotonic() - launcher.idle_since < IDLE_SECONDS - 10  # else it may end just now
+        if fresh and not launcher.closed and launcher.process.poll() is None and launcher.inherited == now:
+            return launcher
+        launcher.close()
+    return Launcher()
+
+
+def reclaim(launcher: Launcher | None) -> Launcher | None:
+    """A launcher that a pool has had and kept, for its owner's next pool; None if it has ended."""
+    if launcher is None or _kept.get(threading.get_ident()) is not launcher:
+        return None if launcher is None or launcher.closed else launcher
+    return _kept.pop(threading.get_ident())
+
+
+def forget() -> None:
+    """Have done with the launchers that are kept."""
+    while _kept:
+        _kept.popitem()[1].close()
+
+
+atexit.register(forget)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_kept.clear)  # they are the parent's
+
+
+def inherited() -> dict[str, Any]:
+    """What a process started here gets from this one; the kernel ends it with the thread that started it."""
+    path = os.pathsep.join(p for p in sys.path if p)
+    found: dict[str, Any] = {
+        "environ": {**PATIENT, **os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
+        "thread": threading.get_ident(),
+    }
+    with suppress(OSError):  # a directory that is gone
+        found["directory"] = os.getcwd()
+    if sys.platform == "linux":
+        import resource
+
+        found["cores"] = os.sched_getaffinity(0)
+        limits = (n for n in dir(resource) if n.startswith("RLIMIT_"))
+        found["limits"] = {n: resource.getrlimit(getattr(resource, n)) for n in limits}
+    return found
+
+
+def die_with_parent(parent: int) -> None:
+    """Have the kernel kill this process when its parent ends (Linux)."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    if os.getppid() != parent:
+        os._exit(1)
+
+
+def ignore_signals() -> None:
+    """Leave stopping to the parent: a terminal's Ctrl-C and a scheduler's SIGTERM reach every process.
+
+    Not SIG_IGN, which programs that an environment starts would inherit: they could not be terminated.
+    """
+    for number in STOPPING:
+        signal.signal(number, lambda *_: None)
+        signal.siginterrupt(number, False)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)
+
+
+def main() -> None:
+    """Import, say ready, then start what is asked for and report what ended."""
+    fd, mode, parent = int(sys.argv[1]), sys.argv[2], int(sys.argv[-1])
+    stays = sys.argv[3:-1]  # for whom and how long
+    if not stays:
+        die_with_parent(parent)
+    ignore_signals()
+    channel = socket.socket(fileno=fd)
+    if mode == "solo":
+        threading.Thread(target=_watch, args=(parent,), daemon=True).start()
+
+    broken: BaseException | None = None
+    gc.disable()  # nothing of what is imported is garbage
+    try:
+        import slipstream.training.assembly.factory
+        import slipstream.training.assembly.store_contents
+        import slipstream.training.workers.learner
+        import slipstream.training.workers.worker
+
+        slipstream.training.assembly.factory.single_threaded()
+    except (ImportError, OSError, MemoryError) as e:  # no memory, no more files: each job gets that as its answer
+        broken = e
+    gc.enable()
+    served: list[int] = []
+    if mode != "solo":
+        gc.collect()
+        gc.freeze()  # keep the shared pages shared
+        if stays and broken is None:
+            channel, command = standby.serve(channel, parent, stays[0], float(stays[1]))
+            ignore_signals()
+            try:
+                served = [standby.pidfd(command)]
+            except ProcessLookupError:  # it has not waited
+                os._exit(0)
+    say(channel, {"ready": os.getpid(), "threads": threads(), "broken": broken is not None})
+    if mode == "solo":
+        _run(pickle.loads(receive(channel)))
+        return
+    _serve(channel, broken, served)
+    os._exit(0)  # at once, and its workers with it
+
+
+def _serve(channel: socket.socket, broken: BaseException | None, served: list[int]) -> None:
+    """Fork workers until the command that is served ends; `served` tells of that where the kernel does not kill us."""
+    wake_read, wake_write = os.pipe()
+    os.set_blocking(wake_write, False)
+    signal.set_wakeup_fd(wake_write)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    jobs: dict[int, int] = {}
+    used = False
+    while True:
+        waiting: list[Any] = [channel, wake_read, *served]
+        ready, _, _ = select.select(waiting, [], [], IDLE_SECONDS if used and not jobs else None)
+        if not ready or set(served) & set(ready):
+            return
+        if wake_read in ready:
+            os.read(wake_read, 4096)
+        while jobs:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if not pid:
+                break
+            say(channel, {"ended": jobs.pop(pid), "status": status})
+        if channel in ready:
+            data = receive(channel)
+            if not data:
+                return
+            job = pickle.loads(data)
+            launcher = os.getpid()
+            try:
+                if broken is not None:
+                    raise broken
+                pid = os.fork()
+            except (ImportError, OSError, MemoryError) as e:
+                leave_error(job["error"], e)
+                say(channel, {"ended": job["id"], "status": 1 << 8})
+                continue
+            if pid == 0:
+                signal.set_wakeup_fd(-1)
+                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                os.close(wake_read)
+                os.close(wake_write)
+                channel.close()
+                die_with_parent(launcher)
+                _run(job)
+            jobs[pid], used = job["id"], True
+            say(channel, {"started": job["id"], "pid": pid})
+
+
+def _run(job: dict[str, Any]) -> None:
+    """Do one job in this process and end it; an error is left in a file for the parent."""
+    code = 1
+    try:
+        out = os.open(job["output"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+        os.dup2(out, 1)
+        os.dup2(out, 2)
+        os.close(out)
+        faulthandler.enable()
+        faulthandler.register(signal.SIGUSR1, all_threads=True)
+        sys.path[:] = job["path"]
+        keep_freed_memory()
+        import cloudpickle
+
+        function, args = cloudpickle.loads(job["call"])
+        function(*args)
+        code = 0
+    except BaseException as e:
+        leave_error(job["error"], e)
+    finally:
+        with suppress(Exception):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        os._exit(code)  # no clean-up of what the launcher had opened
+
+
+def leave_error(file: str, e: BaseException) -> None:
+    """Write an exception where `supervise` finds it."""
+    from slipstream.errors import ConfigError, RunFailed, limit_of
+
+    kind = "config" if isinstance(e, ConfigError) else "failed" if isinstance(e, RunFailed) else "raised"
+    text, message = "".join(traceback.format_exception(e)), str(e)
+    if limit := limit_of(e):  # to try again would change nothing
+        kind, message = "failed", limit
+    with suppress(OSError):
+        Path(file).write_text(json.dumps({"kind": kind, "message": message, "traceback": text}), encoding="utf-8")
+
+
+def threads() -> int:
+    """Threads of this process, as the kernel counts them."""
+    with suppress(OSError):
+        return len(os.listdir("/proc/self/task"))
+    return threading.active_count()
+
+
+def _watch(parent: int) -> None:
+    """End with the parent on systems whose kernel does not do it."""
+    while os.getppid() == parent:
+        time.sleep(1)
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,185 @@
+"""Jobs as processes, through the launcher, or as threads of this process: start, pause, kill, and how they ended."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from slipstream.errors import RunFailed
+from slipstream.training.processes.launcher import Launcher, acquire, leave_error
+
+
+@dataclass
+class Ended:
+    """How a job ended: `code` 0 is well; negative is the signal that killed it."""
+
+    index: int
+    code: int
+
+
+class ProcessPool:
+    """Jobs as processes, forked by a launcher (or one interpreter each where forking is not safe)."""
+
+    def __init__(self, directory: Path, launcher: Launcher | None, solo: bool = sys.platform != "linux") -> None:
+        self.room, self.solo = directory / "workers", solo
+        self.room.mkdir(exist_ok=True)
+        self.launchers = [] if solo else [launcher or acquire()]
+        self.jobs: dict[int, tuple[int, Launcher]] = {}  # job -> (worker index, launcher)
+        self.next = 0
+
+    def start(self, index: int, function: Callable[..., None], *args: Any) -> None:
+        """Start `function(*args)` as worker `index`."""
+        import cloudpickle
+
+        launcher = Launcher(solo=True) if self.solo else self.launchers[-1]
+        if self.solo:
+            self.launchers.append(launcher)
+        elif launcher.process.poll() is not None:
+            launcher = Launcher()
+            self.launchers.append(launcher)
+        self.error(index).unlink(missing_ok=True)
+        job = {
+            "id": self.next, "call": cloudpickle.dumps((function, args)), "path": sys.path,
+            "output": str(self.room / f"{index}.txt"), "error": str(self.error(index)),
+        }  # fmt: skip
+        launcher.send(job)
+        self.jobs[self.next] = (index, launcher)
+        self.next += 1
+
+    def error(self, index: int) -> Path:
+        """Where worker `index` leaves its exception."""
+        return self.room / f"{index}.error"
+
+    def ended(self) -> list[Ended]:
+        """Jobs that ended since the last look."""
+        found = []
+        for launcher in list(self.launchers):
+            for m in launcher.messages():
+                if "ended" in m and m["ended"] in self.jobs:
+                    index, _ = self.jobs.pop(m["ended"])
+                    found.append(Ended(index, os.waitstatus_to_exitcode(m["status"])))
+            code = launcher.process.poll()
+            if code is not None:  # it takes its workers along
+                for job, (index, owner) in list(self.jobs.items()):
+                    if owner is launcher:
+                        del self.jobs[job]
+                        found.append(Ended(index, code if self.solo else -signal.SIGKILL))
+                if self.solo or len(self.launchers) > 1:
+                    self.launchers.remove(launcher)
+                    launcher.close()
+        return found
+
+    def pid(self, index: int) -> int | None:
+        """Process of worker `index`, once it has one."""
+        for job, (i, launcher) in self.jobs.items():
+            if i == index:
+                launcher.messages() if job not in launcher.started and self.solo else None
+                return launcher.started.get(job)
+        return None
+
+    def begun(self, index: int) -> bool:
+        """Whether worker `index` has been started (the launcher may still be importing)."""
+        return self.pid(index) is not None
+
+    def pids(self) -> dict[int, int | None]:
+        """Every process of the pool and whose seat it has; launchers have none."""
+        workers = {pid: i for i, _ in self.jobs.values() if (pid := self.pid(i)) is not None}
+        return {**dict.fromkeys(la.process.pid for la in self.launchers), **workers}
+
+    def stopped(self, index: int) -> bool:
+        """Whether a signal has stopped a worker (SIGSTOP), as far as the system tells."""
+        import psutil
+
+        with suppress(psutil.Error):
+            return (pid := self.pid(index)) is not None and psutil.Process(pid).status() == psutil.STATUS_STOPPED
+        return False
+
+    def dump(self, index: int) -> None:
+        """Have a worker write the stack of each of its threads to its output."""
+        pid = self.pid(index)
+        if pid is not None:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGUSR1)
+
+    def kill(self, index: int) -> None:
+        """Kill a worker at once."""
+        pid = self.pid(index)
+        if pid is not None:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+
+    def close(self, keep: bool = False) -> None:
+        """End every process of the pool; with `keep` the launcher stays for the next run."""
+        for launcher in self.launchers:
+            launcher.keep() if keep and not self.solo else launcher.close()
+
+
+class ThreadPool:
+    """Jobs as threads of this process, through the same code."""
+
+    def __init__(self, directory: Path) -> None:
+        self.room = directory / "workers"
+        self.room.mkdir(exist_ok=True)
+        self.jobs: dict[int, threading.Thread] = {}
+        self.codes: dict[int, int] = {}
+
+    def start(self, index: int, function: Callable[..., None], *args: Any) -> None:
+        """Start `function(*args)` as worker `index`."""
+
+        def body() -> None:
+            try:
+                function(*args)
+                self.codes[index] = 0
+            except BaseException as e:
+                leave_error(str(self.error(index)), e)
+                self.codes[index] = 1
+
+        self.error(index).unlink(missing_ok=True)
+        self.jobs[index] = threading.Thread(target=body, name=f"slipstream-{index}", daemon=True)
+        self.jobs[index].start()
+
+    def error(self, index: int) -> Path:
+        """Where worker `index` leaves its exception."""
+        return self.room / f"{index}.error"
+
+    def ended(self) -> list[Ended]:
+        """Jobs that ended since the last look."""
+        done = [i for i, t in self.jobs.items() if not t.is_alive()]
+        for i in done:
+            del self.jobs[i]
+        return [Ended(i, self.codes.pop(i, 1)) for i in done]
+
+    def begun(self, index: int) -> bool:
+        """A thread starts at once."""
+        return True
+
+    def pids(self) -> dict[int, int | None]:
+        """No processes beside this one."""
+        return {}
+
+    def stopped(self, index: int) -> bool:
+        """A signal stops all threads or none."""
+        return False
+
+    def dump(self, index: int) -> None:
+        """Write all stacks to the worker's output."""
+        import faulthandler
+
+        with open(self.room / f"{index}.txt", "a") as out:
+            faulthandler.dump_traceback(out, all_threads=True)
+
+    def kill(self, index: int) -> None:
+        """Raise: a thread cannot be killed."""
+        raise RunFailed(f"worker {index} hangs, and a thread cannot be replaced; use backend: process")
+
+    def close(self, keep: bool = False) -> None:
+        """Wait a moment for threads that have been told to stop."""
+        for t in self.jobs.values():
+            t.join(2.0)

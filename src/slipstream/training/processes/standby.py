@@ -1,0 +1,302 @@
+"""One process that has imported everything forks a launcher for each command: where it waits, and how they find it.
+
+Only where the user asks for it: `SLIPSTREAM_STANDBY=300` in the environment, in seconds after the last command. It
+waits at a socket in a directory that is the user's alone, for commands whose workers would inherit what those of the
+first did: the same environment variables, limits and cores, the same terminal session, and the same installed code. It
+ends with that session, where the session's first process could be seen at its start: a scheduler's may have ended
+before or be outside a container.
+
+This file imports the standard library alone, as launcher.py does.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import select
+import signal
+import socket
+import stat
+import struct
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from slipstream.training.processes.launcher_channel import LENGTH, exactly, framed
+
+VARIABLE = "SLIPSTREAM_STANDBY"
+SHELLS_OWN = {"_", "PWD", "OLDPWD", "SHLVL", "COLUMNS", "LINES"}  # differ from command to command
+# begin what is read by libraries that no launcher has imported; some put them there themselves
+LATER = ("KMP_DUPLICATE_LIB_OK", "MUJOCO_", "PYGAME_", "PYOPENGL_", "PYTEST_", "SDL_", "TORCHINDUCTOR_")
+IMPORTED = ("slipstream", "torch", "numpy", "gymnasium", "yaml", "cloudpickle", "safetensors")
+PATIENCE = 3.0  # seconds for an answer; who waits gives it in milliseconds
+CREDENTIALS = struct.Struct("3i")  # process, user, group
+NUMBER = struct.Struct("i")  # of a process
+LINUX_ONLY = f"{VARIABLE} needs Linux"
+
+
+def seconds() -> float:
+    """How long the user wants a launcher to stay ready; 0: not at all.
+
+    Raises:
+        ConfigError: the variable holds no such number.
+    """
+    text = os.environ.get(VARIABLE, "").strip()
+    if not text or sys.platform != "linux":
+        return 0.0
+    try:
+        value = float(text)
+    except ValueError:
+        value = -1.0
+    if not 0 <= value < float("inf"):
+        from slipstream.errors import ConfigError
+
+        raise ConfigError(f"{VARIABLE}: {text!r} is not a number of seconds, such as 300; 0 is not at all")
+    return value
+
+
+def key_of(inherited: dict[str, Any]) -> str:
+    """Names all that must be the same for a launcher to serve another command; empty where the system does not say."""
+    if "directory" not in inherited:  # it is gone
+        return ""
+    environ = {k: v for k, v in inherited["environ"].items() if k not in SHELLS_OWN and not k.startswith(LATER)}
+    # directories of scripts and the user's modules are for the workers, which get them with what they are to do
+    path = [place for place in environ["PYTHONPATH"].split(os.pathsep) if _serves(place)]
+    try:
+        system = (
+            Path("/proc/self/cgroup").read_text(),
+            *(os.readlink(f"/proc/self/ns/{n}") for n in ("mnt", "pid", "net")),
+        )
+    except OSError:
+        return ""
+    same = [
+        os.path.realpath(sys.executable), sys.prefix, sys.flags, sorted({**environ, "PYTHONPATH": path}.items()),
+        sorted(inherited["cores"]), sorted(inherited["limits"].items()), os.getsid(0),
+        os.getpriority(os.PRIO_PROCESS, 0), os.getgroups(), system, _code(path),
+    ]  # fmt: skip
+    return hashlib.sha256(repr(same).encode()).hexdigest()[:16]
+
+
+def _serves(place: str) -> bool:
+    """Whether a directory has something that a launcher imports."""
+    return any(os.path.exists(os.path.join(place, name, "__init__.py")) for name in IMPORTED)
+
+
+def _code(path: list[str]) -> list[tuple[str, int]]:
+    """Changes when a package is installed or removed, or a file of this one is edited."""
+    own = Path(__file__).parents[1]
+    files = [Path(root, name) for root, _, names in os.walk(own) for name in names if name.endswith(".py")]
+    found = []
+    for entry in (*map(Path, path), *sorted(files)):
+        with suppress(OSError):
+            found.append((str(entry), entry.stat().st_mtime_ns))
+    return found
+
+
+def _room() -> Path:
+    """A directory that nobody else can write to or look into.
+
+    Raises:
+        OSError: there is none.
+    """
+    base = os.environ.get("XDG_RUNTIME_DIR")
+    room = Path(base, "slipstream") if base else Path(tempfile.gettempdir(), f"slipstream-{os.getuid()}")
+    room.mkdir(mode=0o700, exist_ok=True)
+    found = room.lstat()
+    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & 0o077:
+        raise PermissionError(f"{room} is not this user's alone")
+    return room
+
+
+def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] | None:
+    """The channel to a launcher forked for this command, and its process; None: nobody waits for such a command."""
+    with suppress(OSError):
+        for place in sorted(_room().glob(f"{key}-*")):
+            channel = socket.socket(socket.AF_UNIX)
+            channel.settimeout(PATIENCE)
+            with suppress(OSError, struct.error):
+                try:
+                    channel.connect(str(place))
+                except ConnectionRefusedError:  # nobody waits there any more
+                    place.unlink(missing_ok=True)
+                    raise
+                if _peer(channel)[1] == os.getuid():
+                    hello = {**{k: inherited[k] for k in ("environ", "directory")}, "group": os.getpgrp()}
+                    hello["mask"] = _mask()
+                    data = framed(json.dumps(hello).encode())
+                    socket.send_fds(channel, [data[: LENGTH.size]], [1, 2])
+                    channel.sendall(data[LENGTH.size :])
+                    return channel, Adopted(*NUMBER.unpack(exactly(channel, NUMBER.size)))
+            channel.close()
+    return None
+
+
+def _peer(channel: socket.socket) -> tuple[int, int]:
+    """Process and user at the other end."""
+    if sys.platform != "linux":
+        raise OSError(LINUX_ONLY)
+    process, user, _ = CREDENTIALS.unpack(channel.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size))
+    return process, user
+
+
+def pidfd(pid: int) -> int:
+    """A descriptor that is readable once a process has ended."""
+    if sys.platform != "linux":
+        raise OSError(LINUX_ONLY)
+    return os.pidfd_open(pid)
+
+
+def _mask() -> int:
+    """This process's umask; to ask the system for it is to change it."""
+    for line in Path("/proc/self/status").read_text().splitlines():
+        if line.startswith("Umask:"):
+            return int(line.split()[1], 8)
+    return 0o022
+
+
+class Adopted:
+    """A launcher that is no child of this process: as much of `subprocess.Popen` as is needed."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        self.returncode: int | None = None
+        try:
+            self.handle = pidfd(pid)
+        except ProcessLookupError:
+            self.returncode = -signal.SIGKILL
+
+    def poll(self) -> int | None:
+        """None while it lives."""
+        if self.returncode is None:
+            self._look(0)
+        return self.returncode
+
+    def wait(self) -> int:
+        """Wait for its end."""
+        while self.returncode is None:
+            self._look(None)
+        return self.returncode
+
+    def kill(self) -> None:
+        """Kill it at once."""
+        if sys.platform == "linux" and self.returncode is None:
+            with suppress(ProcessLookupError):
+                signal.pidfd_send_signal(self.handle, signal.SIGKILL)
+
+    def _look(self, patience: int | None) -> None:
+        ended = select.poll()  # `select.select` takes no large descriptors, which a program may have
+        ended.register(self.handle, select.POLLIN)
+        if ended.poll(patience):
+            self.returncode = -signal.SIGKILL  # what it really was only its parent is told
+            os.close(self.handle)
+
+
+# -- in the process that waits ---------------------------------------------------------------------
+
+
+def serve(channel: socket.socket, parent: int, key: str, patience: float) -> tuple[socket.socket, int]:
+    """Wait for commands, the first of which has started this process; ends it after `patience` seconds without any.
+
+    Returns in the launcher of each command: the channel to that command, and its process.
+    """
+    leader = session()
+    first = os.fork()
+    if not first:
+        return channel, parent
+    channel.close()
+    nobody = os.open(os.devnull, os.O_RDWR)
+    for descriptor in (1, 2):  # else who reads the command's output would wait for this process, too
+        os.dup2(nobody, descriptor)
+    os.close(nobody)
+    os.chdir("/")
+    os.setpgid(0, 0)  # signals for the command's group are not for the next one
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: sys.exit())
+    here = os.getpid()
+    place = _room() / f"{key}-{here}"
+    if any(map(_lives, place.parent.glob(f"{key}-*"))):  # commands that began together: one process is enough
+        os.waitpid(first, 0)  # until that has spoken, the command takes this process for its launcher
+        sys.exit()
+    with socket.socket(socket.AF_UNIX) as door:
+        try:
+            door.bind(str(place))
+            door.listen(16)
+            while found := _next(door, patience, leader):
+                if not os.fork():
+                    _follow(found[0])
+                    return found
+                found[0].close()
+        finally:
+            if os.getpid() == here:
+                place.unlink(missing_ok=True)
+    sys.exit()
+
+
+def _lives(place: Path) -> bool:
+    """Whether the process that waits there does."""
+    return Path("/proc", place.name.rpartition("-")[2]).exists()
+
+
+def session() -> int | None:
+    """A descriptor that is readable once the first process of this terminal session ends; None: it cannot be seen."""
+    try:
+        leader = pidfd(os.getsid(0))
+    except OSError:
+        return None
+    if select.select([leader], [], [], 0)[0]:
+        os.close(leader)
+        return None
+    return leader
+
+
+def _next(door: socket.socket, patience: float, leader: int | None) -> tuple[socket.socket, int] | None:
+    """The next command; None: none has come for so long, or the session is over."""
+    deadline = time.monotonic() + patience
+    watched: list[Any] = [door] if leader is None else [door, leader]
+    while (left := deadline - time.monotonic()) > 0:
+        if _serving():
+            deadline, left = time.monotonic() + patience, 1.0
+        ready = select.select(watched, [], [], left)[0]
+        if leader in ready:
+            return None
+        if ready:
+            channel, _ = door.accept()
+            with suppress(OSError):
+                command, user = _peer(channel)
+                if user == os.getuid():
+                    return channel, command
+            channel.close()
+    return None
+
+
+def _serving() -> bool:
+    """Whether a launcher that was forked here lives."""
+    with suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+        return True
+    return False
+
+
+def _follow(channel: socket.socket) -> None:
+    """Have what a process started by the new command would have from it."""
+    channel.settimeout(PATIENCE)
+    head, descriptors, _, _ = socket.recv_fds(channel, LENGTH.size, 2)
+    hello = json.loads(exactly(channel, LENGTH.unpack(head)[0]))
+    os.chdir(hello["directory"])
+    os.umask(hello["mask"])
+    os.environ.clear()
+    os.environ.update(hello["environ"])
+    os.setpgid(0, hello["group"])  # so that Ctrl-Z stops the workers, too
+    for own, theirs in enumerate(descriptors, 1):
+        os.dup2(theirs, own)
+        os.close(theirs)
+    try:
+        channel.sendall(NUMBER.pack(os.getpid()))
+    except ConnectionError:  # the command was stopped or has not waited, and a traceback would go to its terminal
+        os._exit(0)
+    channel.settimeout(None)

@@ -1,0 +1,225 @@
+"""Who runs, who hangs, who is started again: heartbeats, restarts, clean stop.
+
+The supervisor decides for a pool of processes or of threads. It polls; it has no thread of its own.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from slipstream.errors import ConfigError, RunFailed
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Word
+from slipstream.store.parameters import Store
+from slipstream.training.processes.process_pool import Ended, ProcessPool, ThreadPool
+from slipstream.watch.log import Log
+
+SILENT = 0.2  # seconds without a heartbeat after which it is looked at whether a signal has stopped a worker
+
+
+@dataclass
+class Seat:
+    """What the supervisor knows of one worker."""
+
+    incarnation: int = 0
+    restarts: int = 0
+    running: bool = False
+    beat: float = -1.0
+    tick: int = 0
+    changed: float = field(default_factory=time.monotonic)
+    held: float = 0.0  # since when it has been seen holding the lock with the same heartbeat
+    held_beat: float = -1.0
+    stopped: bool = False  # by a signal, when it was looked at last
+    died: float | None = None  # when the incarnation before this one died
+    killed: str = ""  # why the supervisor killed it
+
+
+class Supervisor:
+    """Keeps the workers of a run alive, a bounded number of times."""
+
+    def __init__(
+        self, workers: int, pool: ProcessPool | ThreadPool, store: Store, log: Log, limits: Any,
+        start: Callable[[int, int], None], hubs: tuple[str, ...] = (),
+    ) -> None:  # fmt: skip
+        """`start(index, incarnation)` starts a worker through the pool.
+
+        `hubs` are the names of those that all workers depend on, such as a learner; their seats are after the workers'.
+        """
+        self.hubs = dict(enumerate(hubs, workers))
+        self.pool, self.store, self.log, self.limits, self.begin = pool, store, log, limits, start
+        self.seats = [Seat() for _ in range(workers + len(hubs))]
+        self.dead: list[Ended] = []  # ended badly, not yet dealt with
+        self.aside: list[Ended] = []  # jobs of the pool that have no seat, such as an evaluation
+        self.looked = time.monotonic()
+        self.read: dict[int, int] = {}  # bytes of each worker's output already in the log
+
+    def start(self, incarnations: dict[int, int]) -> None:
+        """Start every worker; `incarnations` gives the first number where it is not 0."""
+        for index, seat in enumerate(self.seats):
+            seat.incarnation = incarnations.get(index, 0)
+            self._start(index)
+
+    def _start(self, index: int) -> None:
+        seat = self.seats[index]
+        self.store.rows[index, Counter.PHASE] = Phase.STARTING
+        seat.running, seat.beat, seat.changed, seat.held, seat.killed = True, -1.0, time.monotonic(), 0.0, ""
+        self.begin(index, seat.incarnation)
+
+    @property
+    def running(self) -> list[int]:
+        """Workers that have not ended."""
+        return [i for i, s in enumerate(self.seats) if s.running]
+
+    @property
+    def busy(self) -> bool:
+        """Whether any worker runs or is to be replaced (a server or learner alone has nothing to do)."""
+        return any(i not in self.hubs for i in self.running) or bool(self.dead)
+
+    @property
+    def headless(self) -> bool:
+        """Whether a learner or a server has died, without which others may not get to the end of a rollout."""
+        return any(ended.index in self.hubs for ended in self.dead)
+
+    def tick(self, replace: bool = True) -> None:
+        """Look after every worker once; with `replace=False` the dead are dealt with at a later tick.
+
+        Raises:
+            ConfigError, RunFailed: what a worker ended with, if it is no use to start it again.
+        """
+        for ended in self.pool.ended():
+            if ended.index >= len(self.seats):
+                self.aside.append(ended)
+                continue
+            self.output(ended.index)
+            seat, row = self.seats[ended.index], self.store.rows[ended.index]
+            seat.running = False
+            row[Counter.ACTIVE] = 0  # no round waits for it any more
+            if ended.code != 0 or row[Counter.PHASE] != Phase.LEFT:  # a library may call exit(0)
+                row[Counter.PHASE] = Phase.LEFT
+                (self.pool.room / f"{ended.index}.state").unlink(missing_ok=True)
+                self.dead.append(ended)
+        gap, self.looked = time.monotonic() - self.looked, time.monotonic()
+        if gap > 0.5:  # this process was stopped or busy itself (Ctrl-Z, a slow disk): the gap is nobody's fault
+            for seat in self.seats:
+                seat.changed += gap
+                seat.held += gap if seat.held else 0.0
+        if replace:
+            while self.dead:
+                self._replace(self.dead.pop(0))
+        for index in self.running:
+            self._look(index)
+
+    def _replace(self, ended: Ended) -> None:
+        """Start a dead worker again, or raise if that is no use."""
+        index, seat, row = ended.index, self.seats[ended.index], self.store.rows[ended.index]
+        kind, message, trace = self._why(ended)
+        who = self.name(index)
+        self.log("error", f"{who} ended: {message}", subject=index, traceback=trace)
+        if kind == "config":
+            raise ConfigError(message)
+        if kind == "failed":
+            raise RunFailed(f"{who}: {message}")
+        seat.restarts += 1
+        if seat.restarts > self.limits.max_restarts:
+            raise RunFailed(
+                f"{who} ended {seat.restarts} times (limits.max_restarts {self.limits.max_restarts}); "
+                f"last: {message}\n{trace}"
+            )
+        # the record knows the incarnation that really ran (a resumed worker keeps its own)
+        seat.incarnation = max(seat.incarnation, int(row[Counter.INCARNATION])) + 1
+        seat.died = time.monotonic()
+        self.log(
+            "warning",
+            f"{who} replaced ({seat.restarts} of {self.limits.max_restarts})",
+            subject=index,
+        )
+        self._start(index)
+
+    def name(self, index: int) -> str:
+        """What messages call the process of a seat."""
+        return f"the {self.hubs[index]}" if index in self.hubs else f"worker {index}"
+
+    def why(self, ended: Ended) -> str:
+        """What is wrong with a job that ended badly, in a sentence."""
+        return self._why(ended)[1]
+
+    def _why(self, ended: Ended) -> tuple[str, str, str]:
+        """(kind, sentence, traceback) of an end."""
+        with suppress(OSError, ValueError, KeyError):
+            error = json.loads(self.pool.error(ended.index).read_text(encoding="utf-8"))
+            return error["kind"], error["message"] or error["traceback"].splitlines()[-1], error["traceback"]
+        if ended.code < 0:
+            name = signal.Signals(-ended.code).name if -ended.code in list(signal.Signals) else str(-ended.code)
+            why = self.seats[ended.index].killed if ended.index < len(self.seats) else ""
+            return "died", f"killed by {name}" + (f" because it {why}" if why else ""), self._tail(ended.index)
+        return "died", f"exit code {ended.code} without an exception", self._tail(ended.index)
+
+    def _tail(self, index: int) -> str:
+        """What a process printed last: of a crash the place, which is printed first; else the last whole lines."""
+        with suppress(OSError):
+            text = (self.pool.room / f"{index}.txt").read_text(encoding="utf-8", errors="replace")
+            crash = text.rfind("Fatal Python error")
+            if crash >= 0:
+                return text[crash : crash + 2000]
+            return text if len(text) <= 2000 else text[-2000:].partition("\n")[2]
+        return ""
+
+    def _look(self, index: int) -> None:
+        """Kill a worker that hangs; one that waits for another does not hang."""
+        seat, row, now = self.seats[index], self.store.rows[index], time.monotonic()
+        beat, phase = float(row[Counter.BEAT]), row[Counter.PHASE]
+        # blocked at the lock while nobody else gets on either; in `sync` a worker that waits has a heartbeat
+        waits = phase == Phase.WAIT and self.store.tick == seat.tick and index not in self.hubs
+        if beat != seat.beat or (waits and not self.pool.stopped(index)):
+            seat.beat, seat.tick, seat.changed = beat, self.store.tick, now
+        holds = self.store.control[Word.HOLDER] == index + 1 and phase == Phase.APPLY
+        if not holds or seat.held == 0.0 or beat != seat.held_beat:
+            seat.held, seat.held_beat = (now if holds else 0.0), beat
+        if now - min(seat.changed, seat.held or now) > SILENT:
+            before, seat.stopped = seat.stopped, self.pool.stopped(index)
+            if before and not seat.stopped:  # it was silent because it could not speak: its time begins again
+                seat.changed, seat.held = now, (now if holds else 0.0)
+        # if others wait for one that is stopped, few seconds; one that only gets no processor will go on
+        patience = float(self.limits.lock_seconds if seat.stopped else self.limits.hang_seconds)
+        if seat.held and now - seat.held > patience:
+            self._kill(index, f"held the lock for {now - seat.held:.1f} s")
+            return
+        serving = index in self.hubs and phase != Phase.STARTING  # all wait for it
+        if now - seat.changed > (patience if serving else self.limits.hang_seconds):
+            self._kill(index, f"gave no heartbeat for {now - seat.changed:.1f} s")
+
+    def _kill(self, index: int, why: str) -> None:
+        self.pool.dump(index)
+        time.sleep(0.1)  # for the dump
+        self.output(index)
+        self.seats[index].killed = why
+        self.log("error", f"{self.name(index)} {why}; killed", subject=index)
+        self.pool.kill(index)
+        self.seats[index].changed, self.seats[index].held = time.monotonic(), 0.0
+
+    def output(self, index: int | None = None) -> None:
+        """Bring what workers printed into the log."""
+        for i in range(len(self.seats)) if index is None else [index]:
+            file = self.pool.room / f"{i}.txt"
+            with suppress(OSError):
+                if file.stat().st_size <= self.read.get(i, 0):
+                    continue
+                with file.open("rb") as f:
+                    f.seek(self.read.get(i, 0))
+                    data = f.read(1 << 20)
+                self.read[i] = self.read.get(i, 0) + len(data)
+                for line in data.decode(errors="replace").splitlines():
+                    if line.strip():
+                        self.log("info", line, subject=i, printed=True)
+
+    def deactivate(self) -> None:
+        """Kill what is still running."""
+        for index in self.running:
+            with suppress(RunFailed):
+                self.pool.kill(index)

@@ -1,0 +1,1 @@
+"""The parent process of a run: configuration, the main loop, checkpoints, periodic evaluation and videos."""

@@ -1,0 +1,193 @@
+"""From a request to a whole configuration: the user's options over a preset, or over what the environment implies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from types import ModuleType
+from typing import Any
+
+import cloudpickle
+
+from slipstream.config import defaults
+from slipstream.config.checks import check_run
+from slipstream.config.defaults import Facts
+from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.machine import usable_cores
+from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
+from slipstream.config.registry import spec_of, spelled_out
+from slipstream.config.run import Given, Run
+from slipstream.config.values import flat, nested
+from slipstream.envs import registry
+from slipstream.envs.core import instances
+from slipstream.errors import ConfigError
+from slipstream.training.assembly.user_objects import given_now, separated
+from slipstream.training.processes.launcher import Launcher
+from slipstream.training.session import probe
+
+Examine = Callable[[Run, Given], Facts]
+
+
+@dataclass(frozen=True)
+class Configuration:
+    """A new run's options.
+
+    Attributes:
+        reasons: lines that say what was derived, and why.
+        warnings: what is wrong with the environment, but does not keep it from being trained.
+        random_returns: of the episodes of random play, where there was any.
+    """
+
+    run: Run
+    reasons: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    random_returns: tuple[float, ...] = ()
+
+
+def exists_once(options: dict[str, Any]) -> bool:
+    """Whether options say that the environment can be open only once."""
+    if options.get("exclusive") is not None:
+        return options["exclusive"] is True
+    return options.get("workers") == 1 and options.get("copies") == 1 and options.get("population", 1) == 1
+
+
+def chosen(settings: dict[str, Any]) -> str | None:
+    """The algorithm among `settings`, taken out of them: `algorithm`, or `algo` where it is no mapping of options.
+
+    A module stands for its name, by which every process of the run imports it; a2c leaves its rule among them.
+    """
+    given = settings.pop("algorithm", None)
+    if isinstance(settings.get("algo"), str | ModuleType):
+        given = settings.pop("algo")
+    if given == "a2c":
+        settings.update(spelled_out({**settings, "algorithm": given}))
+        given = settings.pop("algorithm")
+    return spec_of(given) if isinstance(given, ModuleType) else given
+
+
+def request_of(env: Any, torso: Any, settings: dict[str, Any], base: Run | None) -> tuple[str, Given]:
+    """The name of an environment and what is given in Python; `settings` then name their algorithm as `algorithm`."""
+    if algorithm := chosen(settings):
+        settings["algorithm"] = algorithm
+    options = {**(vars(base) if base is not None else {}), **settings}
+    borrow = exists_once(options) and settings.get("backend") != "process"
+    given = given_now(env, torso, nested(settings).get("env_kwargs", options.get("env_kwargs")), borrow)
+    if given.env is not None:
+        return registry.name_of(given.env), given
+    return env or (Run.env if base is None else base.env), given
+
+
+def configure(
+    name: str, given: Given, settings: dict[str, Any], *, preset: bool = True, base: Run | None = None,
+    launcher: Launcher | None = None, examine: Examine | None = None,
+) -> Configuration:  # fmt: skip
+    """The configuration of a new run; it is not checked yet.
+
+    Args:
+        name: of the environment.
+        given: what the run is given in Python; large arguments of the environment are added to it.
+        settings: the user's options, nested or by dotted names.
+        preset: whether the environment's preset counts.
+        base: a whole configuration, in the place of the preset or the derived one.
+        launcher: starts the process that examines the environment.
+        examine: finds the facts of the environment, in the place of that process.
+
+    Raises:
+        ConfigError: an unknown option or environment, or an environment that cannot be trained.
+        RunFailed: the environment cannot be made.
+    """
+    asked = {key.replace("-", "_"): value for key, value in flat(nested(settings)).items()}
+    known = preset and given.env is None and uses_preset(name, asked.get("algorithm"))
+    if base is not None:
+        first = run_from_dict(nested(asked), replace(base, env=name))
+    elif known:
+        values = preset_under(name, asked.get("algorithm"), settings)
+        if asked.get("cluster"):
+            values.pop("workers", None)  # that are best on one machine
+        first = run_from_dict(nested(asked), run_from_dict({"env": name, **values}))
+    else:
+        asked = {**(left_to_derive(name) if preset and given.env is None else {}), **asked}
+        first = run_from_dict(nested({**asked, "env": name, "algorithm": defaults.implied(asked)[0] or "ppo"}))
+    if given.env is None:
+        first = replace(first, env=registry.find(first.env))
+    first = separated(first, given)
+    constrained, reasons = _constraints(first, given, asked if base is None else {**vars(first), **asked}, asked)
+    first = replace(first, **constrained).as_new()
+    if base is not None or known:
+        return Configuration(first, tuple(reasons))
+    asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
+    limit = registry.family_of(given.env or first.env).copies
+    plain = replace(first, copies=min(first.copies, limit or first.copies), observation_offset=(), observation_scale=())
+    facts = examine(plain, given) if examine is not None else probe.facts(plain, given, launcher)
+    return _derived(first, replace(facts, most_copies=limit), asked | constrained, given, reasons)
+
+
+def uses_preset(name: str, algorithm: Any) -> bool:
+    """Whether a preset says how to train this environment with this algorithm; otherwise that is derived."""
+    return has_preset(name, algorithm if isinstance(algorithm, str) else None) and not registry.is_python(name)
+
+
+def _constraints(
+    run: Run, given: Given, options: dict[str, Any], asked: dict[str, Any]
+) -> tuple[dict[str, Any], list[str]]:
+    """The options that follow from an environment that exists once, or cannot be sent to another process."""
+    found: dict[str, Any] = {"exclusive": exists_once(options)}
+    reasons = []
+    if isinstance(given.env, instances.Instance) and given.env.borrowed:
+        why = given.env.why_borrowed or "it is an object, with workers=1 and copies=1"
+        found |= {"exclusive": True, "backend": "thread"}
+        for option, only in (("workers", 1), ("copies", 1), ("backend", "thread"), ("population", 1), ("cluster", "")):
+            if asked.get(option, only) != only:
+                raise ConfigError(f"{option}: {asked[option]} needs several environments, and {why}; give its class")
+        reasons.append(f"one environment, in a thread of this process: {why}")
+    elif run.backend == "process" and (why := _unsendable(given)):
+        if "backend" in asked or run.cluster:
+            raise ConfigError(f"backend: process needs what can be sent to other processes, and {why}; use thread")
+        found["backend"] = "thread"
+        reasons.append(f"workers are threads of this process: {why}")
+    if found["exclusive"]:
+        found |= {option: 1 for option in ("workers", "copies") if option not in asked}
+    return found, reasons
+
+
+def _unsendable(given: Given) -> str:
+    """Why what was given cannot be pickled for a worker process; empty if it can."""
+    things = {"env": given.env, "torso": given.torso} | given.arguments
+    for name, thing in things.items():
+        try:
+            cloudpickle.dumps(thing)
+        except Exception as e:
+            return f"{name} cannot be pickled ({e})"
+    return ""
+
+
+def _derived(first: Run, facts: Facts, asked: dict[str, Any], given: Given, reasons: list[str]) -> Configuration:
+    """The user's options over the first derived configuration that they fit."""
+    warnings = [f"{text}; see `slipstream check`" for text in facts.warnings]
+    if facts.conflict and not {"workers", "copies", "population", "cluster"} & set(asked):
+        asked |= {"workers": 1, "copies": 1, "exclusive": True}
+        warnings.append(f"{facts.conflict}. Training uses one environment; see `slipstream check`")
+    elif facts.conflict and "copies" not in asked:
+        asked |= {"copies": 1}
+        asked["exclusive"] = exists_once({**asked, "exclusive": None})
+        warnings.append(f"{facts.conflict}. Each worker has one copy; see `slipstream check`")
+    elif facts.conflict:
+        raise ConfigError(f"copies: {first.copies} is too many, as {facts.conflict}; use workers=1, copies=1")
+    typed = {name: value for name, value in flat(run_to_dict(first)).items() if name in asked} | {
+        name: asked[name] for name in ("workers", "copies", "exclusive") if name in asked and facts.conflict
+    }
+    found = []
+    for algorithm, why in defaults.algorithms(facts, typed):
+        values, said = defaults.derive(algorithm, facts, typed, usable_cores(), given.torso is not None)
+        own = preset_for("", algorithm)  # what the algorithm says of any environment
+        below, above = (own, values) if algorithm in defaults.TUNED else (values, own)
+        run = run_from_dict({"algorithm": algorithm})
+        for layer in (below, above, asked):
+            run = run_from_dict(nested({k: v for k, v in flat(layer).items() if k != "algorithm"}), run)
+        lines = [f"configuration derived from the environment: {algorithm}, {why}", *(f"  {s}" for s in said)]
+        found.append(Configuration(run.as_new(), (*reasons, *lines), tuple(warnings), facts.returns))
+        with suppress(ConfigError):
+            check_run(found[-1].run)
+            return found[-1]
+    return found[0]  # whoever checks it says what is wrong

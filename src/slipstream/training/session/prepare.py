@@ -1,0 +1,88 @@
+"""Before a run: a worker process makes its environment and network once, and so finds what the store must hold."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from slipstream.config.machine import free_memory
+from slipstream.config.run import Given, Run
+from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
+from slipstream.store import checkpoint
+from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
+from slipstream.training.workers.entry_points import describe
+
+POLL = 0.005  # seconds between looks
+WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
+
+
+def prepare(
+    run: Run, given: Given, directory: Path, pool: ProcessPool | ThreadPool, asked: Callable[[], str | None]
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """What `describe` found, and the first weights.
+
+    Args:
+        run: its options.
+        given: what it is trained with in Python.
+        directory: the run's.
+        pool: starts the process.
+        asked: why to stop, if it is to.
+
+    Raises:
+        ConfigError: options that do not fit the environment, or too little memory.
+        RunFailed: environment or network cannot be made, or hang.
+        Interrupted: the user has asked for an end.
+    """
+    free = free_memory()
+    if run.worker_count * WORKER_MIB > free:
+        raise ConfigError(
+            f"workers: {run.workers} need at least {run.worker_count * WORKER_MIB:,} MiB of "
+            f"memory, {free:,.0f} MiB are free here"
+        )
+    file = directory / "workers" / "layout.part"
+    pool.start(0, describe, run, given, file)
+    wait_for(pool, directory, run.limits.hang_seconds, asked)
+    found = checkpoint.read_part(file)
+    file.unlink()
+    return found
+
+
+def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, asked: Callable[[], str | None]) -> None:
+    """Wait for job 0 of a pool, which makes the environment, for `seconds` after its start; raises as `prepare`."""
+    begun = None
+    while not (ended := pool.ended()):
+        time.sleep(POLL)
+        if why := asked():
+            raise Interrupted(f"stopped by {why} before training began")
+        if begun is None and pool.begun(0):
+            begun = time.monotonic()
+        if begun is not None and time.monotonic() - begun > seconds:
+            pool.dump(0)
+            time.sleep(0.1)  # for the dump
+            raise RunFailed(
+                f"environment and network were not made in {seconds} s "
+                f"(limits.hang_seconds); where it hangs:\n{_printed(directory)}"
+            )
+    if ended[0].code != 0:
+        raise _error(ended[0].code, directory, pool.error(0))
+
+
+def _error(code: int, directory: Path, left: Path) -> SlipstreamError:
+    with suppress(OSError, ValueError):
+        error = json.loads(left.read_text(encoding="utf-8"))
+        if error["kind"] == "config":
+            return ConfigError(error["message"])
+        if error["kind"] == "failed":
+            return RunFailed(error["message"])
+        return RunFailed(f"the run could not be set up: {error['message']}\n{error['traceback']}")
+    return RunFailed(f"the run could not be set up (exit code {code})\n{_printed(directory)}")
+
+
+def _printed(directory: Path) -> str:
+    """The end of what worker 0 has printed."""
+    output = directory / "workers" / "0.txt"
+    return output.read_text(encoding="utf-8", errors="replace")[-2000:] if output.exists() else ""

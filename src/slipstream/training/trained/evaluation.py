@@ -1,0 +1,239 @@
+"""Evaluation of a trained policy over whole episodes, on environments of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import asdict, dataclass, replace
+from numbers import Integral
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.config.files import run_from_dict
+from slipstream.config.machine import one_thread
+from slipstream.config.run import Given, Run
+from slipstream.envs import registry
+from slipstream.envs.core import instances
+from slipstream.envs.multi_agent.rows import Agents
+from slipstream.errors import ConfigError
+from slipstream.experience.replay_buffer.demonstrations import Episodes
+from slipstream.store import checkpoint
+from slipstream.training.assembly.user_objects import environment_given, with_arguments
+from slipstream.training.trained.policy import Policy as Policy
+from slipstream.training.trained.policy import load as load
+from slipstream.training.trained.policy import opened
+from slipstream.watch.iqm import bootstrap, iqm
+
+Array = NDArray[Any]
+
+
+@dataclass(frozen=True)
+class Evaluation:
+    """Raw returns over whole episodes.
+
+    Attributes:
+        iqm: interquartile mean; `iqm_low`, `iqm_high` its 95 % bootstrap interval.
+        agents: where there are many, the mean return of each; `returns` are those of all together.
+        cut: episodes that did not end within the limit of steps and were counted as they stood.
+        success_rate: share of them that the environment says succeeded (`is_success` in `info`); None if it does not.
+    """
+
+    run: str
+    checkpoint: str
+    steps: int
+    episodes: int
+    mean: float
+    std: float
+    iqm: float
+    iqm_low: float
+    iqm_high: float
+    minimum: float
+    maximum: float
+    length: float
+    deterministic: bool
+    cut: int
+    returns: list[float]
+    agents: dict[str, float]
+    success_rate: float | None = None
+
+    def to_dict(self) -> dict[str, Any]:
+        """Plain values."""
+        return asdict(self)
+
+
+@one_thread()
+def evaluate(
+    run: str | os.PathLike[str] | Policy, episodes: Any = None, *, deterministic: bool = True, copies: int = 16,
+    seed: int | None = None, max_episode_steps: int = 100_000, env: Any = None,
+    torso: Callable[..., Any] | None = None, save: str | os.PathLike[str] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+) -> Evaluation:  # fmt: skip
+    """Measure a run's newest policy, or a loaded one, on environments of its own.
+
+    Every copy plays the same number of episodes, so long ones are not under-represented; normalization is
+    frozen and returns are raw.
+
+    Args:
+        run: a run directory, a checkpoint in it, the result of `train`, or a `Policy`.
+        episodes: 100 by default; of traffic, where one takes a minute, 5. An environment here is taken as `env`.
+        deterministic: take the deterministic action, else a sample.
+        copies: parallel environments; an environment that exists once has one.
+        seed: of the episodes; default: the run's.
+        max_episode_steps: an episode is cut after so many.
+        env: takes the place of the run's environment; anything that `train` takes.
+        torso: the torso's maker, for a run trained with a callable.
+        save: a file for the episodes, from which others may learn (`replay.demonstrations`).
+        env_kwargs: arguments that go over the run's, such as test data.
+
+    Raises:
+        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
+    """
+    if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
+        env, episodes = episodes, None
+    for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", copies)):
+        if not isinstance(value, Integral):
+            raise ConfigError(f"{name}: {value!r} is not int")
+        if int(value) < 1:
+            raise ConfigError(f"{name}: {value} is too small, the least is 1")
+    if isinstance(run, Policy):
+        policy, place = run, checkpoint.home(run.checkpoint)
+        given = replace(run.given, arguments=dict(run.given.arguments))
+        if env is not None:
+            given.env = environment_given(env, borrow=bool(run.run.exclusive))
+        options = with_arguments(run.run, given, place, env_kwargs)
+    else:
+        policy, place = load(run, env=env, torso=torso, env_kwargs=env_kwargs), Path(run)
+        options, given = policy.run, policy.given
+    episodes = int(episodes or registry.family_of(given.env or options.env).episodes)
+    options = options if seed is None else run_from_dict({"seed": seed}, options)
+    return measure(policy, options, episodes, deterministic, copies, max_episode_steps, str(place), save, given=given)
+
+
+def measure(
+    policy: Policy, options: Run, episodes: int, deterministic: bool = True, copies: int = 16,
+    max_episode_steps: int = 100_000, run: str = "", save: str | os.PathLike[str] | None = None, *,
+    given: Given | None = None,
+) -> Evaluation:  # fmt: skip
+    """As `evaluate`, of a policy that is loaded, in the environment of `options` and `given`."""
+    copies = max(1, min(copies, episodes))
+    rows = opened(policy, options, given or policy.given, copies)
+    how = policy, rows, episodes, deterministic, max_episode_steps
+    with closing(rows):
+        kept = None if save is None else _episodes(rows, options.env, Path(save))
+        if isinstance(rows, Agents):
+            returns, lengths, cut, agents, succeeded = _together(policy, rows, *how[2:])
+        else:
+            returns, lengths, cut, agents, succeeded = _play(*how, kept)
+    if kept is not None and save is not None:
+        kept.restore_units(policy.description.encoder)
+        kept.save(Path(save))
+    policy.reset()
+    low, high = bootstrap(returns)
+    return Evaluation(
+        run, policy.checkpoint.name, policy.steps, len(returns), float(returns.mean()),
+        float(returns.std()), float(iqm(returns)), float(low), float(high), float(returns.min()), float(returns.max()),
+        float(lengths.mean()), deterministic, cut, [float(r) for r in returns], agents, succeeded,
+    )  # fmt: skip
+
+
+def _episodes(rows: Any, env: str, file: Path) -> Episodes:
+    """What takes down the episodes of an evaluation; refused before they are played rather than after."""
+    if isinstance(rows, Agents) or hasattr(rows, "player"):
+        raise ConfigError(f"save: episodes of one agent can be saved, {env} has several")
+    if file.suffix != ".npz":
+        raise ConfigError(f"save: {file} must end in .npz")
+    if not file.parent.is_dir():
+        raise ConfigError(f"save: there is no directory {file.parent}")
+    return Episodes(rows.copies)
+
+
+def keep(run: str | os.PathLike[str], found: Evaluation) -> None:
+    """Leave an evaluation in the run's directory, where its page finds it; on a full disk the one before stays."""
+    with suppress(OSError):
+        file = checkpoint.home(Path(run)) / "evaluation.json"
+        checkpoint.write_file(file, json.dumps(found.to_dict(), indent=1).encode())
+
+
+# returns, lengths, episodes cut, the mean of each agent, the share that succeeded
+Played = tuple[Array, Array, int, dict[str, float], float | None]
+
+
+def _quota(episodes: int, copies: int) -> Array:
+    """How many episodes each copy plays: as many as the others, so that long ones are not under-represented."""
+    quota = np.full(copies, episodes // copies)
+    quota[: episodes % copies] += 1
+    return quota
+
+
+def _play(
+    policy: Policy, env: Any, episodes: int, deterministic: bool, limit: int, kept: Episodes | None = None
+) -> Played:
+    quota = _quota(episodes, env.copies)
+    totals, lengths = np.zeros(env.copies), np.zeros(env.copies, int)
+    done: list[tuple[float, int]] = []
+    succeeded: list[float] = []
+    cut = 0
+    policy.reset()
+    obs, mask = env.reset()
+    while quota.any():
+        side = 1 - 2 * env.player if hasattr(env, "player") else 1  # of a game, the return is player 0's
+        action = policy.choose(obs, deterministic, mask)
+        step = env.step(action)
+        totals += side * step.reward * step.valid
+        lengths += step.valid
+        over = lengths >= limit
+        if kept is not None:
+            kept.add(obs, env.decoder.decode(action), step, quota > 0, over)
+        obs, mask = step.obs, step.mask
+        ended = step.terminated | step.truncated
+        if step.lost is not None:  # a lost life ends no game
+            ended &= ~step.lost
+        for b in np.flatnonzero(ended | over):
+            if quota[b]:
+                done.append((float(totals[b]), int(lengths[b])))
+                quota[b] -= 1
+                cut += bool(over[b])
+                if step.success is not None and step.success[b] == step.success[b]:
+                    succeeded.append(float(step.success[b]))
+            if over[b]:
+                env.replace(int(b))
+            totals[b], lengths[b] = 0.0, 0
+        for b in np.flatnonzero(step.starts):
+            policy.reset(int(b))
+    returns, steps = zip(*done, strict=True)
+    return np.array(returns), np.array(steps), cut, {}, float(np.mean(succeeded)) if succeeded else None
+
+
+def _together(policy: Policy, env: Agents, episodes: int, deterministic: bool, limit: int) -> Played:
+    """The same where a copy has many agents."""
+    quota, cut = _quota(episodes, env.copies), 0
+    done: list[tuple[float, int]] = []
+    each: dict[str, list[float]] = {name: [] for name in env.names}
+    succeeded: list[float] = []
+    policy.reset()
+    obs, mask = env.reset()
+    while quota.any():
+        step = env.step(policy.choose(obs, deterministic, mask))
+        obs, mask = step.obs, step.mask
+        over = env.ages.max(1) >= limit
+        for c in np.flatnonzero(env.ended | over):
+            if quota[c]:
+                whole, *agents = env.standing(int(c))
+                done.append(whole[:2])
+                if whole[3] == whole[3]:
+                    succeeded.append(whole[3])
+                for total, _, who, _ in agents:
+                    each[env.names[who - 1]].append(total)
+                quota[c] -= 1
+                cut += not env.ended[c]
+            env.replace(int(c) * env.agents)
+        for b in np.flatnonzero(step.starts):
+            policy.reset(int(b))
+    returns, steps = zip(*done, strict=True)
+    means = {n: float(np.mean(r)) for n, r in each.items() if r}
+    return np.array(returns), np.array(steps), cut, means, float(np.mean(succeeded)) if succeeded else None

@@ -1,0 +1,236 @@
+"""A trained policy: load it and act with it. Neither opens its environment."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.config.files import load_config, run_from_dict
+from slipstream.config.run import Given, Run
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs import description
+from slipstream.envs.core import infos
+from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.spaces import paths
+from slipstream.envs.multi_agent.rows import Agents
+from slipstream.envs.wrappers.hierarchy import Levels
+from slipstream.errors import ArgumentError, ConfigError, unknown
+from slipstream.nets import distributions
+from slipstream.nets.acting import forward_for
+from slipstream.nets.policy import flatten
+from slipstream.rollout import Environment
+from slipstream.store import checkpoint
+from slipstream.store.run_lock import trainer
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import description_of, indices
+from slipstream.training.assembly.user_objects import given_again, with_arguments
+from slipstream.training.session.periodic_video import FILMED
+
+Array = NDArray[Any]
+
+
+class Policy:
+    """A trained policy with its normalization frozen.
+
+    `act` takes one observation or a batch; recurrent state is kept between calls until `reset`.
+    """
+
+    def __init__(self, run: Run, given: Given, loaded: checkpoint.Loaded | checkpoint.KeptPolicy) -> None:
+        self.run, self.given, self.checkpoint = run, given, loaded.path
+        self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
+        # a run of an older format has not stored it
+        self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, given)
+        self.env: Any = self.description if self.description.team is None else self.description.stand_in()
+        self.network: Any = factory.policy_for(run, given, self.description).eval()  # perhaps several in one
+        weights, _ = flatten(self.network)
+        if loaded.arrays["weights"].shape != weights.shape:
+            raise ConfigError(f"{loaded.path}: weights are of another network than config.yaml describes")
+        weights[:] = loaded.arrays["weights"]
+        self.forward, self.value = forward_for(self.network)
+        self.normalizer: Any = factory.normalizer_for(run, self.description)
+        self.normalizer.use(loaded.arrays["moments"])
+        self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
+        self.state: Array | None = None
+        self.starts: Array = np.ones(0, bool)
+        self.reset()
+
+    def reset(self, row: int | None = None) -> None:
+        """Forget the past of one row, or of all: a new episode begins."""
+        if isinstance(self.env, Levels):
+            self.env.forget()
+        if row is None:
+            self.state = None
+        else:
+            self.starts[row] = True
+
+    def act(
+        self,
+        obs: Any,
+        deterministic: bool = True,
+        action_mask: Any = None,
+        batched: bool | None = None,
+    ) -> Any:
+        """Actions for the environment.
+
+        Args:
+            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary
+                of what those observe that are there, as PettingZoo's environments give it. With `hierarchy.every`
+                `reset` says where an episode begins.
+            deterministic: the best action, else a sample: where values are learned, one in 20 at random.
+            action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
+            batched: whether `obs` is a batch; found out by its shape if not given.
+
+        Returns:
+            An action the environment takes, or `B` of them; multi-agent: a dictionary.
+
+        Raises:
+            ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
+        """
+        try:
+            rows, mask, many = self._encoded(obs, action_mask, batched)
+        except (ConfigError, ValueError, TypeError, LookupError) as e:
+            why = str(e).removeprefix("env: ")
+            if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
+                why = "obs looks like all that reset() or step() returned; pass its first item"
+            elif not isinstance(e, ConfigError):
+                why = f"obs is not in {self.description.observation_space} ({type(e).__name__}: {e})"
+            raise ArgumentError(f"act: {why}") from None
+        raw = self.choose(rows, deterministic, mask)
+        if isinstance(self.env, Agents):
+            self.starts = ~self.env.present[0]  # who is not there remembers nothing
+            return self.env.decided(raw)
+        chosen = self.env.decoder.decode(raw)
+        return self.env.decoder.unpack(chosen if many else chosen[0])
+
+    def _encoded(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
+        """Observations and masks as rows, and whether they were a batch."""
+        env = self.env
+        if isinstance(env, Agents):
+            if not isinstance(obs, dict) or not (isinstance(env, Levels) or set(obs) <= set(env.ids)):
+                raise ConfigError(f"obs must be a dictionary of observations by agent, of {env.names[:8]}")
+            return *env.shown(obs, action_mask or {}), False
+        many = self._batched(obs) if batched is None else batched
+        lead = (_length(obs, env.encoder.space),) if many else ()
+        rows = np.asarray(env.encoder.encode(obs, lead)).reshape(-1, *env.shape)
+        if action_mask is None and infos.masked(env.encoder.space, env.head):
+            action_mask = obs[infos.MASK]
+        if action_mask is None:
+            return rows, None, many
+        mask = infos.whole(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
+        return rows, mask, many
+
+    def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
+        """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
+        if self.normalizer.obs:
+            seen = np.zeros(rows.shape, np.float32)
+            self.normalizer.observations(rows, out=seen)
+            rows = seen
+        if self.state is None or len(self.state) != len(rows):
+            self.state = np.zeros((len(rows), self.network.state_size), np.float32)
+            self.starts = np.ones(len(rows), bool)
+        params, self.state = self.forward(np.ascontiguousarray(rows), self.state, self.starts)
+        self.starts = np.zeros(len(rows), bool)
+        if deterministic:
+            return distributions.mode(self.env.head, params, mask)
+        if factory.by_value(self.run):
+            choose = distributions.EpsilonGreedy(self.env.head, len(rows))
+            choose.epsilon[:] = 0.05
+            return choose(params, self.rng, mask)
+        return distributions.sample(self.env.head, params, self.rng, mask)
+
+    def _batched(self, obs: Any) -> bool:
+        path, leaf = next(paths(self.env.encoder.space))
+        for key in path:
+            obs = obs[key]
+        return int(np.ndim(obs)) > len(leaf.shape or ())
+
+
+def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
+    """The file of what is made of a policy, in a room of its run's directory (also where `run` is a checkpoint)."""
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", policy.run.env.split(":")[-1])
+    return checkpoint.home(run) / room / f"{name}-step{policy.steps}{suffix}"
+
+
+def _length(obs: Any, space: Any) -> int:
+    for key in next(paths(space))[0]:
+        obs = obs[key]
+    return len(obs)
+
+
+def opened(policy: Policy, options: Run, given: Given, copies: int) -> Environment:
+    """Environments for a policy to act in: `copies`, or the one that there is.
+
+    Raises:
+        ConfigError: they have other spaces than the policy was trained with.
+    """
+    once = options.exclusive or (isinstance(given.env, Instance) and given.env.borrowed)
+    rows = factory.environment(options, given, 1 if once else copies, seeds(options, Role.EVALUATION, 1))
+    if not policy.description.fits(found := description.describe(rows)):
+        rows.close()
+        raise ConfigError(f"env: it has {found}, but the policy was trained with {policy.description}")
+    return rows
+
+
+def load(
+    run: str | os.PathLike[str],
+    which: str = "",
+    *,
+    env: Any = None,
+    torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+) -> Policy:
+    """The policy of a run's newest whole checkpoint (or of a checkpoint directory, or a past version of its pool).
+
+    Args:
+        run: a run directory, a checkpoint directory or `pool/` file in it, or the result of `train`.
+        which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
+        env: where the policy is to be evaluated, in the place of the run's environment; anything that `train` takes.
+            It is not opened here, except for runs of formats 1 and 2.
+        torso: the torso's maker, for a run trained with a callable.
+        env_kwargs: arguments that go over the run's, likewise.
+
+    Raises:
+        ConfigError: nothing there to load, or it is damaged.
+    """
+    if not isinstance(run, str | os.PathLike):
+        raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
+    loaded = checkpoint.policy_of(_named(Path(run), which) if which else Path(run))
+    options = run_from_dict(loaded.state["config"])
+    if loaded.state.get("format", 1) < 3:
+        options = _with_integer_keys(options, checkpoint.home(Path(run)))
+    given = given_again(run, env, torso, bool(options.exclusive))
+    if trainer(checkpoint.home(Path(run))) is not None:  # its own environments are open
+        given = replace(given, first_index=indices(options)["video" if Path(run).name == FILMED else "end"])
+    return Policy(with_arguments(options, given, Path(run), env_kwargs), given, loaded)
+
+
+def _with_integer_keys(options: Run, directory: Path) -> Run:
+    """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
+    with suppress(ConfigError, TypeError):
+        kwargs = load_config(directory / "config.yaml").env_kwargs
+        if json.loads(json.dumps(kwargs)) == options.env_kwargs:
+            return replace(options, env_kwargs=kwargs)
+    return options
+
+
+def _named(run: Path, name: str) -> Path:
+    """A checkpoint of a run by its name.
+
+    Raises:
+        ConfigError: there is none.
+    """
+    path = run / "checkpoints" / name
+    if path.exists():
+        return path
+    if name == checkpoint.BEST:
+        raise ConfigError(f"{run}: no best policy is kept: it was trained without evaluate_every, or not for so long")
+    raise unknown("checkpoint", name, [p.name for p in checkpoint.found(run)])

@@ -1,0 +1,1 @@
+"""The loops of workers, actors, learners and servers."""

@@ -1,0 +1,219 @@
+"""The actor: pull -> collect -> send to the learner. It waits while there is no room, and is paused like a worker."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from threading import current_thread, main_thread
+from time import perf_counter
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.errors import ConfigError
+from slipstream.experience.collector import Collector, together
+from slipstream.experience.inference_client import Asking, Mailbox
+from slipstream.rollout import Rollout
+from slipstream.store.counters import RING, Counter, Phase
+from slipstream.store.layout import Word
+from slipstream.store.parameters import Store
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
+from slipstream.training.self_play.opponents import join
+from slipstream.training.workers.lifecycle import pause, write_state
+
+YIELD = 5  # niceness: where cores are few the learner goes first, as actors soon wait for it (measured: 8 % faster)
+
+
+class Actor:
+    """Steps environments with a policy: its collectors, whom it plays against and how often it acts at random."""
+
+    def __init__(self, context: WorkerContext, learns: bool = False) -> None:
+        """`learns`: its policy is learned with too, by the same worker."""
+        run, given, index, incarnation = context.run, context.given, context.index, context.incarnation
+        self.context = context
+        seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
+        self.env = factory.environment(run, given, run.columns, seed, training=True, first=index * run.copies)
+        self.policy = PolicyCopy(run, given, self.env, learns)
+        self.opponents = join(run, given, self.env, context.pool, index, incarnation)
+        envs = [self.env]
+        if run.split.double_buffer:
+            if not hasattr(self.env, "send"):
+                raise ConfigError(
+                    "split.double_buffer: copies of this environment do not step beside the interpreter; it is for "
+                    "Atari's vector form"
+                )
+            seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
+            envs.append(factory.environment(run, given, run.columns, seed, training=True))
+        self.collectors = [factory.collector(context, self.policy, env, i) for i, env in enumerate(envs)]
+
+    @property
+    def rng(self) -> np.random.Generator:
+        """What its actions are drawn by."""
+        return self.collectors[0].rng
+
+    def collect(self, rollouts: list[Rollout], stopped: Callable[[], bool]) -> bool:
+        """Fill `rollouts`, one a collector, with the weights pulled last; False if stopped."""
+        context, snap = self.context, self.policy.snapshot
+        self.policy.normalizer.use(snap.moments)
+        self._prepare(stopped)
+        context.row[Counter.PULLED], begun = snap.version, perf_counter()
+        for collector, rollout in zip(self.collectors, rollouts, strict=True):
+            collector.rollout = rollout
+        if not together(self.collectors, snap.version, stopped):
+            return False
+        context.spans.add(Counter.T_COLLECT, begun, snap.version, sum(r.samples for r in rollouts))
+        return True
+
+    def _prepare(self, stopped: Callable[[], bool]) -> None:
+        """Know the opponents up to these weights, and how often to act at random: each row has its own share."""
+        steps = self.policy.snapshot.steps
+        if self.opponents is not None:
+            self.opponents.catch_up(steps, stopped)
+        run, rows = self.context.run, self.context.run.copies * self.env.agents
+        for i, collector in enumerate(self.collectors if factory.explores(run) else ()):
+            streams = self.context.index * rows + np.arange(rows).reshape(len(self.collectors), -1)[i]
+            choose: Any = collector.choose
+            choose.epsilon = factory.explore(run, steps, streams, rows * run.worker_count)
+            collector.rollout.epsilon = choose.epsilon
+
+    def finite(self, c: Collector) -> bool:
+        """Whether the environment gave numbers only; copies that did not begin a new episode.
+
+        Looks at what the collector was given, not at what normalization and its bounds made of that.
+        """
+        seen = c.rollout.obs if c.raw is None else c.raw
+        good = np.isfinite(c.raw_reward)
+        if seen.dtype.kind == "f":
+            good = good & np.isfinite(seen[1:]).reshape(*good.shape, -1).all(-1)
+        if bool(good.all()):
+            return True
+        t, b = (int(i[0]) for i in np.nonzero(~good))
+        what = "reward" if not np.isfinite(c.raw_reward[t, b]) else "observation"
+        arrays = {**arrays_of(c.rollout), "raw_reward": c.raw_reward, **({} if c.raw is None else {"raw_obs": c.raw})}
+        why = f"{what} of environment copy {b} not finite at step {t} of the rollout"
+        self.context.not_finite(why, self.policy.snapshot, arrays)
+        c.drop(np.flatnonzero(~good.all(0)))
+        return False
+
+    def screen(self, collector: Collector) -> None:
+        """See that a rollout can be learned from: one with NaN is sent all the same, but blank; its place is taken."""
+        if self.finite(collector):
+            self.context.row[Counter.NONFINITE_IN_A_ROW] = 0
+        else:
+            collector.blank()
+            self.context.row[Counter.ROLLOUTS_DROPPED] += 1
+
+    def report(self, rollout: Rollout, store: Store) -> None:
+        """Put finished episodes where the parent reads them; see `EPISODE`."""
+        ring, row, before = store.rings[self.context.index], self.context.row, self.policy.snapshot.steps
+        per_row = rollout.valid.sum(1).cumsum()
+        for t, total, length, opponent, success in rollout.episodes:
+            head = int(row[Counter.EPISODE_HEAD])
+            ring[head % RING] = total, length, before + int(per_row[t]), perf_counter(), opponent, success
+            row[Counter.EPISODE_HEAD] = head + 1
+            row[Counter.EPISODES] += 1
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        """What it would go on from, as (JSON values, arrays)."""
+        values: dict[str, Any] = {"rng": generator_state(self.rng), "env": None}
+        if len(self.collectors) > 1:  # environments stepped by turns cannot give their state
+            return values, {}
+        values["env"], arrays = self.collectors[0].save()
+        return values, arrays
+
+    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+        """Go on from what `save` gave.
+
+        Raises:
+            ValueError: the environment's state could not be saved or does not come back.
+        """
+        for collector in self.collectors:
+            collector.restore(values["env"], arrays)
+        self.collectors[0].rng = generator_from(values["rng"])
+
+    def close(self) -> None:
+        """Release what its environments hold."""
+        for collector in self.collectors:
+            collector.env.close()
+
+
+def begin(context: WorkerContext, store: Store) -> Actor:
+    """An actor that lets the learner go first."""
+    if current_thread() is main_thread():  # not a thread that the learner shares the interpreter with
+        os.nice(YIELD)  # before the environment starts threads of its own, which take it over
+    return Actor(context)
+
+
+def ask(actor: Actor, store: Store) -> list[Asking]:
+    """Have an actor's collectors ask the inference server for what their own network would say."""
+    arrays, made = factory.question(actor.context.run, actor.env, actor.policy.network), []
+    for i, collector in enumerate(actor.collectors):
+        box = Mailbox(store, actor.context.index, i, arrays)
+        made.append(Asking(store, box, actor.policy.snapshot, collector.act))
+        collector.act = made[-1]
+    return made
+
+
+def oldest(asking: list[Asking], rollouts: list[Rollout]) -> None:
+    """Note on rollouts whose actions an inference server chose the version of the oldest weights that did.
+
+    They share one: rollouts of an actor are learned from in their order, and in that of their versions.
+    """
+    for rollout in rollouts if asking else ():
+        rollout.version = min(a.oldest for a in asking)
+    for a in asking:
+        a.oldest = -1
+
+
+def act(actor: Actor, store: Store, directory: Path) -> None:
+    """Collect until the run's steps are used up or the parent says stop."""
+    run, snapshot = actor.context.run, actor.policy.snapshot
+    outbox = factory.outbox(run, store, actor.env, actor.policy.network, actor.context.index)
+    asking = ask(actor, store) if run.split.inference == "server" else []
+    row, control, parts = store.row, store.control, len(actor.collectors)
+
+    def over() -> bool:
+        return bool(control[Word.STOP]) or store.progress()[1] >= run.total_steps
+
+    row[Counter.ACTIVE] = 1
+    while True:
+        row[Counter.PHASE] = Phase.WAIT
+        while outbox.full(parts) and not over():  # back-pressure
+            begun = perf_counter()
+            row[Counter.BEAT] += 1
+            store.bell.wait()
+            store.spans.add(Counter.T_BLOCKED, begun)
+        # the learner lets nobody fall too far behind: it must know no later version than the one pulled
+        row[Counter.PULLED] = store.progress()[0]
+        row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
+        store.read(snapshot)
+        store.spans.add(Counter.T_PULL, begun, snapshot.version)
+        row[Counter.BYTES_DOWN] += snapshot.weights.nbytes
+        row[Counter.BEAT] += 1
+        if control[Word.PAUSE] > row[Counter.PAUSED]:
+            pause(actor, store, directory)
+            continue
+        if over():
+            write_state(actor, directory)
+            break
+        rollouts = [outbox.free(i) for i in range(parts)]
+        if not actor.collect(rollouts, lambda: bool(control[Word.STOP])):
+            break
+        for rollout in rollouts:
+            actor.context.count(rollout, snapshot.tick)
+        oldest(asking, rollouts)
+        begun = perf_counter()
+        for collector in actor.collectors:
+            rollout = collector.rollout
+            actor.report(rollout, store)
+            actor.screen(collector)
+            row[Counter.STEPS] += rollout.samples
+            row[Counter.BYTES_ROLLOUTS] += outbox.send(rollout)
+        store.spans.add(Counter.T_SEND, begun, snapshot.version)
+    row[Counter.ACTIVE] = 0
+    row[Counter.PHASE] = Phase.LEFT

@@ -1,0 +1,92 @@
+"""What a process of a run does, by its kind. torch is imported there, not in the parent."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.run import Run
+from slipstream.store import checkpoint
+
+LOW = 10  # how much lower the priority of evaluations is: beside busy workers they get a tenth of a core
+
+
+def describe(run: Run, given: Any, file: Path) -> None:
+    """In a worker process: what the store must hold, and the first weights."""
+    from slipstream.envs.description import Description
+    from slipstream.training.assembly import factory, store_contents
+
+    layout, weights, parts = store_contents.layout(run, given, file.parents[1])
+    first: checkpoint.Arrays = {
+        "weights": weights,
+        "moments": store_contents.first_moments(run, parts, file.parents[1]),
+    }
+    described = Description.from_dict(parts["environment"]) if run.exclusive and run.has_learner else None
+    if described is not None and factory.relabels(run) and (described.relabels or run.hierarchy.every):
+        model = store_contents.reward_model(run, dataclasses.replace(given, description=described))
+        first["reward_model"] = np.frombuffer(model, np.uint8)
+    checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts}, first)
+
+
+def worker(*args: Any) -> None:
+    """In a process of its own: a worker that acts and learns (torch is imported there, not in the parent)."""
+    from slipstream.training.workers.lifecycle import Life, live
+    from slipstream.training.workers.worker import Worker, work
+
+    live(Life(lambda context, store: Worker(context), work), *args)
+
+
+def actor(*args: Any) -> None:
+    """In a process of its own: an actor."""
+    from slipstream.training.workers.actor import act, begin
+    from slipstream.training.workers.lifecycle import Life, live
+
+    live(Life(begin, act), *args)
+
+
+def learner(*args: Any) -> None:
+    """In a process of its own: a learner."""
+    from slipstream.training.workers.learner import Learner, learn
+    from slipstream.training.workers.lifecycle import Life, live
+
+    live(Life(Learner, learn), *args)
+
+
+def infer(*args: Any) -> None:
+    """In a process of its own: the inference server."""
+    from slipstream.training.workers.inference_server import infer
+
+    infer(*args)
+
+
+def serve(*args: Any) -> None:
+    """In a process of its own: the server of rule `server`."""
+    from slipstream.training.workers.parameter_server import serve
+
+    serve(*args)
+
+
+def evaluate(run: Run, given: Any, policy: Path, into: Path) -> None:
+    """In a process of its own: measure a policy, and write what came of it. Workers come first."""
+    import json
+
+    if run.backend == "process":
+        with suppress(OSError):
+            os.nice(LOW)
+
+    from slipstream.training.assembly.environment import indices
+    from slipstream.training.trained.evaluation import measure
+    from slipstream.training.trained.policy import Policy
+
+    given = dataclasses.replace(given, first_index=given.first_index + indices(run)["evaluation"])
+    options = dataclasses.replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    found = measure(Policy(run, given, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
+    checkpoint.write_file(into, json.dumps(found.to_dict()).encode())
+
+
+KINDS = {"worker": worker, "actor": actor, "learner": learner, "inference": infer, "server": serve}

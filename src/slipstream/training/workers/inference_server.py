@@ -1,0 +1,145 @@
+"""The inference server: one process computes the network for all actors, many observations at a time.
+
+Weights are renewed when a question asks for later ones than it holds, as those at the beginning of a rollout do. All
+else it needs is in the questions (inference_client.py), so it may be killed at any moment and started again.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from time import perf_counter
+from typing import Any
+
+import torch
+
+from slipstream.config.run import Given, Run
+from slipstream.experience.inference_client import Mailbox
+from slipstream.nets.acting import acting_on
+from slipstream.nets.device import select
+from slipstream.nets.multi_policy import Network
+from slipstream.nets.policy import flatten
+from slipstream.rollout import Shapes, aligned
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Snapshot, Word
+from slipstream.store.parameters import Store
+from slipstream.store.timing import file_of
+from slipstream.store.wakeup import LONGEST
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import description_of
+from slipstream.watch.log import Log
+
+Questions = list[tuple[Mailbox, int]]
+
+
+class Desk:
+    """Gathers questions and answers them together."""
+
+    def __init__(
+        self, run: Run, store: Store, boxes: list[Mailbox], arrays: Shapes, snapshot: Snapshot, policy: Network
+    ) -> None:  # fmt: skip
+        """`policy` computes with the weights of `snapshot`; `arrays` are those of a question."""
+        self.store, self.row, self.boxes, self.snapshot = store, store.row, boxes, snapshot
+        self.forward, self.renew = acting_on(run.device, policy)
+        self.wait, self.rows = run.split.inference_wait, arrays["params"][0][0]
+        self.most = max(1, run.split.inference_batch // self.rows) if run.split.inference_batch else len(boxes)
+        self.room = {}  # what is asked, side by side
+        for name in ("obs", "before", "starts"):
+            shape, dtype = arrays[name]
+            room = aligned((shape[0] * self.most, *shape[1:]), dtype)
+            self.room[name] = torch.from_numpy(room).pin_memory().numpy() if select(run.device) else room
+
+        self.pull()
+
+    def pull(self) -> None:
+        """Compute with the newest weights from now on."""
+        begun = perf_counter()
+        self.store.read(self.snapshot)
+        self.renew()
+        self.store.spans.add(Counter.T_PULL, begun, self.snapshot.version)
+        self.row[Counter.BYTES_DOWN] += self.snapshot.weights.nbytes
+
+    def due(self) -> tuple[Questions, float]:
+        """The questions to answer now, the oldest first; or none, and for how many seconds to wait for others.
+
+        Nobody is waited for who does not act: then those that wait are all there are.
+        """
+        there = [(box, number) for box in self.boxes if (number := box.asked())]
+        there.sort(key=lambda question: question[0].since)
+        if not there:
+            return [], 1.0
+        acting = int((self.store.rows[: self.store.layout.actors, Counter.PHASE] == Phase.COLLECT).sum())
+        left = self.wait - (perf_counter() - there[0][0].since)
+        if len(there) < min(self.most, acting) and left > 0:
+            return [], left
+        return there[: self.most], 0.0
+
+    def answer(self, questions: Questions) -> None:
+        """One forward pass for all of them."""
+        row, snap, begun = self.row, self.snapshot, perf_counter()
+        row[Counter.T_QUEUED] += sum(begun - box.since for box, _ in questions) * self.rows
+        if snap.tick < max(box.least for box, _ in questions):
+            self.pull()
+            begun = perf_counter()
+        total = self.rows * len(questions)
+        for i, (box, _) in enumerate(questions):
+            cut = slice(i * self.rows, (i + 1) * self.rows)
+            for name, room in self.room.items():
+                room[cut] = getattr(box, name)
+        params, after = self.forward(*(room[:total] for room in self.room.values()))
+        for i, (box, number) in enumerate(questions):
+            cut = slice(i * self.rows, (i + 1) * self.rows)
+            box.answer(number, params[cut], after[cut], snap.version)
+        row[Counter.PASSES] += 1
+        row[Counter.ANSWERED] += total
+        self.store.spans.add(Counter.T_COLLECT, begun, snap.version, total)
+
+
+def desk(run: Run, given: Given, store: Store) -> Desk:
+    """The server's parts."""
+    env = description_of(run, given)
+    policy = factory.policy_for(run, given, env)
+    weights, _ = flatten(policy, select(run.device))
+    snapshot = Snapshot(weights, store.layout.moments)
+    arrays = factory.question(run, env, policy)
+    boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]
+    return Desk(run, store, boxes, arrays, snapshot, policy)
+
+
+def infer(
+    run: Run, given: Given, index: int, incarnation: int, store_path: str, directory: Path, resume: Any = None
+) -> None:
+    """The life of the inference server; what the supervisor starts.
+
+    Args:
+        run: what to do.
+        given: Python objects that override names in `run`.
+        index: its row of counters, the last.
+        incarnation: how often it had been started before.
+        store_path: where the parameter store is.
+        directory: the run directory.
+        resume: nothing; it has no state.
+    """
+    torch.set_num_threads(run.split.threads)
+    store, log = Store(store_path, index), Log(directory, worker=index)
+    row, control = store.row, store.control
+    row[Counter.PHASE], row[Counter.INCARNATION] = Phase.STARTING, incarnation
+    try:
+        if run.trace:
+            store.spans.keep(file_of(directory, index, incarnation), log)
+        answers = desk(run, given, store)
+        log("info", "inference server started", incarnation=incarnation)
+        while not control[Word.STOP]:
+            row[Counter.BEAT] += 1
+            row[Counter.PAUSED] = control[Word.PAUSE]  # it keeps nothing, so nothing is to be saved
+            questions, longest = answers.due()
+            row[Counter.PHASE] = Phase.COLLECT if questions else Phase.WAIT
+            if questions:
+                answers.answer(questions)
+                continue
+            begun = perf_counter()
+            store.bell.wait(min(longest, LONGEST))
+            store.spans.add(Counter.T_IDLE, begun)
+        row[Counter.PHASE] = Phase.LEFT
+    finally:
+        store.close()
+        log.close()

@@ -1,0 +1,131 @@
+"""The learner: batches of rollouts from the actors' rings, or drawn from replay -> gradient -> push.
+
+All it needs is in the store, the rings and replay: it may be killed at any moment and started again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from time import perf_counter
+from typing import Any
+
+import torch
+
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core import instances
+from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.experience.replay_buffer.batches import ReplayBatches
+from slipstream.experience.rollout_queue import RolloutQueue
+from slipstream.rollout import Environment
+from slipstream.store.contribution import Contribution
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Word
+from slipstream.store.parameters import Store
+from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import description_of, indices
+from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.gradients import Gradients
+from slipstream.training.workers.lifecycle import pause, write_state
+
+
+class Learner:
+    """Gradients of what others have done: of rollouts as they come, or of batches from replay."""
+
+    def __init__(self, context: WorkerContext, store: Store) -> None:
+        run, given = context.run, context.given
+        self.context = context
+        self.env: factory.Described = description_of(run, given)
+        self.opened: Environment | None = None
+        if factory.relabels(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
+            self.env = self.opened = _for_rewards(context)
+        self.policy = PolicyCopy(run, given, self.env, learns=True)
+        self.source: RolloutQueue | ReplayBatches = factory.feed(context, store, self.env, self.policy.network)
+        self.gradients = Gradients(context, self.policy, self.env)
+
+    def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:
+        """The next gradient, with the rollouts that are done with and those to be recorded; None if stopped."""
+        context, snapshot, source, fresh, mark = self.context, self.policy.snapshot, self.source, None, 0
+        context.row[Counter.PULLED] = snapshot.version
+        begins = not self.gradients.left
+        if begins:
+            self.policy.normalizer.use(snapshot.moments)
+            context.row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
+            if isinstance(source, ReplayBatches):
+                source.progress = snapshot.steps
+            fresh = source.collect(snapshot.version, stopped)
+            if fresh is None:
+                return None
+            if isinstance(source, ReplayBatches) and self.policy.normalizer.size:
+                source.normalize(self.policy.normalizer)
+            context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
+            mark = context.count(fresh, snapshot.tick, isinstance(source, RolloutQueue))
+            self.gradients.begin(fresh, True, source.rng)
+        contribution = self.gradients.next(fresh, mark=mark)
+        if begins:
+            contribution.sources = source.sources
+        if not self.gradients.left:
+            contribution.taken = source.taken
+        return contribution
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Everything it would go on from, as (JSON values, arrays)."""
+        values, arrays = self.gradients.save()
+        values |= {"rng": generator_state(self.source.rng), "env": None}
+        if isinstance(self.source, ReplayBatches):
+            values["recall"], kept = self.source.save()
+            arrays |= kept
+        return values, arrays
+
+    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+        """Go on from what `save` gave."""
+        self.source.rng = generator_from(values["rng"])
+        self.gradients.restore(values, arrays)
+        if isinstance(self.source, ReplayBatches):
+            self.source.restore(values["recall"], arrays)
+
+    def close(self) -> None:
+        """Release what its environment holds, if that is still open."""
+        if self.opened is not None and not self.context.given.reward_model:
+            self.opened.close()
+
+
+def _for_rewards(context: WorkerContext) -> Environment:
+    """An environment that is never stepped; where it exists once, a closed copy of it."""
+    run, given, index = context.run, context.given, context.index
+    if given.reward_model:
+        given = replace(given, env=lambda **_: instances.copy_of(context.given.reward_model))
+    first = indices(run)["learners"] + index - run.worker_count
+    sequence = seeds(run, Role.ENVIRONMENT, index, context.incarnation)
+    return factory.environment(replace(run, time_limit=0), given, 1, sequence, training=True, first=first)
+
+
+def learn(learner: Learner, store: Store, directory: Path) -> None:
+    """Learn until the run's steps are used up or the parent says stop."""
+    run, source, gradients, snapshot = learner.context.run, learner.source, learner.gradients, learner.policy.snapshot
+    torch.set_num_threads(run.split.threads)
+    rule, row, control = factory.rule(run, store, learner.env), store.row, store.control
+    while not control[Word.STOP]:
+        begun = perf_counter()
+        rule.pull(snapshot)
+        store.spans.add(Counter.T_PULL, begun, snapshot.version)
+        row[Counter.BEAT] += 1
+        if snapshot.steps >= run.total_steps and not gradients.left:
+            write_state(learner, directory)
+            break
+        if not gradients.left and control[Word.PAUSE] > row[Counter.PAUSED] and source.paused() and not source.left():
+            pause(learner, store, directory)
+            continue
+        contribution = learner.compute(lambda: bool(control[Word.STOP]))
+        if contribution is None:
+            continue
+        rule.push(contribution)
+        if not gradients.left:
+            begun = perf_counter()
+            source.release()
+            store.spans.add(Counter.T_COLLECT, begun)
+    if isinstance(source, RolloutQueue):
+        row[Counter.ROLLOUTS_DROPPED] += source.left()
+    row[Counter.PHASE] = Phase.LEFT

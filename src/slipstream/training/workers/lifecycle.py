@@ -1,0 +1,142 @@
+"""The life of the process of a worker, actor or learner: open the store, begin or go on, pause, write its state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from time import perf_counter, sleep
+from typing import Any, Protocol
+
+from slipstream.config.run import Given, Run
+from slipstream.store import checkpoint
+from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Word
+from slipstream.store.named_numbers import NamedNumbers
+from slipstream.store.parameters import Store
+from slipstream.store.recording import Recorder
+from slipstream.store.timing import file_of
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.watch.log import Log
+
+
+class Member(Protocol):
+    """What a worker, an actor and a learner have in common."""
+
+    context: WorkerContext
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Everything it would go on from, as (JSON values, arrays)."""
+
+    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+        """Go on from what `save` gave; raises ValueError where that is impossible."""
+
+    def close(self) -> None:
+        """Release what its environments hold."""
+
+
+@dataclass(frozen=True)
+class Life:
+    """What a process is: how it is made, and its loop."""
+
+    make: Callable[[WorkerContext, Store], Any]
+    loop: Callable[[Any, Store, Path], None]
+
+
+def live(
+    life: Life, run: Run, given: Given, index: int, incarnation: int, store_path: str, directory: Path,
+    resume: Path | None,
+) -> None:  # fmt: skip
+    """Everything from the start of a process to its end; what the supervisor starts.
+
+    Args:
+        life: what it is: a worker, an actor or a learner.
+        run: what to do.
+        given: Python objects that override names in `run`.
+        index: which worker.
+        incarnation: how often it had been started before.
+        store_path: where the parameter store is.
+        directory: the run directory.
+        resume: a saved worker to go on from; it keeps its own incarnation unless its environment cannot.
+    """
+    mine = run.recorded and (not run.has_hub or index >= run.worker_count)  # a server or learners keep it alone
+    recorder = Recorder(directory / "schedule.bin") if mine else None
+    store = Store(store_path, index, recorder)
+    store.row[Counter.PHASE] = Phase.STARTING
+    log = Log(directory, worker=index)
+    member: Member | None = None
+    if run.trace:
+        store.spans.keep(file_of(directory, index, incarnation), log)
+
+    def make(incarnation: int) -> Any:
+        context = WorkerContext(
+            run, given, index, incarnation, store.row, log, directory, store.spans, NamedNumbers(store)
+        )
+        return life.make(context, store)
+
+    try:
+        member = begin(make, incarnation, log, resume)
+        store.row[Counter.INCARNATION] = member.context.incarnation
+        log("info", "started", incarnation=member.context.incarnation)
+        life.loop(member, store, directory)
+    finally:
+        if member is not None:
+            member.close()
+        store.close()
+        log.close()
+        if recorder is not None:
+            recorder.close()
+
+
+def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path | None) -> Member:
+    """A worker, where it was saved if it can go on from there."""
+    if resume is not None:
+        values, arrays = checkpoint.read_part(resume)
+        member: Member = make(values["incarnation"])
+        try:
+            restore(member, values, arrays)
+            return member
+        except ValueError as e:
+            log("warning", f"open episodes begin anew: {e}")
+            member.close()
+    fresh: Member = make(incarnation)
+    return fresh
+
+
+def state_of(member: Member) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Everything a worker would go on from, and which it is."""
+    values, arrays = member.save()
+    c = member.context
+    return {"index": c.index, "incarnation": c.incarnation, "rollouts": c.rollouts, **values}, arrays
+
+
+def restore(member: Member, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+    """Go on from what `state_of` gave.
+
+    Raises:
+        ValueError: the environment's state could not be saved or does not come back.
+    """
+    member.restore(values, arrays)
+    member.context.rollouts = values["rollouts"]
+
+
+def pause(member: Member, store: Store, directory: Path) -> None:
+    """Wait at the boundary of a rollout, with nothing in flight, until the parent has looked."""
+    row, control, begun = store.row, store.control, perf_counter()
+    request = int(control[Word.PAUSE])
+    row[Counter.PHASE] = Phase.PAUSED
+    if control[Word.PAUSE_STATE]:
+        write_state(member, directory)
+    row[Counter.PAUSED] = request
+    while control[Word.RESUME] < request and not control[Word.STOP]:
+        row[Counter.BEAT] += 1
+        sleep(200e-6)
+    store.spans.add(Counter.T_PAUSED, begun)
+
+
+def write_state(member: Member, directory: Path) -> None:
+    """Write `workers/N.state`, from which a resumed run goes on; a full disk does not end the worker."""
+    try:
+        checkpoint.write_part(directory / "workers" / f"{member.context.index}.state", *state_of(member))
+    except OSError as e:
+        member.context.log("warning", f"could not write the worker's state: {e}")
