@@ -40,12 +40,13 @@ from store import about, spread
 
 import slipstream as ss
 from slipstream.config.run import Given
-from slipstream.nets import distributions
+from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
-from slipstream.training.assembly import factory
-from slipstream.training.workers.gradients import Learning
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import make_network
+from slipstream.training.workers.backward import Backward
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"
 OPTIONS: dict[str, Any] = {
@@ -103,10 +104,10 @@ def theirs(seconds: float) -> float:
 def acting(seconds: float) -> float:
     """Moves a second of games and network alone."""
     run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
-    env: Any = factory.environment(run, Given(), COPIES, np.random.SeedSequence(0))
-    policy = factory.policy_for(run, Given(), env)
+    env: Any = make_environment(run, Given(), COPIES, np.random.SeedSequence(0))
+    policy = make_network(run, Given(), env)
     act, _ = forward_for(policy)
-    choose = distributions.EpsilonGreedy(env.head, COPIES)
+    choose = EpsilonGreedy(env.head, COPIES)
     choose.epsilon[:] = 0.1
     rng, state, starts = np.random.default_rng(0), np.zeros((COPIES, 0), np.float32), np.zeros(COPIES, bool)
     obs, mask = env.reset()
@@ -121,10 +122,10 @@ def acting(seconds: float) -> float:
 def gradients(seconds: float) -> float:
     """Gradients a second of the same network and batches alone."""
     run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
-    env = factory.environment(run, Given(), 1, np.random.SeedSequence(0))
-    policy, target = (factory.policy_for(run, Given(), env) for _ in range(2))
+    env = make_environment(run, Given(), 1, np.random.SeedSequence(0))
+    policy, target = (make_network(run, Given(), env) for _ in range(2))
     (_, gradient), _ = flatten(policy), flatten(target)
-    learning, rng = Learning(run, policy, target, lambda *_, **__: None), np.random.default_rng(0)
+    learning, rng = Backward(run, policy, target, lambda *_, **__: None), np.random.default_rng(0)
     seen, following = rng.integers(0, 2, (2, BATCH, *env.shape)).astype(np.float32)
     some = np.ones(BATCH, np.float32)
     batch = Batch(

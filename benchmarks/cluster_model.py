@@ -47,8 +47,8 @@ def main() -> None:
     from ray.cluster_utils import Cluster
 
     import slipstream as ss
-    from slipstream.commands import cluster_scaling as model
-    from slipstream.commands.tune_workers import critical_batch_of, trial
+    from slipstream.commands.tune import cluster_scaling as model
+    from slipstream.commands.tune.tuning import critical_batch_of, trial
     from slipstream.config.files import run_from_dict
 
     def measured(workers: int, cluster: str) -> list[Any]:

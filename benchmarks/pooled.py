@@ -18,7 +18,7 @@ from pathlib import Path
 import numpy as np
 from scaling_times import run_of
 
-from slipstream.commands.tune_workers import trial
+from slipstream.commands.tune.tuning import trial
 from slipstream.envs import envpool, gym
 from slipstream.training.train import train
 

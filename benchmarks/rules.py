@@ -17,7 +17,7 @@ import statistics
 
 from scaling_times import run_of
 
-from slipstream.commands.tune_workers import trial
+from slipstream.commands.tune.tuning import trial
 from slipstream.config.run import Rule
 from slipstream.training.train import train
 

@@ -24,7 +24,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.commands.tune_workers import Trial, trial
+from slipstream.commands.tune.tuning import Trial, trial
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import SINGLE_THREADED, usable_cores
@@ -106,7 +106,7 @@ def real(run: Run, seconds: float, **options: Any) -> Measured:
 
 def median_of(runs: list[Measured]) -> Measured:
     """Median of the faster half, number by number: others on a shared machine only ever slow a run down."""
-    from slipstream.commands.tune_workers import middle
+    from slipstream.commands.tune.tuning import middle
 
     runs = sorted(runs, key=lambda r: -r.trial.steps_per_second)[: -(-len(runs) // 2)]
     parent, others = (statistics.median(getattr(r, k) for r in runs) for k in ("parent", "others"))

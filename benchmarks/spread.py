@@ -24,7 +24,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
 from slipstream.envs.multi_agent import rows, simple_spread
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
 
 ENV = "pettingzoo:mpe/simple_spread_v4"
 ORDERS = list(itertools.permutations(range(3)))
@@ -49,7 +49,7 @@ def scripted(obs: Any, how: str) -> Any:
 def returns(choose: Any, episodes: int) -> Any:
     """Returns of whole episodes: the sum over all three agents."""
     run = check_run(run_from_dict({"env": ENV, "workers": 1}))
-    env = factory.environment(run, Given(), 10, np.random.SeedSequence(0))
+    env = make_environment(run, Given(), 10, np.random.SeedSequence(0))
     obs, _ = env.reset()
     found: list[float] = []
     while len(found) < episodes:

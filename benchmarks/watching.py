@@ -30,6 +30,7 @@ from store import about
 
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
+from slipstream.config.machine import single_threaded
 from slipstream.config.presets import preset_for
 from slipstream.config.run import Given
 from slipstream.store.counters import Counter
@@ -38,7 +39,8 @@ from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import Ring
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.worker import Worker, loop
 from slipstream.watch import log
@@ -121,7 +123,7 @@ def measure(what: str, seconds: float) -> tuple[np.ndarray, float]:
             WorkerContext(run, Given(), 0, 0, store.row, lambda *a, **k: None, place, store.spans, NamedNumbers(store))
         )
         (place / "workers").mkdir()
-        rule = Switched(factory.rule(run, store, worker.actor.env), store, place, what, seconds)
+        rule = Switched(make_rule(run, store, worker.actor.env), store, place, what, seconds)
         loop(worker, rule, store, place)
         alone = rule.alone() / float(np.median([cpu for on, cpu in rule.stretches if not on]) / STRETCH)
         store.close()
@@ -175,7 +177,7 @@ def main() -> int:
     parser.add_argument("--health", action="store_true")
     parser.add_argument("--json", action="store_true")
     a = parser.parse_args()
-    factory.single_threaded()
+    single_threaded()
     if a.health:
         found = health(a.seconds)
         good = not any(f["alarms"] for f in found.values())

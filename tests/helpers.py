@@ -7,6 +7,7 @@ import itertools
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.experience.collector import Collector
 from slipstream.experience.normalizer import Normalizer
+from slipstream.exploration.interface import Exploration
 from slipstream.nets.distributions import Head, sample
 from slipstream.nets.policy import Policy, flatten, initialize
 from slipstream.rollout import Rollout
@@ -114,7 +116,7 @@ def collector(
     normalize: tuple[bool, bool] = (False, False),
     gamma: float = 0.9,
     reward_scale: float = 1.0,
-    novelty: Any = None,
+    exploration: Exploration | None = None,
 ) -> Collector:
     """A collector; by default all actions are equally likely and the value is the first number observed."""
 
@@ -126,11 +128,11 @@ def collector(
     def first(obs: Any, state: Any, starts: Any) -> Any:
         return obs.reshape(len(obs), -1)[:, 0].astype(np.float32), state
 
+    selector = (exploration or Exploration()).selector(partial(sample, env.head), steps, env.copies * env.agents, False)
     return Collector(
-        env, steps, act or level, value or first,
-        lambda params, rng, mask: sample(env.head, params, rng, mask),
-        np.random.default_rng(seed), state_size, Normalizer(env.shape, *normalize, gamma, novelty=novelty),
-        np.zeros(ROW), reward_scale=reward_scale,
+        env, steps, act=act or level, value=value or first, selector=selector, rng=np.random.default_rng(seed),
+        state_size=state_size, normalizer=Normalizer(env.shape, *normalize, gamma), row=np.zeros(ROW),
+        reward_scale=reward_scale,
     )  # fmt: skip
 
 

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import importlib
 import inspect
 import os
 import re
 import subprocess
 import sys
-import tomllib
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
 
+import grimp
 import pytest
 
 import slipstream
@@ -28,7 +29,8 @@ from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.worker import Worker, loop
 
@@ -57,14 +59,27 @@ def test_imports_flow_down() -> None:
     code = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports(no_cache=True))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "Contracts: 1 kept, 0 broken" in done.stdout, done.stdout
+    assert "Contracts: 3 kept, 0 broken" in done.stdout, done.stdout
 
 
-def test_layers_are_few() -> None:
-    linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
-    (contract,) = linter["contracts"]
-    assert contract["exhaustive"]
-    assert len(contract["layers"]) <= 8
+def test_no_module_is_in_an_import_cycle() -> None:
+    """Imports inside functions and for type checking count."""
+    graph = grimp.build_graph("slipstream", cache_dir=None)
+    graphlib.TopologicalSorter({m: graph.find_modules_directly_imported_by(m) for m in graph.modules}).prepare()
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        "experience/collector.py",
+        "experience/normalizer.py",
+        "training/workers/gradients.py",
+        "training/session/session.py",
+    ],
+)
+def test_the_core_names_no_optional_feature(file: str) -> None:
+    features = r"novelty|\brnd\b|\bucb\b|hindsight|demonstration|hierarchy|evaluat|video|self_play|cluster|hooks"
+    assert not re.findall(features, (PACKAGE / file).read_text(), re.I)
 
 
 def test_rooms_do_not_know_each_other() -> None:
@@ -242,7 +257,7 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     worker = Worker(
         WorkerContext(run, Given(), 0, 0, store.row, lambda *a, **k: None, place, store.spans, NamedNumbers(store))
     )
-    rule = factory.rule(run, store, worker.actor.env)
+    rule = make_rule(run, store, worker.actor.env)
     files: list[str] = []
     pushes = 0
 

@@ -24,7 +24,8 @@ from slipstream.config.run import Given
 from slipstream.store import recording
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.worker import Worker
 
@@ -182,7 +183,7 @@ def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: 
     worker = Worker(
         WorkerContext(run, Given(), 0, 0, store.row, lambda *a, **k: None, tmp_path, store.spans, NamedNumbers(store))
     )
-    rule = factory.rule(run, store, worker.actor.env)
+    rule = make_rule(run, store, worker.actor.env)
     truncated = 0
     for number, theirs in enumerate(updates):
         rule.pull(worker.policy.snapshot)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-__version__ = "0.1.0"
+from slipstream.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from slipstream.commands.check import EnvCheck, check_env
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.training.callbacks import Episode, Progress
     from slipstream.training.live_run import LiveRun, start
-    from slipstream.training.session.session import Result
+    from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
     from slipstream.training.trained.evaluation import Evaluation, evaluate
     from slipstream.training.trained.policy import Policy, load
 
 _PLACES = {
-    "train": "training.train", "resume": "training.train", "Result": "training.session.session",
+    "train": "training.train", "resume": "training.train", "Result": "training.session.result",
     "start": "training.live_run", "LiveRun": "training.live_run",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
     "load": "training.trained.policy", "Policy": "training.trained.policy",

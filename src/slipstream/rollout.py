@@ -299,12 +299,12 @@ class Batch:
         return self.obs, self.following
 
     @property
-    def first_seen(self) -> Array:
+    def flat_obs(self) -> Array:
         """Observations `[N, *shape]` that actions were taken at."""
         return self.obs
 
     @property
-    def then_seen(self) -> Array:
+    def flat_next_obs(self) -> Array:
         """Observations `[N, *shape]` that follow."""
         return self.following
 
@@ -373,12 +373,12 @@ class Sequences:
         return (self.obs.reshape(-1, *self.obs.shape[2:]),)
 
     @property
-    def first_seen(self) -> Array:
+    def flat_obs(self) -> Array:
         """Observations `[L * N, *shape]` that actions were taken at."""
         return self.obs[self.burn_in :][: len(self.action)].reshape(-1, *self.obs.shape[2:])
 
     @property
-    def then_seen(self) -> Array:
+    def flat_next_obs(self) -> Array:
         """Observations `[L * N, *shape]` that follow."""
         return self.obs[self.then, np.arange(self.then.shape[1])].reshape(-1, *self.obs.shape[2:])
 

@@ -658,7 +658,7 @@ def main() -> None:
     """Run the bodies on standard input as `sys.argv[1]` says; print their results."""
     how = sys.argv[1]
     if how == "serve":
-        import slipstream.training.assembly.factory  # noqa: F401  (and torch with it, for all that are forked)
+        import slipstream.training.assembly.pipeline  # noqa: F401  (and torch with it, for all that are forked)
 
         for line in sys.stdin:
             print(json.dumps(_forked(_calls(json.loads(line)))), flush=True)

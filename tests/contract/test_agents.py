@@ -18,7 +18,7 @@ from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.returns import gae
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
 
 SEEDS = np.random.SeedSequence(0)
 
@@ -260,7 +260,7 @@ def test_options_of_many_agents_are_refused_for_one():
     ):  # fmt: skip
         run = check_run(run_from_dict({"env": "CartPole-v1", **options}))
         with pytest.raises(ConfigError, match=said):
-            factory.environment(run, Given(), 1, SEEDS)
+            make_environment(run, Given(), 1, SEEDS)
 
 
 @pytest.mark.parametrize("way", ["parallel_env", "env"])

@@ -15,7 +15,7 @@ from slipstream.envs import atari
 from slipstream.envs.atari import Atari, Stack, Wrapped
 from slipstream.envs.gym import find
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
 
 PONG, BREAKOUT = "PongNoFrameskip-v4", "BreakoutNoFrameskip-v4"
 FORMS = {"native": {}, "wrappers": {"wrappers": True}}
@@ -412,7 +412,7 @@ def test_what_only_one_form_can_do():
 def test_names_that_are_ours(name):
     assert atari.owns(name)
     run = run_from_dict({"env": name, "env_kwargs": {"noop_max": 2}})
-    env = factory.environment(run, Given(), 2, np.random.SeedSequence(0))
+    env = make_environment(run, Given(), 2, np.random.SeedSequence(0))
     assert isinstance(env, Atari)
     assert env.options.noop_max == 2
     env.close()

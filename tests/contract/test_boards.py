@@ -21,7 +21,8 @@ from slipstream.config.run import Given
 from slipstream.envs.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import make_network
 
 TTT, FOUR, DOTS = "openspiel:tic_tac_toe", "openspiel:connect_four", "openspiel:dots_and_boxes"
 ZOO = {"pettingzoo:classic/connect_four_v3": FOUR, "pettingzoo:classic/tictactoe_v3": TTT}
@@ -578,5 +579,5 @@ def test_a_collector_plays(name):
 def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
     """Its board is as large as a small picture, whose convolutions take several times as long."""
     run = check_run(run_from_dict({"env": FOUR, **preset_for(FOUR, algorithm)}).as_new())
-    policy = factory.policy_for(run, Given(), factory.environment(run, Given(), 1, np.random.SeedSequence(0)))
+    policy = make_network(run, Given(), make_environment(run, Given(), 1, np.random.SeedSequence(0)))
     assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)

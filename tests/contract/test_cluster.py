@@ -343,7 +343,7 @@ def test_a_run_goes_on_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
 
 
 def test_nothing_is_imported_that_is_not_used() -> None:
-    code = "import slipstream.training.session.session, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
+    code = "import slipstream.training.train, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"
 
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from slipstream.commands.cluster_scaling import Link, Work, predict, scaling, work_of
-from slipstream.commands.tune_workers import Trial
+from slipstream.commands.tune.cluster_scaling import Link, Work, predict, scaling, work_of
+from slipstream.commands.tune.tuning import Trial
 from slipstream.config.files import run_from_dict
 
 LINK = Link(latency=0.001, handling=0.0005, bandwidth=1e9, nodes=1)

@@ -23,7 +23,8 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import Maker, make
 from slipstream.returns import gae
 from slipstream.store.counters import ROW
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.pipeline import make_collector
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
 
@@ -308,9 +309,9 @@ def test_a_vector_form_that_reuses_its_arrays():
 def experience(run, worker, incarnation=0):
     """First observations and actions of a worker's collector."""
     given = Given(env=NoiseEnv)
-    env = factory.environment(run, given, 8, seeds(run, Role.ENVIRONMENT, worker, incarnation))
+    env = make_environment(run, given, 8, seeds(run, Role.ENVIRONMENT, worker, incarnation))
     context = WorkerContext(run, given, worker, incarnation, np.zeros(ROW), print, Path())
-    c = factory.collector(context, PolicyCopy(run, given, env, learns=False), env)
+    c = make_collector(context, PolicyCopy(run, given, env, learns=False), env)
     r = c.collect(0, never)
     return r.obs.copy(), r.action.copy()
 

@@ -18,13 +18,16 @@ from helpers import collector, rows
 from slipstream.algos import dqn
 from slipstream.config.run import Net
 from slipstream.envs.core.spaces import observations
+from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.exploration.counts import Counts
-from slipstream.exploration.places import PLACES, Visits
-from slipstream.exploration.rnd import Distillation
-from slipstream.nets.distributions import Head, Optimistic
+from slipstream.exploration.rnd import RND
+from slipstream.exploration.state_hash import BUCKETS, Visits
+from slipstream.exploration.ucb import UCB
+from slipstream.nets.distributions import Head
 from slipstream.nets.novelty_backprop import derivative_of
 from slipstream.nets.policy import Policy, flatten
 from slipstream.rollout import Batch, Rollout
+from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.running_stats import merge_each
 
 
@@ -45,26 +48,26 @@ def test_few_states_have_a_place_each(space: spaces.Space[Any]) -> None:
     space.seed(0)
     seen = [space.sample() for _ in range(500)]
     encoded = np.stack([encoder.encode(s) for s in seen])
-    places = counts.places(encoded)
+    places = counts.buckets(encoded)
     assert places.min() >= 0
-    assert places.max() < counts.size < PLACES
+    assert places.max() < counts.size < BUCKETS
     assert len(set(places.tolist())) == len({e.tobytes() for e in encoded})
 
 
 def test_numbers_are_told_by_cells_or_by_planes() -> None:
     bound = counts_of(spaces.Box(np.array([-1.2, -0.07]), np.array([0.6, 0.07]), dtype=np.float32))[0]
     car = np.array([[0.0, 0.0], [0.001, 0.0001], [0.0, 0.06], [0.5, 0.0], [9.0, 9.0]], np.float32)
-    places = bound.places(car)
+    places = bound.buckets(car)
     assert places[0] == places[1]
     assert len(set(places.tolist())) == 4
     assert bound.size == 256
     free = counts_of(spaces.Box(-np.inf, np.inf, (4,), np.float32))[0]
     x = np.random.default_rng(0).standard_normal((400, 4)).astype(np.float32)
-    places, near = free.places(x), free.places(x + np.float32(1e-4))
+    places, near = free.buckets(x), free.buckets(x + np.float32(1e-4))
     assert (places == near).mean() > 0.95
     assert len(set(places.tolist())) > 50
     many = counts_of(spaces.MultiBinary(40))[0]  # more states than places
-    assert len(set(many.places(np.eye(40, dtype=np.float32)).tolist())) > 36
+    assert len(set(many.buckets(np.eye(40, dtype=np.float32)).tolist())) > 36
 
 
 def test_numbers_beside_a_picture_are_no_bytes() -> None:
@@ -82,15 +85,15 @@ def test_numbers_beside_a_picture_are_no_bytes() -> None:
             [encoder.encode({"at": a + np.float32(nearby), "picture": i}) for a, i in zip(at, images, strict=True)]
         )
 
-    assert (counts.places(seen(0)) == counts.places(seen(1e-5))).mean() > 0.95
-    assert len(set(counts.places(seen(0)).tolist())) > 50
+    assert (counts.buckets(seen(0)) == counts.buckets(seen(1e-5))).mean() > 0.95
+    assert len(set(counts.buckets(seen(0)).tolist())) > 50
 
 
 @pytest.mark.parametrize("space", [spaces.Box(-1, 1, (2,), np.float32), spaces.Box(-np.inf, np.inf, (2,), np.float32)])
 def test_what_is_no_number_has_a_place_too(space: spaces.Space[Any]) -> None:
     counts, _ = counts_of(space)
     bad = np.array([[np.nan, 0], [np.inf, -np.inf]], np.float32)
-    assert ((counts.places(bad) >= 0) & (counts.places(bad) < counts.size)).all()
+    assert ((counts.buckets(bad) >= 0) & (counts.buckets(bad) < counts.size)).all()
 
 
 def test_visits_of_all_workers_count() -> None:
@@ -99,32 +102,32 @@ def test_visits_of_all_workers_count() -> None:
     other, _ = counts_of(spaces.Discrete(5), bonus=2.0)
     store = np.zeros(one.size)
     obs = np.array([[0, 1], [0, 2], [0, 3]])
-    assert one.places(encoder.encode(obs, (3, 2)).reshape(6, -1)).tolist() == obs.ravel().tolist()
+    assert one.buckets(encoder.encode(obs, (3, 2)).reshape(6, -1)).tolist() == obs.ravel().tolist()
     valid = np.array([[True, True], [True, True], [True, False]])
-    found = one.reward(obs, valid)
+    found, added = one.visit(obs, valid)
     np.testing.assert_allclose(found, [[2 / 3**0.5, 2], [2 / 3**0.5, 2], [2 / 3**0.5, 0]], rtol=1e-6)
-    merge_each(store, one.gather(), (one.size,))
+    merge_each(store, added, (one.size,))
     other.use(store)
-    np.testing.assert_allclose(other.reward(obs[:1], valid[:1]), [[2 / 4**0.5, 2 / 2**0.5]], rtol=1e-6)
-    merge_each(store, other.gather(), (one.size,))
+    found, added = other.visit(obs[:1], valid[:1])
+    np.testing.assert_allclose(found, [[2 / 4**0.5, 2 / 2**0.5]], rtol=1e-6)
+    merge_each(store, added, (one.size,))
     assert store.tolist()[:5] == [4, 2, 1, 0, 0]
 
 
-@pytest.mark.parametrize(("states", "actions"), [(5, 3), (PLACES, 18)])
+@pytest.mark.parametrize(("states", "actions"), [(5, 3), (BUCKETS, 18)])
 def test_each_action_is_hoped_for_until_it_was_tried(states: int, actions: int) -> None:
     """Of few combinations each has a count of its own; of many, in as small a table, nearly each."""
     encoder = observations(spaces.Discrete(states))
     counts = Counts(encoder, states, 2.0, actions)
-    tries = counts.tries(encoder.encode(np.arange(5)[:, None], (5, 1)).reshape(5, -1))
+    tries = counts.pairs(encoder.encode(np.arange(5)[:, None], (5, 1)).reshape(5, -1))
     assert tries.shape == (5, actions)
-    assert tries.max() < counts.size <= PLACES
+    assert tries.max() < counts.size <= BUCKETS
     assert len(set(tries.ravel().tolist())) > 0.98 * tries.size
-    assert (counts.hope(tries) == 2).all()
-    counts.reward(np.repeat(tries[1:2, :1], 3, 0), np.ones((3, 1), bool))
-    counts.use(counts.gather())
+    assert (counts.optimism(tries) == 2).all()
+    counts.use(counts.visit(np.repeat(tries[1:2, :1], 3, 0), np.ones((3, 1), bool))[1])
     expected = np.full(tries.shape, 2.0)
     expected[1, 0] = 2 / 4**0.5
-    np.testing.assert_allclose(counts.hope(tries), expected)
+    np.testing.assert_allclose(counts.optimism(tries), expected)
 
 
 def test_each_episode_remembers_where_it_has_been() -> None:
@@ -142,7 +145,7 @@ def test_each_episode_remembers_where_it_has_been() -> None:
 def test_a_collector_that_goes_on_knows_where_its_episodes_have_been() -> None:
     def lake() -> Any:
         made: Any = rows("copies", lambda: gym.make("FrozenLake-v1", is_slippery=False), 3)
-        return collector(made, 4, novelty=Counts(made.encoder, 16, 1.0))
+        return collector(made, 4, exploration=Counts(made.encoder, 16, 1.0))
 
     one, other = lake(), lake()
     assert (one.collect(0, lambda: False).reward[0] > 0).all()
@@ -179,17 +182,17 @@ def test_what_has_been_learned_is_no_longer_new() -> None:
     novelty: Any = policy.novelty
     optimizer = torch.optim.Adam(policy.parameters(), 1e-2)
     known, new = of_one_hot(np.arange(10), 20), of_one_hot(np.arange(10, 20), 20)
-    before = novelty.judge(known)[0].mean(), novelty.judge(new)[0].mean()
+    before = novelty.predict(known)[0].mean(), novelty.predict(new)[0].mean()
     fixed = novelty.fixed.weight.clone()
     for _ in range(200):
         optimizer.zero_grad()
         novelty.learn(known, np.ones(10, np.float32), np.ones(10, np.float32))
         optimizer.step()
-    after = novelty.judge(known)[0].mean(), novelty.judge(new)[0].mean()
+    after = novelty.predict(known)[0].mean(), novelty.predict(new)[0].mean()
     assert after[0] < 0.01 * before[0]
     assert after[1] > 0.3 * before[1]
     assert torch.equal(novelty.fixed.weight, fixed)
-    np.testing.assert_allclose(novelty.judge(known)[1], 1, atol=0.1)
+    np.testing.assert_allclose(novelty.predict(known)[1], 1, atol=0.1)
 
 
 @pytest.mark.parametrize("dtype", [np.float32, np.uint8])
@@ -203,7 +206,7 @@ def test_what_is_new_is_learned_alike_without_autograd(dtype: Any) -> None:
     target, weight = rng.random((2, 9), dtype=np.float32)
     written_out = derivative_of(policy.novelty)
     assert written_out is not None
-    for ours, autograd in zip(written_out.judge(seen), policy.novelty.judge(seen), strict=True):
+    for ours, autograd in zip(written_out.predict(seen), policy.novelty.predict(seen), strict=True):
         np.testing.assert_allclose(ours, autograd, rtol=1e-4, atol=1e-6)
     loss = policy.novelty.learn(seen, target, weight)
     wanted = {name: p.grad.clone() for name, p in policy.novelty.named_parameters()}
@@ -227,9 +230,10 @@ def test_what_the_episode_has_shown_before_is_not_new() -> None:
         of_one_hot(way, 20)[:, None], np.zeros((6, 1), np.int64), nothing.copy(), no, no, ~no, starts, nothing, no,
         np.zeros((1, 0), np.float32), again=again,
     )  # fmt: skip
-    told = Distillation(1.0, to_advantages=False)
+    told = RND(1.0, to_advantages=False)
     moments = np.zeros(told.size)
-    told.begin(policy.novelty, made, moments)
+    told.attach(policy, autograd=True)
+    told.before_update(made, moments, NamedNumbers())
     assert (made.reward[:3] > 0).all()
     assert (made.reward[3:] == 0).all()
     assert 0 < moments[1] < 0.01, "six observations move the mean of thousands only a little"
@@ -264,13 +268,17 @@ def test_an_ensemble_agrees_on_what_it_has_seen() -> None:
 
 
 def test_actions_are_taken_for_what_they_may_be_worth() -> None:
-    choose = Optimistic(Head("categorical", (2,)), 1, 1.0)
+    selector = UCB(2, 1.0).selector(EpsilonGreedy(Head("categorical", (2,)), 1), 1, 1, deferred=True)
+
+    def choose(params: Any, rng: np.random.Generator, mask: Any = None) -> Any:
+        return selector.select(0, params, np.zeros(0), rng, mask)
+
     rng = np.random.default_rng(0)
     sure, unsure = [1.0, 0.5, 0, 0, -0.1, 0.1], [1.0, 0.5, 0, 0, -1, 1]
     assert choose(np.array([sure], np.float32), rng) == 0
     assert choose(np.array([unsure], np.float32), rng) == 1
     assert choose(np.array([unsure], np.float32), rng, np.array([[True, False]])) == 0
-    assert (choose.bonus, choose.taken) == (pytest.approx(1.0), 3)
+    assert (selector.bonus, selector.taken) == (pytest.approx(1.0), 3)
 
 
 @pytest.mark.parametrize(

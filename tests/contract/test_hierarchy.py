@@ -20,7 +20,7 @@ import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.envs.wrappers.hierarchy import LOWER, UPPER, Levels, TwoLevels, make
 from slipstream.store import checkpoint
-from slipstream.training.assembly.factory import explore
+from slipstream.training.assembly.exploration import epsilons
 
 Floats = np.ndarray[Any, np.dtype[np.float32]]
 FEW = {"updates_per_step": 0.05, "batch": 32}
@@ -126,10 +126,10 @@ def test_levels_take_turns() -> None:
 def test_the_lower_level_does_not_act_at_random_later() -> None:
     run = run_from_dict({"algorithm": "td3", "hierarchy": {"every": 5}, "algo": {"random_share": 0.25}})
     rows, begun = np.arange(4), run.algo.random_steps
-    assert explore(run, 0, rows, 4).tolist() == [1, 1, 1, 1]
-    assert explore(run, begun, rows, 4).tolist() == [0.25, 0, 0.25, 0]
+    assert epsilons(run, 0, rows, 4).tolist() == [1, 1, 1, 1]
+    assert epsilons(run, begun, rows, 4).tolist() == [0.25, 0, 0.25, 0]
     alone = replace(run, hierarchy=replace(run.hierarchy, every=0))
-    assert explore(alone, begun, rows, 4).tolist() == [0.25] * 4
+    assert epsilons(alone, begun, rows, 4).tolist() == [0.25] * 4
 
 
 def test_rows_of_who_waits_are_no_steps() -> None:

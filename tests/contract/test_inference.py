@@ -29,10 +29,11 @@ from slipstream.rollout import Batch
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.pipeline import make_sink
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor, ask, oldest
-from slipstream.training.workers.gradients import Learning
+from slipstream.training.workers.backward import Backward
 from slipstream.training.workers.inference_server import Desk, desk, infer
 
 HERE = torch.device("cpu")
@@ -101,7 +102,7 @@ def collected(p: Place, actor: int, rollouts: int) -> list[dict[str, Any]]:
     """What an actor collects, one rollout after the other."""
     store = p.stores[actor]
     worker = Actor(WorkerContext(p.run, Given(), actor, 0, store.row, silent, p.folder))
-    outbox = factory.outbox(p.run, store, worker.env, worker.policy.network, actor)
+    outbox = make_sink(p.run, store, worker.env, worker.policy.network, actor)
     asking = ask(worker, store) if p.run.split.inference == "server" else []
     found = []
     for _ in range(rollouts):
@@ -180,7 +181,7 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
         worker = Actor(WorkerContext(p.run, Given(), 0, 0, p.stores[0].row, silent, p.folder))
         (asking,) = ask(worker, p.stores[0])
         given = np.ones((3, 2), np.float32), np.zeros((3, 0), np.float32), np.zeros(3, bool)
-        rollout = factory.outbox(p.run, p.stores[0], worker.env, worker.policy.network, 0).free()
+        rollout = make_sink(p.run, p.stores[0], worker.env, worker.policy.network, 0).free()
         versions = []
         with serving(p):
             for _ in range(2):
@@ -283,7 +284,7 @@ def test_a_network_learns_elsewhere_as_it_does_here(algorithm: str, core: str, m
         run = check_run(run_from_dict({"algorithm": algorithm, "workers": 1, "device": name}))
         policy, weights, gradient = helpers.network(Head("categorical", (3,)), core=core)
         target = helpers.network(Head("categorical", (3,)), seed=1)[0] if algorithm == "dqn" else None
-        learning, module = Learning(run, policy, target, silent), find_algorithm(algorithm)
+        learning, module = Backward(run, policy, target, silent), find_algorithm(algorithm)
         weights *= 0.9  # a newer version has been pulled since
         batch: Any = transitions() if algorithm == "dqn" else helpers.random_rollout(policy, 12, 4)
         if algorithm == "appo":

@@ -108,7 +108,7 @@ def test_visits_of_what_differs_in_one_cell_count_apart() -> None:
     rng = np.random.default_rng(0)
     image[np.arange(200), rng.integers(0, 7, 200), rng.integers(0, 7, 200)] = rng.integers(1, 6, (200, 3))
     rows = [{"direction": np.int64(1), "image": i, "mission": "go"} for i in image]
-    places = counts.places(np.stack([encoder.encode(r) for r in rows]))
+    places = counts.buckets(np.stack([encoder.encode(r) for r in rows]))
     different = len({i.tobytes() for i in image})
     assert different - 5 <= len(set(places.tolist())) <= different
 

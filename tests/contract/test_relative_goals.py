@@ -17,7 +17,9 @@ from slipstream.config.run import Given
 from slipstream.nets import critics_backprop, numpy_backprop
 from slipstream.nets.acting import numpy_forward, torch_forward
 from slipstream.nets.policy import flatten
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.normalization import make_normalizer
 
 SEEN = np.array([[0.5, 0.5, 0.1], [1.0, -0.25, 0.2]], np.float32)  # reached, wanted, the rest
 AS_WAYS = np.array([[0.0, 0.5, 0.1], [-2.5, -0.25, 0.2]], np.float32)
@@ -28,10 +30,10 @@ def made(algorithm: str, relative: bool) -> tuple[Any, Any]:
     """Network and normalizer; the first weights are the same whatever it sees."""
     options = {"algorithm": algorithm, "normalize_observations": True, "net": {"relative_goals": relative}}
     run, given = run_from_dict({"env": "Reach", **options}), Given(Reach)
-    with closing(factory.environment(run, given, 1, np.random.SeedSequence(0))) as env:
-        policy = factory.policy_for(run, given, env)
+    with closing(make_environment(run, given, 1, np.random.SeedSequence(0))) as env:
+        policy = make_network(run, given, env)
         flatten(policy)
-        return policy, factory.normalizer_for(run, env)
+        return policy, make_normalizer(run, env)
 
 
 @pytest.mark.parametrize("path", [numpy_forward, torch_forward])

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.exploration.rnd import Distillation
+from slipstream.exploration.rnd import RND
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.nets.images import Parts
 from slipstream.store.running_stats import merge
@@ -43,9 +43,9 @@ def test_floats_that_are_packed_beside_images_are_unpacked() -> None:
 
 def first_error(env: Any, directory: Path, **options: Any) -> float:
     """The mean prediction error of untrained networks."""
-    errors, reward = [], Distillation.reward
+    errors, reward = [], RND.reward
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Distillation, "reward", lambda self, error: errors.append(error.mean()) or reward(self, error))
+        patch.setattr(RND, "reward", lambda self, error: errors.append(error.mean()) or reward(self, error))
         ss.train(
             env, algorithm="a3c", explore="rnd", normalize_observations=False, total_steps=1, workers=1, copies=4,
             backend="thread", run=directory, show="none", **options,

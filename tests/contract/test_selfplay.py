@@ -16,12 +16,15 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given, Run
 from slipstream.envs.board_games.rows import Boards, make
 from slipstream.errors import ConfigError
+from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy import flatten
 from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import make_network
 from slipstream.training.self_play import opponents as selfplay
 from slipstream.training.self_play.opponents import FLOOR, SHORTLIST, Opponents, prioritized
 from slipstream.training.self_play.pool import DRAWN, SCALE, WINDOW, Pool, Tally, files, score_of
@@ -126,8 +129,8 @@ def a_run(**options: Any) -> Run:
 
 def member(run: Run, room: Path, number: int, seed: int) -> None:
     """Write a version with weights of its own."""
-    env = factory.environment(run, Given(), 1, np.random.SeedSequence(0))
-    weights, _ = flatten(factory.policy_for(dataclasses.replace(run, seed=seed), Given(), env))
+    env = make_environment(run, Given(), 1, np.random.SeedSequence(0))
+    weights, _ = flatten(make_network(dataclasses.replace(run, seed=seed), Given(), env))
     room.mkdir(exist_ok=True)
     values = {"steps": number, "version": number, "rating": 0.0}
     checkpoint.write_part(
@@ -138,7 +141,7 @@ def member(run: Run, room: Path, number: int, seed: int) -> None:
 def opponents(room: Path, run: Run, members: Sequence[int] = (0,)) -> tuple[Boards, Opponents]:
     for number in members:
         member(run, room, number, number)
-    env = factory.environment(run, Given(), run.copies, np.random.SeedSequence(3))
+    env = make_environment(run, Given(), run.copies, np.random.SeedSequence(3))
     assert isinstance(env, Boards)
     rival = selfplay.join(run, Given(), env, room, 0, 0)
     assert rival is not None
@@ -281,7 +284,7 @@ def test_saved_and_restored_games_go_on_alike(tmp_path, kind):
         mask = random_step(env, mask, rng).mask
     values, arrays = env.save()
     arrays = {k: np.array(v) for k, v in arrays.items()}
-    again = factory.environment(run, Given(), run.copies, np.random.SeedSequence(9))
+    again = make_environment(run, Given(), run.copies, np.random.SeedSequence(9))
     other = selfplay.join(run, Given(), again, tmp_path / "pool", 5, 5)
     again.reset()
     again.restore(values, arrays)
@@ -431,7 +434,7 @@ def test_a_forbidden_action_has_no_probability_and_is_never_chosen_in_a_million_
         mask = rng.random((250_000, 7)) < 0.3
         mask[np.arange(len(mask)), rng.integers(7, size=len(mask))] = True
         params[~mask] += np.float32(5 * scale)  # what is forbidden looks best
-        greedy = distributions.EpsilonGreedy(head, len(params))
+        greedy = EpsilonGreedy(head, len(params))
         greedy.epsilon[:] = 0.5
         for chosen in (distributions.sample(head, params, rng, mask), distributions.mode(head, params, mask),
                        greedy(params, rng, mask)):  # fmt: skip

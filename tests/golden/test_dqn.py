@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 import helpers
 from slipstream.algos import dqn, nstep_q
-from slipstream.nets.distributions import EpsilonGreedy, Head
+from slipstream.exploration.action_noise import EpsilonGreedy
+from slipstream.nets.distributions import Head
 from slipstream.nets.heads import best_action, distance, q_values, quantile_loss, quantile_values
 from slipstream.returns import n_step_returns
 from slipstream.rollout import Batch, Rollout

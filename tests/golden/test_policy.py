@@ -22,7 +22,8 @@ from slipstream.nets.acting import forward_for, numpy_forward, torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.policy import ALIGN, Policy, flatten, initialize, pieces
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import make_network
 
 CATEGORICAL = helpers.HEADS["categorical"]
 PATHS = {"numpy": numpy_forward, "torch": torch_forward}
@@ -123,9 +124,9 @@ def test_a_seed_gives_the_same_weights_and_leaves_torch_alone(torso):
     made, drawn = [], []
     for seed in (3, 3, 4):
         run = run_from_dict({"env": "CartPole-v1", "seed": seed, "net": {"torso": torso}})
-        env = factory.environment(run, Given(), 1, seeds(run, Role.EVALUATION))
+        env = make_environment(run, Given(), 1, seeds(run, Role.EVALUATION))
         torch.manual_seed(99)
-        made.append(flatten(factory.policy_for(run, Given(), env))[0])
+        made.append(flatten(make_network(run, Given(), env))[0])
         drawn.append(torch.rand(1).item())
     np.testing.assert_array_equal(made[0], made[1])
     assert (made[0] != made[2]).mean() > 0.5

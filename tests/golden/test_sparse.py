@@ -17,9 +17,9 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
 from slipstream.config.seeding import Role, seeds
 from slipstream.nets import sparse_backprop
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.workers.gradients import Learning
+from slipstream.training.workers.backward import Backward
 
 compiled = pytest.mark.skipif(bool(sparse_backprop.MISSING), reason=sparse_backprop.MISSING)
 SIZES = (0, 1, 3, 8, 31, 64, 65, 96, 128, 160, 200, 256, 257, 300)  # about the edges of registers, blocks and strips
@@ -122,8 +122,8 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
     net = {"activation": "relu", **options.get("net", {})}
     run = run_from_dict({"env": "Pendulum-v1", "algorithm": "sac", "workers": 1, **options, "net": net})
     run, said = check_run(run.as_new() if new else run), []
-    policy = PolicyCopy(run, Given(), factory.environment(run, Given(), 1, seeds(run, Role.EVALUATION, 0)), True)
-    (own,) = Learning(run, policy.network, policy.target, lambda _, text: said.append(text)).derivatives
+    policy = PolicyCopy(run, Given(), make_environment(run, Given(), 1, seeds(run, Role.EVALUATION, 0)), True)
+    (own,) = Backward(run, policy.network, policy.target, lambda _, text: said.append(text)).derivatives
     (sparse,) = {
         isinstance(layers, sparse_backprop.SparseLayers) for net in own for layers in (net.actor, *net.critics)
     }

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from slipstream.commands import tune_workers
-from slipstream.commands.tune_workers import Trial, read_trial, recommend, worker_counts
+from slipstream.commands.tune import tuning
+from slipstream.commands.tune.tuning import Trial, read_trial, recommend, worker_counts
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
@@ -108,9 +108,7 @@ def test_the_proxy() -> None:
     lock, sync = a_trial(4, updates=40, staleness=3.0), a_trial(4, updates=10)
     assert lock.progress == pytest.approx(sync.progress)
     assert a_trial(steps=0.0, updates=0.0).progress == 0
-    assert eval(tune_workers.PROXY, {}, a_trial(staleness=2.5).to_dict()) == pytest.approx(
-        a_trial(staleness=2.5).progress
-    )
+    assert eval(tuning.PROXY, {}, a_trial(staleness=2.5).to_dict()) == pytest.approx(a_trial(staleness=2.5).progress)
 
 
 def test_the_smallest_of_those_as_good_is_recommended() -> None:
@@ -124,20 +122,20 @@ def test_the_smallest_of_those_as_good_is_recommended() -> None:
 
 def test_repeats_are_their_median() -> None:
     times = [a_trial(steps=s, wait_share=w, shares={"x": s}) for s, w in ((1, 0.5), (9, 0.1), (2, 0.3))]
-    t = tune_workers.middle(times)
+    t = tuning.middle(times)
     assert (t.steps_per_second, t.wait_share, t.shares) == (2, 0.3, {"x": 2})
 
 
 def test_table_and_curve() -> None:
     trials = [a_trial(1, 8, 500, 5), a_trial(2, 16, 1000, 10)]
-    assert len(tune_workers.row(trials[0])) == len(tune_workers.HEAD)
-    lines = tune_workers.curve(trials)
+    assert len(tuning.row(trials[0])) == len(tuning.HEAD)
+    lines = tuning.curve(trials)
     assert lines[1] == "   2 x 16   " + "#" * 20 + "." * 20
     assert lines[0] == "   1 x 8    " + "#" * 10 + "." * 10
-    said = tune_workers.explain(trials, "lock")
+    said = tuning.explain(trials, "lock")
     assert said[-1] == "recommended: --workers 2 --copies 16"
     assert all(len(text) <= 120 for text in said)
-    assert "for the server" in "\n".join(tune_workers.explain(trials, "server"))
+    assert "for the server" in "\n".join(tuning.explain(trials, "server"))
 
 
 # -- the grid is gone through ------------------------------------------------------------------------
@@ -165,7 +163,7 @@ class Fake:
 
 def test_every_setting_is_tried() -> None:
     train, said = Fake(), []
-    found = tune_workers.tune(train, RUN, workers=[2, 1, 2], copies=[4, 2], repeats=3, said=said.append)
+    found = tuning.tune(train, RUN, workers=[2, 1, 2], copies=[4, 2], repeats=3, said=said.append)
     assert (
         [(t.workers, t.copies) for t in found]
         == [(1, 2), (1, 4), (2, 2), (2, 4)]
@@ -178,22 +176,22 @@ def test_every_setting_is_tried() -> None:
 
 
 def test_the_command_says_and_returns_the_same() -> None:
-    options, rest = tune_workers.parse(["CartPole-v1", "--max-workers", "2", "--copies", "4", "8", "--update", "sync"])
+    options, rest = tuning.parse(["CartPole-v1", "--max-workers", "2", "--copies", "4", "8", "--update", "sync"])
     assert rest == ["CartPole-v1", "--update", "sync"]
     said: list[str] = []
-    found = tune_workers.command(options, Fake(), RUN, said.append)
+    found = tuning.command(options, Fake(), RUN, said.append)
     assert said[-1] == f"recommended: {found['options']}"
     assert found["options"] == "--workers {workers} --copies {copies}".format(**found["recommended"])
     assert [t["workers"] for t in found["trials"]] == [1, 1, 2, 2]
-    assert found["critical_batch"] == tune_workers.critical_batch_of(RUN)
+    assert found["critical_batch"] == tuning.critical_batch_of(RUN)
     json.dumps(found, allow_nan=False)
 
 
 def test_a_trial_without_an_update_is_an_error_after_longer_ones() -> None:
     train = Fake(lambda run: 0.0)
     with pytest.raises(ConfigError, match="too short"):
-        tune_workers.tune(train, RUN, workers=[1], copies=[1], seconds=1.0)
-    asked = [r.limits.max_seconds - tune_workers.WARM_UP for r in train.runs]
+        tuning.tune(train, RUN, workers=[1], copies=[1], seconds=1.0)
+    asked = [r.limits.max_seconds - tuning.WARM_UP for r in train.runs]
     assert asked == pytest.approx([1, 3, 9])
 
 
@@ -202,7 +200,7 @@ def test_an_interruption_names_no_directory_that_is_gone() -> None:
         raise Interrupted("stopped by SIGTERM at step 5; `slipstream resume /tmp/x` goes on")
 
     with pytest.raises(Interrupted) as e:
-        tune_workers.tune(train, RUN, workers=[1])
+        tuning.tune(train, RUN, workers=[1])
     assert str(e.value) == "stopped by SIGTERM; nothing is recommended"
 
 
@@ -213,7 +211,7 @@ def test_an_interruption_names_no_directory_that_is_gone() -> None:
 )  # fmt: skip
 def test_options_that_make_no_sense(settings: dict[str, Any], named: str) -> None:
     with pytest.raises(ConfigError, match=f"^{named}:"):
-        tune_workers.tune(Fake(), RUN, **{"workers": [1], **settings})
+        tuning.tune(Fake(), RUN, **{"workers": [1], **settings})
 
 
 @pytest.mark.parametrize(
@@ -223,4 +221,4 @@ def test_options_that_make_no_sense(settings: dict[str, Any], named: str) -> Non
 )  # fmt: skip
 def test_options_that_have_no_meaning(arguments: list[str], named: str) -> None:
     with pytest.raises(ConfigError, match=named):
-        tune_workers.parse(arguments)
+        tuning.parse(arguments)

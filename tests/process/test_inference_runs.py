@@ -20,7 +20,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.run import Given
 from slipstream.nets import device
 from slipstream.store.counters import Counter
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
 
 SERVER = 3  # its seat, after the learner's
@@ -130,7 +130,7 @@ def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.Mo
     monkeypatch.setattr(torch.cuda, "set_device", lambda chosen: calls.append(str(chosen)))
     monkeypatch.setattr(torch, "zeros", recorded)
     run = run_from_dict({"algorithm": "dqn", "device": "cuda:1"})
-    with closing(factory.environment(run, Given(), 1, np.random.SeedSequence(0))) as env:
+    with closing(make_environment(run, Given(), 1, np.random.SeedSequence(0))) as env:
         PolicyCopy(run, Given(), env, learns=True)
     assert calls == ["cuda:1", *["pin"] * 4]  # weights and gradients of the online and the target network
 

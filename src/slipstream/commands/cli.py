@@ -14,7 +14,6 @@ from typing import Annotated, Any
 
 import tyro
 
-from slipstream import __version__
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.commands.train_options import (
@@ -31,6 +30,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import load_config
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, shell_word
 from slipstream.training.processes.launcher import Launcher
+from slipstream.version import __version__
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
@@ -358,12 +358,12 @@ def _search(arguments: list[str]) -> int:
 
 
 def _tune_workers(arguments: list[str]) -> int:
-    from slipstream.commands import tune_workers
+    from slipstream.commands.tune import tuning
     from slipstream.training.train import train
 
-    options, rest = tune_workers.parse(arguments)
+    options, rest = tuning.parse(arguments)
     tell = (lambda line: None) if options.json else (lambda line: print(line, flush=True))
-    found = tune_workers.command(options, train, check_run(train_options(rest)[0]), tell)
+    found = tuning.command(options, train, check_run(train_options(rest)[0]), tell)
     if options.json:
         put(found)
     return 0

@@ -111,6 +111,15 @@ def free_memory() -> float:
     return min(free) / 2**20
 
 
+def single_threaded() -> None:
+    """Limit this process's numerical libraries to one thread each: the workers are the parallelism."""
+    import torch
+
+    for name, value in SINGLE_THREADED.items():
+        os.environ.setdefault(name, value)
+    torch.set_num_threads(1)
+
+
 @contextmanager
 def one_thread() -> Iterator[None]:
     """One thread for each library call in this process, as workers have; the user's settings come back after.

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 from slipstream.errors import ConfigError, unknown
 
+Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 KWARGS = ("env_kwargs", "evaluate_env_kwargs")  # mappings of the user's, not groups of options
 OTHER_NAMES = {  # what other libraries call an option -> what it is here
     "steps": "total_steps", "timesteps": "total_steps", "total_timesteps": "total_steps", "num_steps": "total_steps",

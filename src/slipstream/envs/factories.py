@@ -6,10 +6,8 @@ import functools
 import importlib
 import inspect
 import threading
-import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -18,28 +16,11 @@ import gymnasium as gym
 
 from slipstream.config.registry import import_file
 from slipstream.envs.core import instances
+from slipstream.envs.core.open_envs import OPEN, ROW
 from slipstream.errors import ConfigError, nearest
 
 INDEX = "env_index"
-_row: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappers between a batch and its factory
-_open: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()  # in use in this process, by id
 _lock = threading.Lock()
-
-
-def for_row(build: Callable[[], Any], row: int) -> Any:
-    """Make the environment at index `row` of a batch."""
-    token = _row.set(row)
-    try:
-        return build()
-    finally:
-        _row.reset(token)
-
-
-def release(env: Any) -> bool:
-    """Note that an environment is out of use; returns whether it is ours to close."""
-    inner = instances.innermost(env)
-    _open.pop(id(inner), None)
-    return not getattr(inner, "__dict__", {}).pop(instances.BORROWED, False)
 
 
 def takes_index(factory: Any) -> bool:
@@ -65,16 +46,16 @@ class Distinct:
         Raises:
             ConfigError: the factory returns no single environment, or one that is in use and cannot be copied.
         """
-        index = {INDEX: self.first_index + _row.get()} if self.indexed else {}
+        index = {INDEX: self.first_index + ROW.get()} if self.indexed else {}
         made = self.factory(**index | kwargs)
         instances.refuse_vectorized(made)
         if not instances.is_instance(made):
             raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")
         with _lock:
-            if id(instances.innermost(made)) in _open and not self.exclusive:
+            if id(instances.innermost(made)) in OPEN and not self.exclusive:
                 made = self._copy(made)
             with suppress(TypeError):  # a class with __slots__
-                _open[id(instances.innermost(made))] = instances.innermost(made)
+                OPEN[id(instances.innermost(made))] = instances.innermost(made)
         return made
 
     def _copy(self, env: Any) -> Any:

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import zip_longest
 from time import perf_counter
-from typing import Any, cast
+from typing import Any
 
 import numpy as np
 
 from slipstream.envs.description import Description, describe
 from slipstream.experience.normalizer import Normalizer, Normalizers
-from slipstream.exploration.counts import Counts
-from slipstream.exploration.places import Places, Visits
-from slipstream.exploration.rnd import Distillation
+from slipstream.exploration.interface import ActionSelector
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment, Rollout, Step, aligned, shapes
 from slipstream.store.counters import Counter
@@ -30,9 +28,10 @@ class Collector:
         self,
         env: Environment,
         steps: int,
+        *,
         act: Callable[[Array, Array, Array], tuple[Array, Array]],
         value: Callable[[Array, Array, Array], tuple[Array, Array]],
-        choose: Callable[[Array, np.random.Generator, Array | None], Array],
+        selector: ActionSelector,
         rng: np.random.Generator,
         state_size: int,
         normalizer: Normalizer | Normalizers,
@@ -50,7 +49,7 @@ class Collector:
         """
         described = describe(env)
         self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
-        self.env, self.act, self.value, self.choose, self.rng = env, act, value, choose, rng
+        self.env, self.act, self.value, self.selector, self.rng = env, act, value, selector, rng
         self.normalizer, self.counters, self.spans = normalizer, row, spans or Spans(row)
         self.numbers = numbers or NamedNumbers()
         T, B, shape = steps, env.copies * env.agents, env.shape
@@ -60,12 +59,16 @@ class Collector:
         self.behaviour, self.as_given = behaviour, raw
 
         dtype = np.float32 if normalizer.obs else env.dtype
-        places = None if raw or normalizer.novelty is None else normalizer.novelty.places
-        self.visits = None if places is None else Visits(B, places.size)
-        # where the count of each action taken is, if actions are hoped for
-        self.tried = np.zeros((T, B), np.int64) if hopes(normalizer) else None
-        again = isinstance(normalizer.novelty, Distillation) and places is not None
-        arrays = shapes(described, T, B, state_size, self.stack, dtype, behaviour, again)
+        arrays = shapes(
+            described,
+            T,
+            B,
+            state=state_size,
+            stack=self.stack,
+            dtype=dtype,
+            behaviour=behaviour,
+            again=selector.marks_revisits,
+        )
         arrays.pop("mask", None)  # until one comes
         made: Any = {k: aligned(*v) for k, v in arrays.items()}
         self.rollout = Rollout(**made, stack=self.stack)
@@ -89,7 +92,7 @@ class Collector:
 
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
         """Fill the rollout; yields at every step: while it goes on in the environment if `overlap`."""
-        r, norm = self.rollout, cast(Any, self.normalizer)
+        r, norm = self.rollout, self.normalizer
         env: Any = self.env  # `send` and `recv` are only where it steps beside the interpreter
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
@@ -103,12 +106,7 @@ class Collector:
             if self.raw is not None:
                 norm.observations(self.raw[t], out=seen)
             params, state = self.act(seen, state, r.starts[t])
-            if self.tried is None:
-                action = self.choose(params, self.rng, self.mask)
-            else:
-                tries = norm.novelty.tries(obs_out[t + self.stack - 1])
-                action = self.choose(params + norm.novelty.hope(tries), self.rng, self.mask)
-                self.tried[t] = tries[np.arange(len(tries)), action]
+            action = self.selector.select(t, params, obs_out[t + self.stack - 1], self.rng, self.mask)
             if self.behaviour or self.mask is not None or r.mask is not None:
                 self._note(t, params)
             if r.flip is not None:
@@ -210,37 +208,14 @@ class Collector:
             self.normalizer.rewards(r.reward)
         if self.reward_scale != 1:
             r.reward *= np.float32(self.reward_scale)
-        self._explored(r)
-        novelty = self.normalizer.novelty
-        r.moments = statistics if novelty is None else np.concatenate([statistics, novelty.gather()])
+        obs = r.obs[self.stack - 1 :] if self.raw is None else self.raw
+        r.moments = np.concatenate([statistics, self.selector.after_rollout(r, obs, self.numbers)])
 
     def _include(self, r: Rollout, statistics: Array) -> None:
         """Normalize a rollout by statistics that include it."""
         if np.isfinite(statistics).all() and self.normalizer.include(statistics) and self.raw is not None:
             for raw, seen in zip(self.raw, r.obs, strict=True):
                 self.normalizer.observations(raw, out=seen)
-
-    def _explored(self, r: Rollout) -> None:
-        """Count visits and reward them, note which lead to nothing new, or say what has been hoped for."""
-        novelty = self.normalizer.novelty
-        if isinstance(novelty, Counts):
-            places = self._places(novelty.places, 0) if self.tried is None else self.tried
-            bonus = novelty.reward(places, r.valid)
-            if self.visits is not None:  # else whoever draws from replay adds what it is worth by then
-                bonus[~self.visits.first(places, r.starts[:-1])] = 0
-                r.reward += bonus
-            self.numbers.add("exploration_bonus", float(bonus.sum()), r.samples)
-        elif self.visits is not None and novelty is not None and novelty.places is not None:
-            np.logical_not(self.visits.first(self._places(novelty.places, 1), r.starts[1:]), out=r.again)
-        elif isinstance(self.choose, distributions.Optimistic):
-            self.numbers.add("exploration_bonus", self.choose.bonus, self.choose.taken)
-            self.choose.bonus, self.choose.taken = 0.0, 0
-
-    def _places(self, number: Places, after: int) -> Array:
-        """Places `[T, B]` of what was seen before each step, or after it (1)."""
-        T, B = self.rollout.valid.shape
-        seen = self.rollout.obs[self.stack - 1 :] if self.raw is None else self.raw
-        return number(seen[after : T + after].reshape(T * B, *seen.shape[2:])).reshape(T, B)
 
     def _episodes(self, r: Rollout, ended: Array) -> None:
         reward = self.raw_reward if r.flip is None else self.raw_reward * self.side
@@ -267,8 +242,7 @@ class Collector:
         }  # fmt: skip
         if self.mask is not None:
             arrays["mask"] = self.mask
-        if self.visits is not None:
-            arrays["visited"] = np.packbits(self.visits.visited, 1)
+        arrays |= self.selector.save()
         env = self.env.save()
         if env is None:
             return None, arrays
@@ -289,9 +263,7 @@ class Collector:
         self.state, self.returns = arrays["state"].copy(), arrays["returns"].copy()
         self.lengths, self.discounted = arrays["lengths"].copy(), arrays["discounted"].copy()
         self.mask = arrays["mask"].astype(bool) if "mask" in arrays else None
-        if self.visits is not None and "visited" in arrays:
-            size = self.visits.visited.shape[1]
-            self.visits.visited = np.unpackbits(arrays["visited"], 1, size).astype(bool)
+        self.selector.restore(arrays)
 
     def blank(self) -> None:
         """Make a rollout of which nothing can be learned of the one that holds numbers that are not finite."""
@@ -321,11 +293,6 @@ def together(collectors: list[Collector], version: int, stopped: Callable[[], bo
         if counters[Counter.BEAT] % 16 == 0 and stopped():
             return False
     return True
-
-
-def hopes(normalizer: Normalizer | Normalizers) -> bool:
-    """Whether actions that were seldom tried are hoped to be worth more."""
-    return isinstance(normalizer.novelty, Counts) and normalizer.novelty.actions.size > 0
 
 
 def stack_of(env: Description, normalized: bool) -> int:

@@ -11,8 +11,6 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.exploration.counts import Counts
-from slipstream.exploration.rnd import Distillation
 from slipstream.store.running_stats import (
     Vector,
     invariant_mean_and_scale,
@@ -35,36 +33,32 @@ class Normalizer:
 
     def __init__(
         self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, epsilon: float = 0.0,
-        alike: tuple[slice, slice] | None = None, novelty: Counts | Distillation | None = None,
+        alike: tuple[slice, slice] | None = None,
         *, invariant: bool = False,
     ) -> None:  # fmt: skip
         """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
 
-        `novelty`: the state of the exploration bonus, kept with the statistics. `invariant`: see
-        `Run.unit_invariant`.
+        `invariant`: see `Run.unit_invariant`.
         """
         self.invariant = invariant
         self.mean_and_scale = invariant_mean_and_scale if invariant else mean_and_scale
-        self.epsilon, self.alike, self.novelty = epsilon, alike, novelty
+        self.epsilon, self.alike = epsilon, alike
         self.features = int(np.prod(shape))
         self.obs, self.reward, self.gamma = obs, reward, gamma
         self.obs_size = stats_size(self.features) if obs else 0
-        self.statistics = self.obs_size + (stats_size(1) if reward else 0)
-        self.size = self.statistics + (novelty.size if novelty is not None else 0)
+        self.size = self.obs_size + (stats_size(1) if reward else 0)
         self.mean: Array = np.zeros(shape, np.float32)
         self.scale: Array = np.ones(shape, np.float32)
         self.reward_scale = 1.0
-        self.pulled: Vector = np.zeros(self.statistics)
+        self.pulled: Vector = np.zeros(self.size)
 
     def use(self, pulled: Array) -> None:
         """Normalize with these moments from now on."""
-        self.pulled[:] = pulled[: self.statistics]
+        self.pulled[:] = pulled[: self.size]
         if self.obs:
             self._use_observations(pulled[: self.obs_size])
         if self.reward:
-            self._use_returns(pulled[self.obs_size : self.statistics])
-        if self.novelty is not None:
-            self.novelty.use(pulled[self.statistics :])
+            self._use_returns(pulled[self.obs_size : self.size])
 
     def _use_observations(self, moments: Vector) -> None:
         mean, scale = self.mean_and_scale(moments)
@@ -87,7 +81,7 @@ class Normalizer:
             self._use_observations(gathered[: self.obs_size])
         if self.reward:
             returns = self.pulled[self.obs_size :].copy()
-            merge(returns, gathered[self.obs_size : self.statistics])
+            merge(returns, gathered[self.obs_size : self.size])
             self._use_returns(returns)
         return first
 
@@ -141,8 +135,6 @@ class Normalizers:
     Moments lie side by side: of the observations of each network, then of the rewards of each. `columns [B]` says of
     which columns of the environment the rows of an argument are, where they are not all of them in order.
     """
-
-    novelty = None
 
     def __init__(
         self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, network: Array, epsilon: float = 0.0,

@@ -1,1 +1,1 @@
-"""Rewards for what is new, by which a policy finds what chance alone would not."""
+"""Exploration behind one interface: action noise, visit counts, random network distillation and UCB."""

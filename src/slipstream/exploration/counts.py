@@ -1,69 +1,97 @@
-"""A reward for states that have seldom been visited (Tang et al. 2017, arXiv 1611.04717), at most once in an episode.
+"""Count-based exploration (Tang et al. 2017, arXiv 1611.04717): the n-th visit of a state earns bonus / sqrt(n).
 
-The counts are those of all workers. They lie in the parameter store beside the statistics that observations are
-normalized by, and come and go with the weights, so that a run can be executed again.
-
-Who acts by the values of actions, and learns from replay, is not rewarded. Each action is hoped to be worth more the
-less it was tried where it is to be taken, both when an action is chosen and in what a value is learned from (Rashid et
-al. 2020, arXiv 2002.12174): a network does not know by itself that it knows nothing of an action.
+All workers share the counts through the parameter store, so a run can be replayed. With DQN the counts are of
+state-action pairs, and the bonus is added to Q-values, in acting and in the targets (Rashid et al. 2020, arXiv
+2002.12174): a Q-network is not optimistic by itself about an action that it has not tried.
 """
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.core.spaces import Observations
-from slipstream.exploration.places import PLACES, Places
+from slipstream.exploration.interface import ActionSelector, Exploration, Sample
+from slipstream.exploration.state_hash import BUCKETS, StateHash, Visits
+from slipstream.rollout import Array, Drawn, Rollout
+from slipstream.store.named_numbers import NamedNumbers
 
-Array = NDArray[Any]
 
-
-class Counts:
-    """How often each place was visited, or each action tried there, and what the next time is worth."""
+class Counts(Exploration):
+    """Visit counts of states, or of state-action pairs."""
 
     def __init__(self, encoder: Observations, width: int, bonus: float, actions: int = 0) -> None:
-        """`width`: see `Places`; `bonus`: what a first visit is worth; `actions`: of each place, if these are counted.
+        """`width`: see `StateHash`. `bonus`: of a first visit. `actions`: their number, if pairs are counted.
 
-        Combinations of places and actions are told apart if they are no more than places are at most.
+        Pairs share buckets where there are more of them than buckets.
         """
-        self.bonus, self.places = np.float32(bonus), Places(encoder, width)
-        self.actions, size = np.arange(actions), self.places.size * max(1, actions)
-        self.shared = size > PLACES
+        self.bonus, self.buckets = np.float32(bonus), StateHash(encoder, width)
+        self.actions, size = np.arange(actions), self.buckets.size * max(1, actions)
+        self.shared = size > BUCKETS
         if self.shared:
-            self.actions, size = np.random.default_rng(0).permutation(PLACES)[self.actions % PLACES], PLACES
-        # even, which says that the numbers are added up; statistics of features have an odd length
-        self.size = size + size % 2
-        self.sizes = (self.size,)
-        self.before, self.seen = np.zeros(self.size), np.zeros(self.size)
+            self.actions, size = np.random.default_rng(0).permutation(BUCKETS)[self.actions % BUCKETS], BUCKETS
+        self.sizes = (size + size % 2,)  # an even length marks plain sums
+        self.counts = np.zeros(self.size)
 
-    def use(self, pulled: Array) -> None:
-        """Go by these counts from now on."""
-        self.before = pulled
+    def use(self, shared: Array) -> None:
+        """See `Exploration.use`."""
+        self.counts = shared
 
-    def reward(self, places: Array, valid: Array) -> NDArray[np.float32]:
-        """What visits `[T, B]` of `places` are worth where they are `valid`; these are counted for `gather`."""
-        self.seen = np.bincount(places[valid], minlength=self.size).astype(np.float64)
-        return np.where(valid, self._worth(self.before[places] + self.seen[places]), np.float32(0))
+    def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
+        """See `Exploration.selector`."""
+        return _Selector(sample, self, steps, envs, deferred)
 
-    def tries(self, obs: Array) -> Array:
-        """Where each action's count is, `[N, actions]`, for states `[N, ...]`."""
-        places = self.places(obs)[:, None]
-        return np.asarray(places ^ self.actions if self.shared else places * len(self.actions) + self.actions)
+    def reward_bonus(self, batch: Drawn) -> Array | None:
+        """The bonus by the present counts."""
+        if self.actions.size:
+            batch.bonus = self.optimism(self.pairs(batch.flat_next_obs))
+            return None
+        return self._bonus(self.counts[self.buckets(batch.flat_obs)])
 
-    def hope(self, tries: Array) -> NDArray[np.float32]:
-        """What trying once more is worth, where `tries` says."""
-        return np.asarray(self.bonus / np.sqrt(self.before.take(tries) + 1), np.float32)
+    def visit(self, buckets: Array, valid: Array) -> tuple[Array, Array]:
+        """The bonuses of visits `[T, B]`, and the counts that the valid ones add."""
+        added = np.bincount(buckets[valid], minlength=self.size).astype(np.float64)
+        return np.where(valid, self._bonus(self.counts[buckets] + added[buckets]), np.float32(0)), added
 
-    def worth(self, obs: Array) -> NDArray[np.float32]:
-        """What one more visit of states `[N, ...]` is worth by now, without counting it."""
-        return self._worth(self.before[self.places(obs)])
+    def pairs(self, obs: Array) -> Array:
+        """The bucket of each state-action pair, `[N, actions]`."""
+        states = self.buckets(obs)[:, None]
+        return np.asarray(states ^ self.actions if self.shared else states * len(self.actions) + self.actions)
 
-    def _worth(self, times: Array) -> NDArray[np.float32]:
-        return np.asarray(self.bonus / np.sqrt(np.maximum(times, 1)), np.float32)
+    def optimism(self, pairs: Array) -> Array:
+        """The bonus of the next visit of these pairs."""
+        return np.asarray(self.bonus / np.sqrt(self.counts.take(pairs) + 1), np.float32)
 
-    def gather(self) -> Array:
-        """Visits since the last time, to be added up."""
-        return self.seen
+    def _bonus(self, visits: Array) -> Array:
+        return np.asarray(self.bonus / np.sqrt(np.maximum(visits, 1)), np.float32)
+
+
+class _Selector(ActionSelector):
+    def __init__(self, sample: Sample, counts: Counts, steps: int, envs: int, deferred: bool) -> None:
+        super().__init__(sample)
+        self.counts = counts
+        self.visits = None if deferred else Visits(envs, counts.buckets.size)
+        self.taken = np.zeros((steps, envs), np.int64) if counts.actions.size else None  # buckets of the pairs
+
+    def select(self, t: int, params: Array, obs: Array, rng: np.random.Generator, mask: Array | None) -> Array:
+        if self.taken is None:
+            return self.sample(params, rng, mask)
+        pairs = self.counts.pairs(obs)
+        action = self.sample(params + self.counts.optimism(pairs), rng, mask)
+        self.taken[t] = pairs[np.arange(len(pairs)), action]
+        return action
+
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+        buckets = self.counts.buckets.of_rollout(obs[:-1]) if self.taken is None else self.taken
+        bonus, added = self.counts.visit(buckets, rollout.valid)
+        if self.visits is not None:  # only the first visit in an episode earns it
+            bonus[~self.visits.first(buckets, rollout.starts[:-1])] = 0
+            rollout.reward += bonus
+        metrics.add("exploration_bonus", float(bonus.sum()), rollout.samples)
+        return added
+
+    def save(self) -> dict[str, Array]:
+        return {} if self.visits is None else self.visits.save()
+
+    def restore(self, arrays: dict[str, Array]) -> None:
+        if self.visits is not None:
+            self.visits.restore(arrays)

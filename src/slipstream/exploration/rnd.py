@@ -1,106 +1,146 @@
-"""A reward for what a network cannot foretell yet (random network distillation, Burda et al. 2018, arXiv 1810.12894).
+"""Random network distillation (RND; Burda et al. 2018, arXiv 1810.12894): the prediction error is an intrinsic reward.
 
-Whoever makes gradients finds out what is new in its experience, with the weights pulled last, and learns to foretell it
-beside the algorithm's own loss. Errors are divided by their mean in what all workers have seen last: they fall by
-orders of magnitude, and what is new is what is foretold worse than the rest. Where observations can be told apart, what
-has been seen before in its episode is worth nothing.
+The process that computes gradients measures the errors on its experience and trains the predictor beside the
+algorithm's loss. Errors fall by orders of magnitude, so they are divided by their recent mean over all workers. Where
+observations are discrete, a state that was visited earlier in the episode earns nothing.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import cast
 
 import numpy as np
-from numpy.typing import NDArray
 
-from slipstream.exploration.places import Places
+from slipstream.exploration.interface import ActionSelector, Exploration, Sample
 from slipstream.exploration.rnd_inputs import InputStatistics
+from slipstream.exploration.state_hash import StateHash, Visits
+from slipstream.nets.multi_policy import Network
 from slipstream.nets.novelty import Novelty
-from slipstream.nets.novelty_backprop import NoveltyDerivative
+from slipstream.nets.novelty_backprop import NoveltyDerivative, derivative_of
 from slipstream.returns import gae
-from slipstream.rollout import Batch, Rollout, Sequences
+from slipstream.rollout import Array, Drawn, Rollout
+from slipstream.store.named_numbers import NamedNumbers
 
-Array = NDArray[Any]
-Networks = Novelty | NoveltyDerivative
-GAMMA, LAMBDA = 0.99, 0.95  # of rewards for what is new, whose episodes never end
-SMALL = float(np.sqrt(1 - GAMMA**2))  # so that returns of errors as different as they are large deviate by about 1
+GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
+SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
 MEANS = 2  # the moving mean of errors, and that of 1, which corrects its bias
-LATEST = 5_000  # observations that errors are compared with
+WINDOW = 5_000  # observations in that mean
 
 
-class Distillation:
-    """What is new, and how to learn that it no longer is."""
+class RND(Exploration):
+    """Intrinsic rewards, and the loss of the predictor."""
+
+    has_loss = True
+    networks: Novelty | NoveltyDerivative
 
     def __init__(
-        self, bonus: float, to_advantages: bool, workers: int = 1, places: Places | None = None,
+        self,
+        bonus: float,
+        *,
+        to_advantages: bool,
+        workers: int = 1,
+        buckets: StateHash | None = None,
         inputs: InputStatistics | None = None,
-    ) -> None:  # fmt: skip
-        """`bonus`: weight beside the task's rewards; `to_advantages`: the algorithm adds what is new to these.
+    ) -> None:
+        """`bonus`: weight of the intrinsic reward. `to_advantages`: it has a value function of its own.
 
-        `places`: by which observations are told apart, if they can be. `inputs`: standardizes observations.
+        `buckets`: finds revisited states, if observations are discrete. `inputs`: standardizes observations.
         """
-        self.bonus, self.to_advantages, self.places, self.inputs = np.float32(bonus), to_advantages, places, inputs
-        self.most = 0.5 / workers  # share of a rollout in the means; all workers add to them at once
+        self.bonus, self.to_advantages, self.buckets, self.inputs = np.float32(bonus), to_advantages, buckets, inputs
+        self.largest_step = 0.5 / workers  # of the moving means, which all workers move at once
         self.means = np.zeros(MEANS)
         self.sizes = (MEANS,) if inputs is None else (inputs.size, MEANS)
-        self.size = sum(self.sizes)
 
-    def use(self, pulled: Array) -> None:
-        """Use these statistics from now on."""
-        self.means = pulled[-MEANS:]
+    def use(self, shared: Array) -> None:
+        """See `Exploration.use`."""
+        self.means = shared[-MEANS:]
         if self.inputs is not None:
-            self.inputs.pulled = pulled[:-MEANS]
+            self.inputs.pulled = shared[:-MEANS]
+
+    def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
+        """See `Exploration.selector`."""
+        return _Selector(sample, None if deferred else self.buckets, envs, self.size)
+
+    def attach(self, network: Network, autograd: bool) -> None:
+        """See `Exploration.attach`."""
+        novelty = cast(Novelty, network.novelty)
+        self.networks = novelty if autograd else derivative_of(novelty) or novelty
 
     def reward(self, error: Array) -> Array:
-        """What errors are worth."""
+        """The intrinsic rewards of prediction errors."""
         mean, one = self.means if self.means[1] > 0 else (float(error.mean()) if error.size else 1.0, 1.0)
-        return np.asarray(error * np.float32(float(self.bonus) * SMALL * one / max(mean, 1e-30)), np.float32)
+        return np.asarray(error * np.float32(float(self.bonus) * SCALE * one / max(mean, 1e-30)), np.float32)
 
-    def gather(self) -> Array:
-        """What an actor adds to them: nothing; `begin` does."""
-        return np.zeros(self.size)
-
-    def begin(self, novelty: Networks, experience: Any, moments: Array) -> tuple[dict[str, Array], float]:
-        """Say in a rollout or batch what is new in it; what is to be learned of that, and the mean reward.
-
-        The errors are put among `moments`, which end with theirs.
-        """
+    def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: NamedNumbers) -> dict[str, Array]:
+        """See `Exploration.before_update`."""
         if isinstance(experience, Rollout):
-            seen = experience.observations()
-            seen = self._standardized(seen.reshape(-1, *seen.shape[2:]), moments)
-            rows, error, reward = self._rollout(novelty, experience, seen)
+            obs = experience.observations()
+            obs = self._standardized(obs.reshape(-1, *obs.shape[2:]), statistics)
+            error, reward, target, weight = self._reward_rollout(experience, obs)
         else:
-            rows, error, reward = self._drawn(novelty, experience, self._standardized(experience.then_seen, moments))
-        if error.size:  # what is added up moves the means
-            share = min(error.size / (error.size + LATEST), self.most)
-            moments[-MEANS:] = share * (np.array([error.mean(dtype=np.float64), 1.0]) - self.means)
-        return rows, float(reward.mean()) if reward.size else 0.0
+            obs = self._standardized(experience.flat_next_obs, statistics)
+            error, _ = self.networks.predict(obs)
+            reward = self.reward(error)
+            experience.reward += reward.reshape(experience.reward.shape)
+            target = weight = np.zeros(len(obs), np.float32)
+        if error.size:  # the store adds this to the means
+            step = min(error.size / (error.size + WINDOW), self.largest_step)
+            statistics[-MEANS:] = step * (np.array([error.mean(dtype=np.float64), 1.0]) - self.means)
+        metrics.add("exploration_bonus", float(reward.mean()) if reward.size else 0.0)
+        return {"seen": obs, "target": target, "weight": weight}
 
-    def _standardized(self, seen: Array, moments: Array) -> Array:
+    def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
+        """See `Exploration.auxiliary_loss`."""
+        if not data or not len(data["seen"]):
+            return {}
+        return {"distillation_loss": self.networks.learn(data["seen"], data["target"], data["weight"])}
+
+    def _standardized(self, obs: Array, statistics: Array) -> Array:
         if self.inputs is not None:
-            seen, moments[-self.size : -MEANS] = self.inputs.standardize(seen)
-        return seen
+            obs, statistics[-self.size : -MEANS] = self.inputs.standardize(obs)
+        return obs
 
-    def _rollout(self, novelty: Networks, r: Rollout, seen: Array) -> tuple[dict[str, Array], Array, Array]:
+    def _reward_rollout(self, r: Rollout, obs: Array) -> tuple[Array, Array, Array, Array]:
+        """Errors and rewards of the real transitions; targets and weights of the intrinsic value function."""
         T, B = r.valid.shape
-        error, value = (x.reshape(T + 1, B) for x in novelty.judge(seen))
-        there = r.valid & ~r.has_bootstrap  # else the next observation is not what the action led to
-        new = there if r.again is None else there & ~r.again
+        error, value = (x.reshape(T + 1, B) for x in self.networks.predict(obs))
+        real = r.valid & ~r.has_bootstrap  # else the next observation is of a new episode
+        new = real if r.again is None else real & ~r.again
         reward = np.where(new, self.reward(error[1:]), np.float32(0))
-        never = np.zeros(there.shape, bool)
-        advantage = gae(reward, value, never, never, ~never, np.zeros_like(reward), never, GAMMA, LAMBDA)
+        never = np.zeros(real.shape, bool)
+        advantage = gae(
+            reward,
+            value,
+            terminated=never,
+            truncated=never,
+            valid=~never,
+            bootstrap=np.zeros_like(reward),
+            has_bootstrap=never,
+            gamma=GAMMA,
+            lam=LAMBDA,
+        )
         if self.to_advantages:
             r.bonus = advantage
         else:
             r.reward += reward
         target, weight = np.zeros((T + 1, B), np.float32), np.zeros((T + 1, B), np.float32)
         target[:T], weight[:T] = advantage + value[:T], r.valid
-        rows = {"seen": seen, "target": target.ravel(), "weight": weight.ravel()}
-        return rows, error[1:][there], reward[there]
+        return error[1:][real], reward[real], target.ravel(), weight.ravel()
 
-    def _drawn(self, novelty: Networks, batch: Batch | Sequences, seen: Array) -> tuple[dict[str, Array], Array, Array]:
-        error, _ = novelty.judge(seen)
-        reward = self.reward(error)
-        batch.reward += reward.reshape(batch.reward.shape)
-        nothing = np.zeros(len(seen), np.float32)
-        return {"seen": seen, "target": nothing, "weight": nothing}, error, reward
+
+class _Selector(ActionSelector):
+    def __init__(self, sample: Sample, buckets: StateHash | None, envs: int, size: int) -> None:
+        super().__init__(sample)
+        self.buckets, self.size, self.marks_revisits = buckets, size, buckets is not None
+        self.visits = Visits(envs, 0 if buckets is None else buckets.size)
+
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+        if self.buckets is not None:
+            np.logical_not(self.visits.first(self.buckets.of_rollout(obs[1:]), rollout.starts[1:]), out=rollout.again)
+        return np.zeros(self.size)  # `before_update` fills it
+
+    def save(self) -> dict[str, Array]:
+        return self.visits.save() if self.marks_revisits else {}
+
+    def restore(self, arrays: dict[str, Array]) -> None:
+        self.visits.restore(arrays)

@@ -100,7 +100,7 @@ def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | No
         drawn = sample(choices, first[0], rng, first[2]), sample(numbers, rest[0], rng)
         return np.concatenate(drawn, -1, dtype=np.float32)
     noisy = params + rng.gumbel(size=params.shape)
-    return _choose(head, noisy, mask)
+    return greedy(head, noisy, mask)
 
 
 def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None) -> Array:
@@ -210,63 +210,11 @@ def mode(head: Head, params: Array, mask: Array | None = None) -> Array:
     if head.kind == "mixed":
         (choices, numbers), (first, rest) = head.halves, head.cut(params, mask=mask)
         return np.concatenate([mode(choices, first[0], first[2]), mode(numbers, rest[0])], -1, dtype=np.float32)
-    return _choose(head, params, mask)
+    return greedy(head, params, mask)
 
 
-class EpsilonGreedy:
-    """Chooses the action of the highest value, but for a share `epsilon` of the time any that is allowed."""
-
-    def __init__(self, head: Head, rows: int) -> None:
-        """For `rows` rows of single choices."""
-        self.head = head
-        self.epsilon = np.zeros(rows, np.float32)  # of each row; set before it is used
-
-    def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
-        """Actions `[B]` from values `[B, actions]`."""
-        best = _choose(self.head, params, mask)
-        scores = rng.random(params.shape)  # the largest of independent ones is at any place
-        if mask is not None:
-            scores[~mask] = -1.0
-        return np.where(rng.random(len(params)) < self.epsilon, scores.argmax(-1), best)
-
-
-class Optimistic(EpsilonGreedy):
-    """Takes an action for what it may be worth: its value and a share of what an ensemble disagrees by.
-
-    (Chen et al. 2017, arXiv 1706.01502, sec. 5.1.)
-    """
-
-    def __init__(self, head: Head, rows: int, share: float) -> None:
-        super().__init__(head, rows)
-        self.share = np.float32(share)
-        self.bonus, self.taken = 0.0, 0  # sum of what was added to the values of actions taken, and their number
-
-    def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
-        """Actions `[B]` from values `[B, actions]` and, beside them, what members add to each."""
-        n, rows = self.head.outputs, np.arange(len(params))
-        added = self.share * params[:, n:].reshape(len(params), n, -1).std(-1)
-        action = super().__call__(params[:, :n] + added, rng, mask)
-        self.bonus, self.taken = self.bonus + float(added[rows, action].sum()), self.taken + len(rows)
-        return action
-
-
-class PartlyRandom:
-    """Draws actions in [-1, 1]; for a share `epsilon` of the time evenly, whatever the policy says."""
-
-    def __init__(self, head: Head, rows: int) -> None:
-        self.head = head
-        self.epsilon = np.zeros(rows, np.float32)  # of each row; set before it is used
-
-    def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
-        """Actions `[B, components]` from parameters `[B, P]`."""
-        drawn = sample(self.head, params, rng)
-        if not self.epsilon.any():
-            return drawn
-        evenly = rng.uniform(-1, 1, drawn.shape).astype(np.float32)
-        return np.where((rng.random(len(drawn)) < self.epsilon)[:, None], evenly, drawn)
-
-
-def _choose(head: Head, scores: Array, mask: Array | None) -> Array:
+def greedy(head: Head, scores: Array, mask: Array | None) -> Array:
+    """The allowed discrete actions with the highest scores."""
     if mask is not None:
         scores = np.where(mask, scores, MASKED * 10)
     if head.kind == "categorical":

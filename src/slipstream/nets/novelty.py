@@ -39,7 +39,7 @@ class Novelty(nn.Module):
         # the torso learns to foretell alone: it would forget what is old for the sake of values
         return (self.guess(x) - wanted).square().mean(-1), self.value(x.detach()).squeeze(-1)
 
-    def judge(self, seen: Array) -> tuple[Array, Array]:
+    def predict(self, seen: Array) -> tuple[Array, Array]:
         """The same of arrays."""
         with torch.no_grad():
             error, value = self(torch.from_numpy(seen).to(self.fixed.weight.device))

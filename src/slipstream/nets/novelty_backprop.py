@@ -28,7 +28,7 @@ class NoveltyDerivative:
         wrong -= self.fixed.forward(self.fixed_torso.forward(x))
         return wrong, features
 
-    def judge(self, seen: Array) -> tuple[Array, Array]:
+    def predict(self, seen: Array) -> tuple[Array, Array]:
         """As `Novelty.judge`."""
         wrong, features = self._look(seen)
         return np.einsum("nk,nk->n", wrong, wrong) / np.float32(wrong.shape[1]), self.value.forward(features)[:, 0]

@@ -1,5 +1,4 @@
-"""Rule `server`: one process owns the weights (training/workers/parameter_server.py); workers send it gradients, compressed
-if asked.
+"""Rule `server`: a parameter server owns the weights, and workers send it gradients, optionally compressed.
 
 A worker goes on while one of its gradients is on the way, as in Downpour SGD (Dean et al. 2012), and waits at two. With
 a `quorum` it waits for each, as in K-async SGD (Dutta et al. 2018, arXiv 1803.01113), unless `pipeline` says more. With

@@ -28,6 +28,7 @@ from slipstream.store.parameters import Store
 
 Arrays = dict[str, NDArray[Any]]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
+VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
 WISH = ".save"  # a file whose being there asks for a checkpoint
 
 

@@ -1,4 +1,4 @@
-"""What a program wants to do while a run goes on: functions that the supervising process calls."""
+"""Callbacks: functions of the user's that the parent process calls during training."""
 
 from __future__ import annotations
 
@@ -7,24 +7,30 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from slipstream.config.checks import check_resumed, check_run
+from slipstream.config.files import run_from_dict
+from slipstream.config.values import Json, nested
 from slipstream.errors import ConfigError, nearest
 from slipstream.training.assembly.environment import indices
+from slipstream.training.session.context import Context, Service, UserCodeRaised
 
 if TYPE_CHECKING:
-    from slipstream.training.session.session import Session
     from slipstream.training.trained.policy import Policy
 
 EVENTS = ("on_update", "on_episode", "on_evaluation", "on_checkpoint")
+Callback = Callable[..., object]
 
 
 @dataclass(frozen=True)
 class Episode:
-    """One that has ended.
+    """An episode that has ended.
 
     Attributes:
-        total_reward: the sum of its rewards, as the environment gave them.
+        total_reward: its undiscounted return, in the environment's units.
+        length: its steps.
         steps: environment steps of the whole run when it ended.
-        success: whether the environment says that it succeeded; None if it does not say.
+        worker: the worker that played it.
+        success: what the environment's `info` reports; None if it reports nothing.
     """
 
     total_reward: float
@@ -35,119 +41,147 @@ class Episode:
 
 
 class Progress:
-    """A run as hooks see it: numbers of this moment, and what may be asked of the run."""
+    """A running training as callbacks see it: its current figures, and requests to it."""
 
-    def __init__(self, session: Session) -> None:
-        self.session = session
-        self.ending: str | None = None  # why the run is to end; it holds for the stretch after a change, too
+    def __init__(self, context: Context) -> None:
+        self.context = context
+        self.ending: str | None = None  # the reason given to `stop`; it outlasts a segment
 
     @property
     def directory(self) -> Path:
-        """The run's directory."""
-        return self.session.directory
+        """The run directory."""
+        return self.context.directory
 
     @property
     def steps(self) -> int:
         """Environment steps so far."""
-        return self.session.store.progress()[1]
+        return self.context.steps
 
     @property
     def updates(self) -> int:
-        """Updates applied to the weights so far: their version."""
-        return self.session.store.progress()[0]
+        """Updates applied so far: the version of the weights."""
+        return self.context.store.progress()[0]
 
     @property
     def seconds(self) -> float:
-        """Since training began."""
-        return self.session.seconds
+        """Training time so far."""
+        return self.context.seconds
 
     @property
     def episodes(self) -> int:
         """Episodes that have ended."""
-        return self.session.meter.episodes.count
+        return self.context.meter.episodes.count
 
     @property
     def mean_return(self) -> float:
         """Mean return of the last `target_window` episodes; NaN before the first has ended."""
-        return self.session.meter.episodes.mean
+        return self.context.meter.episodes.mean
 
     @property
-    def metrics(self) -> dict[str, Any]:
+    def metrics(self) -> Json:
         """The newest line of metrics.jsonl; empty before the first."""
-        return self.session.metrics
+        return self.context.metrics
 
     @property
-    def best(self) -> dict[str, Any] | None:
+    def best(self) -> Json | None:
         """The best evaluation so far; None before the first."""
-        return None if self.session.evaluator is None else self.session.evaluator.best
+        return self.context.best_evaluation
 
     def policy(self) -> Policy:
-        """The policy as it is now, to act with. Its first use in a process imports torch."""
+        """A copy of the current policy. Its first use in a process imports torch."""
         from slipstream.training.trained.policy import Policy
 
-        run, given = self.session.options, self.session.given
+        run, given = self.context.run, self.context.given
         given = replace(given, first_index=given.first_index + indices(run)["end"])  # the run's environments are open
-        return Policy(run, given, self.session.present_policy())
+        return Policy(run, given, self.context.current_policy())
 
-    def stop(self, why: str = "a hook asked for it") -> None:
-        """End the run as if it had reached its goal: with a checkpoint, and a result."""
+    def stop(self, why: str = "a callback asked for it") -> None:
+        """End the run normally, with a checkpoint and a result."""
         self.ending = self.ending or why
 
     def save(self) -> None:
         """Write a checkpoint soon."""
-        self.session.save_soon = True
+        self.context.save_soon = True
 
     def change(self, **settings: Any) -> None:
-        """Go on with other options, such as `algo={"learning_rate": 1e-4}`: from a checkpoint, with new workers.
+        """Continue with other options, such as `algo={"learning_rate": 1e-4}`, from a checkpoint and with new workers.
 
-        That takes about as long as the start of a run. It is recorded, so that the run can be replayed.
-
-        Raises:
-            ConfigError: an option that there is not, or that a run cannot change.
-        """
-        self.session.change(settings)
-
-
-class Hooks:
-    """The functions to call at each event."""
-
-    def __init__(self, objects: Any = None, **functions: Callable[..., Any] | None) -> None:
-        """`objects`: one or several with methods named as in EVENTS; `functions`: single ones, by the same names.
+        This takes about as long as the start of a run. It is recorded, so deterministic replay still works.
 
         Raises:
-            ConfigError: what was given would never be called.
+            ConfigError: an unknown option, or one that a run cannot change.
         """
-        self.of: dict[str, list[Callable[..., Any]]] = {name: [] for name in EVENTS}
-        for thing in objects if isinstance(objects, Iterable) else [objects] if objects is not None else []:
-            found = [name for name in EVENTS if callable(getattr(thing, name, None))]
-            if not found:
-                own = [n for n in dir(thing) if not n.startswith("_")]
-                near = [n for n in own if nearest(n, EVENTS, 1, 0.7)]
+        context = self.context
+        changes = {**(context.next_options or {}), **nested(settings)}
+        check_resumed(context.run, check_run(run_from_dict(changes, context.run)))
+        context.next_options, context.stop_reason = changes, "to continue with other options"
+
+
+class Callbacks(Service):
+    """The functions of each event. One object serves all segments of a call."""
+
+    def __init__(self, *objects: object, **functions: Callback | None) -> None:
+        """`objects`: each has methods named as in EVENTS, or is a list of such, or None. `functions`: by event.
+
+        Raises:
+            ConfigError: something would never be called.
+        """
+        self.of: dict[str, list[Callback]] = {name: [] for name in EVENTS}
+        self.version = 0  # that `on_update` has seen
+        lists = (each if isinstance(each, Iterable) else [each] for each in objects if each is not None)
+        for thing in (thing for each in lists for thing in each):
+            methods = {name: method for name in EVENTS if callable(method := getattr(thing, name, None))}
+            if not methods:
+                near = [n for n in dir(thing) if not n.startswith("_") and nearest(n, EVENTS, 1, 0.7)]
                 hint = f"; is {near[0]!r} meant to be {nearest(near[0], EVENTS, 1)[0]!r}?" if near else ""
-                raise ConfigError(f"hooks: {thing!r} has none of the methods {', '.join(EVENTS)}{hint}")
-            for name in found:
-                self.of[name].append(getattr(thing, name))
+                raise ConfigError(f"callbacks: {thing!r} has none of the methods {', '.join(EVENTS)}{hint}")
+            for name, method in methods.items():
+                self.of[name].append(method)
         for name, function in functions.items():
             if function is not None and not callable(function):
-                raise ConfigError(f"{name}: {function!r} is no function")
+                raise ConfigError(f"{name}: {function!r} is not callable")
             if function is not None:
                 self.of[name].append(function)
 
-    def __getitem__(self, name: str) -> list[Callable[..., Any]]:
-        return self.of[name]
+    def bind(self, context: Context) -> None:
+        """Serve a new segment; `progress` stays the same object."""
+        if "progress" in vars(self):
+            self.progress.context = context
+        else:
+            self.progress: Progress = Progress(context)
 
-    def call(self, event: str, progress: Progress, *what: Any) -> None:
-        """Call the functions of an event.
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        self.context = context
+        context.meter.episodes.told = bool(self.of["on_episode"])
 
-        Raises:
-            HookRaised: by what one of them raised.
-        """
+    def poll(self) -> None:
+        """Call `on_update` and `on_episode` for what has happened since the last call."""
+        context = self.context
+        if self.of["on_update"] and (version := context.store.progress()[0]) > self.version:
+            self.version = version
+            self._call("on_update")
+        for episode in context.meter.episodes.ended:
+            self._call("on_episode", Episode(*episode))
+        context.meter.episodes.ended.clear()
+        if context.ended is None:
+            context.stop_reason = self.progress.ending or context.stop_reason
+
+    def finish(self, final: bool) -> None:
+        """See `Service.finish`."""
+        self.poll()
+
+    def on_checkpoint(self, path: Path) -> None:
+        """See `Service.on_checkpoint`."""
+        self._call("on_checkpoint", path)
+
+    def on_evaluation(self, result: Json) -> None:
+        """See `Service.on_evaluation`."""
+        self._call("on_evaluation", result)
+
+    def _call(self, event: str, *arguments: object) -> None:
         for function in self.of[event]:
             try:
-                function(progress, *what)
+                function(self.progress, *arguments)
             except BaseException as e:
-                raise HookRaised from e
-
-
-class HookRaised(Exception):
-    """A hook has raised its cause, which ends the run."""
+                raise UserCodeRaised from e

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Any, cast
 
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
-from slipstream.training.callbacks import Hooks, Progress
-from slipstream.training.session.session import Result, Session
-from slipstream.training.train import Hook, begin, finish
+from slipstream.training.callbacks import Callback, Callbacks, Progress
+from slipstream.training.segments import Segments
+from slipstream.training.session.result import Result
+from slipstream.training.train import Pending, begin, finish
 
 if TYPE_CHECKING:
     from slipstream.training.trained.policy import Policy
@@ -30,11 +31,12 @@ def start(
     torso: Callable[..., Any] | None = None,
     show: str = "auto",
     options: Run | None = None,
+    callbacks: Any = None,
     hooks: Any = None,
-    on_update: Hook | None = None,
-    on_episode: Hook | None = None,
-    on_evaluation: Hook | None = None,
-    on_checkpoint: Hook | None = None,
+    on_update: Callback | None = None,
+    on_episode: Callback | None = None,
+    on_evaluation: Callback | None = None,
+    on_checkpoint: Callback | None = None,
     **settings: Any,
 ) -> LiveRun:
     """Train a policy in the background; the arguments are those of `train`.
@@ -44,13 +46,20 @@ def start(
     Raises:
         ConfigError: the request makes no sense; nothing was started.
     """
-    called = Hooks(
-        hooks, on_update=on_update, on_episode=on_episode, on_evaluation=on_evaluation, on_checkpoint=on_checkpoint
+    called = Callbacks(
+        callbacks,
+        hooks,
+        on_update=on_update,
+        on_episode=on_episode,
+        on_evaluation=on_evaluation,
+        on_checkpoint=on_checkpoint,
     )
-    session = begin(env, run, torso, show, options, None, called, settings, preset)
-    if not isinstance(session, Session):
+    pending = begin(
+        env, run, torso, settings, show=show, options=options, launcher=None, callbacks=called, preset=preset
+    )
+    if not isinstance(pending.work, Segments):
         raise ConfigError("population: a run in the background is one; use ss.train")
-    return LiveRun(session)
+    return LiveRun(pending, called.progress)
 
 
 class Background(threading.Thread):
@@ -73,18 +82,18 @@ _idle: list[Background] = []
 class LiveRun:
     """A run in the background: look at it, stop it, wait for it."""
 
-    def __init__(self, session: Session) -> None:
-        self.directory: Path = session.directory
-        self._progress: Progress = session.progress
+    def __init__(self, pending: Pending, progress: Progress) -> None:
+        self.directory: Path = progress.directory
+        self._progress = progress
         self._result: Result | None = None
         self._error: BaseException | None = None
         self._over = threading.Event()
         atexit.register(self._end)
-        (_idle.pop() if _idle else Background()).jobs.put(lambda: self._live(session))
+        (_idle.pop() if _idle else Background()).jobs.put(lambda: self._live(pending))
 
-    def _live(self, session: Session) -> None:
+    def _live(self, pending: Pending) -> None:
         try:
-            self._result = finish(session)
+            self._result = finish(pending)
         except BaseException as e:
             self._error = e
             print(f"slipstream: {self.directory} ended: {e}", file=sys.stderr)

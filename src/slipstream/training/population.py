@@ -34,10 +34,10 @@ from slipstream.store import checkpoint
 from slipstream.store.run_lock import claim, note_sigterm_handler
 from slipstream.training.assembly.environment import indices
 from slipstream.training.assembly.user_objects import write_given
-from slipstream.training.callbacks import Hooks, Progress
-from slipstream.training.session.session import Result, Session
+from slipstream.training.callbacks import Callbacks, Progress
+from slipstream.training.segments import Segments
+from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.stop_signals import stop_signals
-from slipstream.training.train import finish, go_on
 from slipstream.watch import terminal
 from slipstream.watch.warnings import Warnings
 
@@ -58,8 +58,10 @@ def interval(run: Run) -> int:
 class Population:
     """Its members by turns, as many at a time as there are cores for."""
 
-    def __init__(self, run: Run, given: Given, directory: Path, show: str, hooks: Hooks, resumed: bool = False) -> None:
-        self.base, self.given, self.directory, self.hooks = run, given, directory, hooks
+    def __init__(
+        self, run: Run, given: Given, directory: Path, show: str, callbacks: Callbacks, resumed: bool = False
+    ) -> None:
+        self.base, self.given, self.directory, self.callbacks = run, given, directory, callbacks
         title = f"{run.env}  a population of {run.population}"
         place = terminal.notebook() if show == "auto" else None
         self.view = terminal.view("plain" if show == "auto" else show, title, run.total_steps, place)
@@ -68,7 +70,6 @@ class Population:
         self.warned: set[str] = set()
         self.over = threading.Event()
         self.results: dict[int, Result] = {}
-        self.changed = None  # nobody changes options of all members
         self.solved = False  # a target reached in an earlier stretch does not stop this one
         self.begun = time.perf_counter()
         if resumed:
@@ -161,29 +162,30 @@ class Population:
                 run.stop("another member's turn")
 
         returns: list[float] = []
-        hooks = Hooks(on_update=on_update, on_episode=lambda _, episode: returns.append(episode.total_reward))
-        for event, functions in self.hooks.of.items():
-            hooks.of[event] += functions
+        callbacks = Callbacks(on_update=on_update, on_episode=lambda _, episode: returns.append(episode.total_reward))
+        for event, functions in self.callbacks.of.items():
+            callbacks.of[event] += functions
         first = life["member"] * indices(self.options(life))["end"]  # members train at the same time
         given = dataclasses.replace(self.given, first_index=first)
         if checkpoint.found(place):
             if checkpoint.newest(place).state["steps"] >= bound:  # done before the population was interrupted
                 self.results[life["member"]], life["new"] = _left(place, self.given)
                 return
-            session = go_on(place, given, {"total_steps": self.base.total_steps}, "none", None, hooks)
+            segments = Segments("none", None, callbacks).resume(place, given, {"total_steps": self.base.total_steps})
+            context = segments.session.context
             new = not (place / "metrics.jsonl").exists()
-            if new and session.loaded is not None:  # with its parent's episodes and chances it would play as that does
-                kept = session.loaded.workers.items()
-                session.loaded.workers = {i: f for i, f in kept if i >= session.options.worker_count}
+            if new and context.loaded is not None:  # with its parent's episodes and generators it would act alike
+                kept = context.loaded.workers.items()
+                context.loaded.workers = {i: f for i, f in kept if i >= context.run.worker_count}
         else:
             shutil.rmtree(place, ignore_errors=True)  # cut off before its first checkpoint
             place.mkdir(parents=True)
             save_config(self.options(life), place / "config.yaml")
             write_given(place, self.given, self.base)
-            session = Session(self.options(life), given, place, "none", None, hooks)
+            segments = Segments("none", None, callbacks).start(self.options(life), given, place)
         warnings = Warnings(place / "log.jsonl", self.warned)
         try:
-            result = finish(session)
+            result = segments.run()
         except RunFailed as e:  # with options that are too bad to go on with
             self.view.say(f"member {life['member']} failed: {str(e).splitlines()[0]}")
             life["new"] = [life["steps"], None]
@@ -278,11 +280,7 @@ class Population:
 def _left(place: Path, given: Given) -> tuple[Result, list[Any]]:
     """What came of a slice that is over: its result, its steps and score."""
     s = json.loads((place / "summary.json").read_text(encoding="utf-8"))
-    mean = math.nan if s["mean_return"] is None else s["mean_return"]
-    result = Result(
-        place, s["steps"], s["updates"], s["episodes"], mean, s["solved_at"], s["seconds"], s["steps_per_second"], None,
-        s, given,
-    )  # fmt: skip
+    result = from_summary(s | {"run": str(place)}, given)
     file = place / SLICE
     found = json.loads(file.read_text(encoding="utf-8")) if file.exists() else [0, None]
     return result, found if found[0] == s["steps"] else [s["steps"], s["mean_return"]]  # if killed before that

@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, NamedTuple
 
 from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed, check_run
-from slipstream.config.files import differences, load_config, run_from_dict, save_config
-from slipstream.config.run import Given, Run
-from slipstream.config.values import KWARGS, nested
+from slipstream.config.files import load_config, save_config
+from slipstream.config.run import Run
+from slipstream.config.values import KWARGS
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import given_again, separated, with_arguments, write_given
-from slipstream.training.callbacks import Hooks
+from slipstream.training.assembly.user_objects import given_again, write_given
+from slipstream.training.callbacks import Callback, Callbacks
+from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
+from slipstream.training.segments import Segments, changed, on_cluster, with_best_workers
 from slipstream.training.session.configure import chosen, configure, request_of
+from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
-from slipstream.training.session.session import Result, Session
 from slipstream.watch import notify as notifying
-
-if TYPE_CHECKING:
-    from slipstream.training.population import Population
-
-Hook = Callable[..., object]
 
 
 def train(
@@ -41,11 +36,12 @@ def train(
     options: Run | None = None,
     launcher: Launcher | None = None,
     notify: str = "",
+    callbacks: Any = None,
     hooks: Any = None,
-    on_update: Hook | None = None,
-    on_episode: Hook | None = None,
-    on_evaluation: Hook | None = None,
-    on_checkpoint: Hook | None = None,
+    on_update: Callback | None = None,
+    on_episode: Callback | None = None,
+    on_evaluation: Callback | None = None,
+    on_checkpoint: Callback | None = None,
     **settings: Any,
 ) -> Result:
     """Train a policy.
@@ -60,7 +56,8 @@ def train(
         options: a whole configuration; without it the preset or the derived configuration is the base.
         launcher: a launcher that is already importing (the command line starts one early).
         notify: a web address or a command that gets the run's figures as JSON when it ends, however it does.
-        hooks: one or several objects with methods `on_update`, `on_episode`, `on_evaluation` or `on_checkpoint`.
+        callbacks: one or several objects with methods `on_update`, `on_episode`, `on_evaluation` or `on_checkpoint`.
+        hooks: another name for `callbacks`.
         on_update, on_episode, on_evaluation, on_checkpoint: functions that this process calls with the `Progress` of
             the run, and with what has happened: an `Episode`, the figures of an evaluation, a checkpoint's path.
         **settings: fields of `Run` laid over the base; nested ones as dictionaries or dotted names, as in
@@ -72,70 +69,80 @@ def train(
         Interrupted: Ctrl-C or SIGTERM; the run was checkpointed.
         Exception: what a hook has raised; the run was checkpointed.
     """
-    called = Hooks(
-        hooks, on_update=on_update, on_episode=on_episode, on_evaluation=on_evaluation, on_checkpoint=on_checkpoint
+    called = Callbacks(
+        callbacks,
+        hooks,
+        on_update=on_update,
+        on_episode=on_episode,
+        on_evaluation=on_evaluation,
+        on_checkpoint=on_checkpoint,
     )
-    return finish(begin(env, run, torso, show, options, launcher, called, settings, preset), notify)
+    return finish(
+        begin(
+            env, run, torso, settings, show=show, options=options, launcher=launcher, callbacks=called, preset=preset
+        ),
+        notify,
+    )
 
 
-def finish(session: Session | Population, whom: str = "") -> Result:
-    """Carry out a session, and those that go on from it where a hook has changed options; then tell `whom`."""
-    place = str(session.directory)
+class Pending(NamedTuple):
+    """A run that is ready to start; `made_directory` is None unless the run is new."""
+
+    work: Segments | Population
+    made_directory: bool | None = None
+
+
+def finish(pending: Pending, notify: str = "") -> Result:
+    """Train to the end, then send the notification. A new run that fails before its first step is removed."""
+    work, place = pending.work, str(pending.work.directory)
     try:
-        result = _through(session)
+        result = work.run()
     except BaseException as e:
-        if isinstance(session, Session) and session.new is not None and not session.has_stepped:
-            discard(session.directory, session.new)
-        if whom:
-            notifying.notify(whom, f"{place} ended: {e or type(e).__name__}", {"run": place, "error": str(e)})
+        unused = isinstance(work, Segments) and work.session.configuration is not None and not work.session.has_stepped
+        if unused and pending.made_directory is not None:
+            discard(work.directory, pending.made_directory)
+        if notify:
+            notifying.notify(notify, f"{place} ended: {e or type(e).__name__}", {"run": place, "error": str(e)})
         raise
-    if whom:
+    if notify:
         mean = f", mean return {result.mean_return:.1f}" if result.episodes else ""
-        notifying.notify(whom, f"{place} has ended after {result.steps:,} steps{mean}", result.summary)
+        notifying.notify(notify, f"{place} has ended after {result.steps:,} steps{mean}", result.summary)
     return result
 
 
-def _through(session: Session | Population) -> Result:
-    while True:
-        result = session.run()
-        if session.changed is None or session.progress.ending:
-            return result
-        before, changes = session, session.changed
-        session = go_on(before.directory, before.given, changes, before.show_mode, None, before.hooks)
-        session.earlier, session.first, session.notebook = before.seconds, before.first, before.notebook
-        session.told, session.before = before.told, before
-        before.before = None
-        before.progress.session, session.progress = session, before.progress
-
-
 def begin(
-    env: Any, run: str | os.PathLike[str] | None, torso: Callable[..., Any] | None, show: str, options: Run | None,
-    launcher: Launcher | None, hooks: Hooks, settings: dict[str, Any], preset: bool = True,
-) -> Session | Population:  # fmt: skip
+    env: Any,
+    run: str | os.PathLike[str] | None,
+    torso: Callable[..., Any] | None,
+    settings: dict[str, Any],
+    *,
+    show: str,
+    options: Run | None,
+    launcher: Launcher | None,
+    callbacks: Callbacks,
+    preset: bool = True,
+) -> Pending:
     """The session of a new run, as `train` is asked for it; nothing is trained yet."""
     name, given = request_of(env, torso, settings, options)
     made = configure(name, given, settings, preset=preset, base=options, launcher=launcher)
-    ready = check_run(_spread(made.run))
+    ready = check_run(on_cluster(made.run))
     if ready.workers == "auto":
-        ready = _auto(ready, given)
+        ready = with_best_workers(ready, given)
     new = not (run and Path(run).exists())
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
     write_given(directory, given, ready)
     if ready.population > 1:
-        from slipstream.training.population import Population
-
-        return Population(ready, given, directory, show, hooks)
-    session = Session(ready, given, directory, show, reclaim(launcher), hooks)
-    session.new, session.configuration = new, made
-    return session
+        return Pending(Population(ready, given, directory, show, callbacks))
+    return Pending(Segments(show, reclaim(launcher), callbacks).start(ready, given, directory, made), new)
 
 
 def resume(
     run: str | os.PathLike[str], *, env: Any = None,
     torso: Callable[..., Any] | None = None, show: str = "auto", launcher: Launcher | None = None, notify: str = "",
-    hooks: Any = None, on_update: Hook | None = None, on_episode: Hook | None = None, on_evaluation: Hook | None = None,
-    on_checkpoint: Hook | None = None, **settings: Any,
+    callbacks: Any = None, hooks: Any = None, on_update: Callback | None = None,
+    on_episode: Callback | None = None, on_evaluation: Callback | None = None,
+    on_checkpoint: Callback | None = None, **settings: Any,
 ) -> Result:  # fmt: skip
     """Go on with a run from its newest whole checkpoint, with its own configuration.
 
@@ -149,8 +156,13 @@ def resume(
         ConfigError: no checkpoint, or settings that do not fit it.
     """
     directory = Path(run)
-    called = Hooks(
-        hooks, on_update=on_update, on_episode=on_episode, on_evaluation=on_evaluation, on_checkpoint=on_checkpoint
+    called = Callbacks(
+        callbacks,
+        hooks,
+        on_update=on_update,
+        on_episode=on_episode,
+        on_evaluation=on_evaluation,
+        on_checkpoint=on_checkpoint,
     )
     if not (directory / "population.json").exists():
         checkpoint.newest(directory)  # else there is nothing to go on from, whatever the options
@@ -170,71 +182,11 @@ def resume(
     if algorithm := chosen(settings):
         settings["algorithm"] = algorithm
     if old.population > 1:
-        from slipstream.training.population import Population
-
-        new = _changed(old, settings, given, directory)
+        new = changed(old, settings, given, directory)
         check_resumed(old, new)
         if new.population != old.population:
             raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
         save_config(new, directory / "config.yaml")
         write_given(directory, given, new)
-        return finish(Population(new, given, directory, show, called, resumed=True), notify)
-    return finish(go_on(directory, given, settings, show, launcher, called), notify)
-
-
-def _changed(old: Run, settings: dict[str, Any], given: Given, directory: Path) -> Run:
-    """A run's options with `settings` over them, checked."""
-    new = with_arguments(separated(run_from_dict(nested(settings), old), given), given, directory)
-    if isinstance(given.env, instances.Instance) and differences(
-        old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
-    ):
-        given.env(**new.env_kwargs)
-    return check_run(_spread(new))
-
-
-def go_on(
-    directory: Path, given: Given, settings: dict[str, Any], show: str, launcher: Launcher | None, hooks: Hooks
-) -> Session:
-    """The session that goes on from a run's newest checkpoint, with other options where `settings` has them."""
-    loaded = checkpoint.newest(directory)
-    old = load_config(directory / "config.yaml")
-    new = _changed(old, settings, given, directory)
-    if new.workers == "auto":
-        new = _auto(new, given)
-    check_resumed(old, new)
-    if loaded.state["steps"] >= new.total_steps:
-        raise ConfigError(
-            f"total_steps: the run has {loaded.state['steps']:,} of its {new.total_steps:,} steps; "
-            "give a larger --total-steps to go on"
-        )
-    session = Session(new, given, directory, show, launcher, hooks)
-    session.loaded, session.first = loaded, loaded.state["steps"]
-    session.changes = differences(old, new)
-    return session
-
-
-def _spread(run: Run) -> Run:
-    """With a cluster: join it, and take as many workers as it has cores where none are asked for."""
-    if not run.cluster:
-        return run
-    from slipstream.training.cluster.connection import connect, gpus_of_workers
-
-    check_run(run)  # before anybody waits for a network
-    cores = connect(run.cluster, gpus_of_workers(run))
-    return run if run.workers else dataclasses.replace(run, workers=cores)
-
-
-def _auto(run: Run, given: Given) -> Run:
-    """The run with as many workers as are fastest here; each count is tried for a moment."""
-    from slipstream.training.session.worker_count import best_workers
-
-    def measure(workers: int, seconds: float) -> float:
-        with tempfile.TemporaryDirectory() as place:
-            trial = dataclasses.replace(
-                run, workers=workers, target_return=None, total_steps=10**12, record=False,
-                limits=dataclasses.replace(run.limits, max_seconds=seconds),
-                watch=dataclasses.replace(run.watch, tensorboard=False, wandb="", mlflow=""),
-            )  # fmt: skip
-            return Session(trial, given, Path(place), "none", None).run().steps_per_second
-
-    return dataclasses.replace(run, workers=best_workers(measure))
+        return finish(Pending(Population(new, given, directory, show, called, resumed=True)), notify)
+    return finish(Pending(Segments(show, launcher, called).resume(directory, given, settings)), notify)

@@ -205,6 +205,9 @@ class Notebook(Plain):
         self.handle.update({"text/plain": text}, raw=True)
 
 
+View = Plain | Live | Silent
+
+
 def notebook() -> Any:
     """A place under the notebook's cell that runs now, or None anywhere else."""
     if "ipykernel" not in sys.modules:
@@ -218,7 +221,7 @@ def notebook() -> Any:
     return display({"text/plain": ""}, raw=True, display_id=True)  # type: ignore[no-untyped-call]
 
 
-def view(mode: str, title: str, total_steps: int, handle: Any = None) -> Plain | Live | Silent:
+def view(mode: str, title: str, total_steps: int, handle: Any = None) -> View:
     """The view for `mode`: `auto`, `plain` or `none`. Standard output is left to results; `handle`: of a notebook."""
     if handle is not None:
         return Notebook(handle, title, total_steps)

@@ -19,7 +19,7 @@ from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, p
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.store.checkpoint import is_policy
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy, load
 
 Array = NDArray[Any]
@@ -104,7 +104,7 @@ def preferences(policy: Policy, game: Game, position: Position) -> tuple[str, di
     rows, mask = _shown(policy, _own(policy, game, str(policy.checkpoint)), game, [position])
     outputs = _outputs(policy, rows)[0]
     legal = np.flatnonzero(mask[0])
-    if factory.by_value(policy.run):
+    if by_value(policy.run):
         return "value", {int(a): float(outputs[a]) for a in legal}
     weights = np.exp(outputs[legal] - outputs[legal].max())
     return "probability", {int(a): float(w) for a, w in zip(legal, weights / weights.sum(), strict=True)}
@@ -114,7 +114,7 @@ def worth(policy: Policy, rows: Array, mask: Array) -> Array:
     """What who is to move gets in the end, `[N]`, as the policy sees it: its best value, or its critic's."""
     seen, state, starts = _asked(policy, rows)
     scale = np.float32(policy.run.reward_scale * policy.normalizer.reward_scale)
-    if not factory.by_value(policy.run):
+    if not by_value(policy.run):
         return np.asarray(policy.value(seen, state, starts)[0] / scale)
     params, _ = policy.forward(seen, state, starts)
     dueling = policy.run.dueling

@@ -22,11 +22,11 @@ from typing import Any
 import numpy as np
 import psutil
 
-from slipstream import __version__
 from slipstream.commands.compare.statistics import MOVED, PHASES, Measured
 from slipstream.config.machine import usable_cores
 from slipstream.training.processes.launcher import die_with_parent
 from slipstream.training.processes.standby import VARIABLE
+from slipstream.version import __version__
 from slipstream.watch.usage import pss_mib
 
 SAMPLE_EVERY = 0.5  # seconds between looks at the processes of a run

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import tyro
 
-from slipstream import __version__
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.config.machine import one_thread
 from slipstream.errors import ConfigError, RunFailed, unknown
+from slipstream.version import __version__
 
 if TYPE_CHECKING:
     from slipstream.commands.export.standalone import Standalone

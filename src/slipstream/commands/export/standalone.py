@@ -19,7 +19,7 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy
 
 Array = NDArray[Any]
@@ -125,7 +125,7 @@ class Standalone(nn.Module):
         if self.encoder.parts is not None:  # see `encode`
             self.network.shape = (width(self.space),)
         self.masks, self.memory = masks, self.network.state_size > 0
-        self.by_value = factory.by_value(policy.run)
+        self.by_value = by_value(policy.run)
         self.dueling = self.by_value and policy.run.dueling
         self.inputs = observed(self.space)
         self.shifted = [pair is not None for pair in affines(self.encoder)]

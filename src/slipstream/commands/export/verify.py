@@ -17,7 +17,7 @@ from slipstream.envs.core.spaces import decoded, nested
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy, opened
 
 Array = NDArray[Any]
@@ -75,11 +75,11 @@ def original(policy: Policy, e: Experience) -> list[list[Array]]:
         v, _ = value(seen, state, starts)
         params, state = act(seen, state, starts)
         action = env.decoder.decode(distributions.mode(env.head, params, mask))
-        if factory.by_value(policy.run) and policy.run.dueling:
+        if by_value(policy.run) and policy.run.dueling:
             params = v[:, None] + params - params.mean(-1, keepdims=True)
         if mask is not None:
             params = np.where(mask, params, distributions.MASKED)
-        made.append([params, params.max(-1) if factory.by_value(policy.run) else v, action, state])
+        made.append([params, params.max(-1) if by_value(policy.run) else v, action, state])
     return made
 
 

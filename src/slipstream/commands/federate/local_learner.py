@@ -18,11 +18,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.checks import check_run
+from slipstream.config.machine import single_threaded
 from slipstream.config.run import Given, Run
 from slipstream.errors import ConfigError
 from slipstream.store.layout import Header
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.trained.evaluation import Policy, measure
 from slipstream.training.workers.worker import Worker
@@ -105,7 +107,7 @@ def learn(
         turn: number of this round, from 0.
         proximal: how strongly the weights are drawn back to everybody's (FedProx's mu).
     """
-    factory.single_threaded()
+    single_threaded()
     returns: list[float] = []
     with opened(run, given) as (store, _, parts), tempfile.TemporaryDirectory(prefix="slipstream-") as room:
         begin(store, arrays, parts["moment_sizes"], {Header.STEPS: turn * steps})
@@ -115,7 +117,7 @@ def learn(
                 slot.optimizer[name][:] = value
         context = WorkerContext(run, given, device, turn, store.row, _quiet, Path(room))
         with closing(Worker(context)) as worker:
-            rule = factory.rule(run, store, worker.actor.env)
+            rule = make_rule(run, store, worker.actor.env)
             snapshot = worker.policy.snapshot
             while rule.pull(snapshot) >= 0 and (snapshot.steps < (turn + 1) * steps or worker.gradients.left):
                 done = worker.compute()

@@ -36,8 +36,10 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Slot, checksum
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Kind, piecewise, plain, source_of
-from slipstream.training.assembly import factory, store_contents
+from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import description_of
+from slipstream.training.assembly.normalization import moment_sizes, relabels
+from slipstream.training.assembly.updates import make_optimizer
 from slipstream.training.assembly.user_objects import given_again, remembered, with_arguments
 from slipstream.training.workers.lifecycle import state_of
 
@@ -289,7 +291,7 @@ class _Replayer:
         run = self._enter(part)
         layout, weights, described = store_contents.layout(run, self.given, self.directory)
         self.given = replace(self.given, description=description.stored(described))
-        if run.exclusive and run.has_learner and factory.relabels(run) and described["environment"]["relabels"]:
+        if run.exclusive and run.has_learner and relabels(run) and described["environment"]["relabels"]:
             self.given = replace(self.given, reward_model=store_contents.reward_model(run, self.given))
         self.segment = Segment.create(layout.regions()[1], [str(self.scratch)], nameless=False)
         initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
@@ -331,7 +333,7 @@ class _Replayer:
         algorithm = find_algorithm(run.algorithm)
         self.learner = run.has_learner
         self.rate = lambda steps: algorithm.learning_rate(run.algo, steps, run.total_steps)
-        self.stepper = factory.stepper(run, self.store, description_of(run, self.given))
+        self.stepper = make_optimizer(run, self.store, moment_sizes(run, description_of(run, self.given)))
         self.workers = Workers(run, self.given, self.stores, self.scratch, self.directory / "pool", states)
 
     def _next_part(self, index: int) -> None:

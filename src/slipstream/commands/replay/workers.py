@@ -25,7 +25,7 @@ from slipstream.store import checkpoint
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import ROW
 from slipstream.store.parameters import Store
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.pipeline import make_sink
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
 from slipstream.training.workers.gradients import Gradients
@@ -134,7 +134,7 @@ class Workers:
         actor = self.worker(*key)
         if s.worker not in self.outboxes:
             self.outboxes[s.worker] = [
-                factory.outbox(self.run, store, actor.env, actor.policy.network, s.worker) for store in self.stores
+                make_sink(self.run, store, actor.env, actor.policy.network, s.worker) for store in self.stores
             ]
         outbox, waiting = self.outboxes[s.worker][0], self.waiting[s.worker]
         if not waiting:

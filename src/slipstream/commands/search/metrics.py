@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from slipstream.errors import ConfigError, unknown
-from slipstream.training.session.session import Result
+from slipstream.training.session.result import Result
 
 LATE = 2.0  # a run that does not reach the score counts as so many times its length, and more the farther it is from it
 

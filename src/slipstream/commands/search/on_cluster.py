@@ -12,7 +12,7 @@ from slipstream.config.run import Given, Run
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.training.callbacks import Progress
 from slipstream.training.cluster import connection
-from slipstream.training.session.session import Result
+from slipstream.training.session.result import Result
 from slipstream.training.train import train
 
 EVERY = 0.5  # seconds between two words about a trial

@@ -23,7 +23,7 @@ from slipstream.config.search_ranges import Choice, Range
 from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.training.callbacks import Progress
-from slipstream.training.session.session import Result
+from slipstream.training.session.result import Result
 from slipstream.training.train import train
 from slipstream.watch.warnings import Warnings
 

@@ -14,8 +14,7 @@ from typing import Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.envs import factories
-from slipstream.envs.core import infos, snapshot
+from slipstream.envs.core import infos, open_envs, snapshot
 from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Step
@@ -51,7 +50,7 @@ def close(env: Any) -> None:
     """Release what one environment holds; never raises."""
     try:
         with ALONE:
-            if factories.release(getattr(env, "wrapped", env)):
+            if open_envs.release(getattr(env, "wrapped", env)):
                 env.close()
     except Exception as e:
         warnings.warn(f"closing the environment: {e}", stacklevel=1)
@@ -61,7 +60,7 @@ def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
     """The environments of a batch; if one cannot be made, those before it are closed."""
     made: list[Any] = []
     try:
-        made.extend(factories.for_row(build, row) for row in range(copies))
+        made.extend(open_envs.for_row(build, row) for row in range(copies))
     except BaseException:
         for env in made:
             close(env)
@@ -101,7 +100,7 @@ def mend(rows: Kept, b: int, error: Exception) -> None:
     close(rows.envs[b])
     rows.failures.append(f"{where}, copy made anew: {trace}")
     try:
-        rows.envs[b] = factories.for_row(rows.build, b)
+        rows.envs[b] = open_envs.for_row(rows.build, b)
         rows._begin(b)
     except Exception as e:
         mend(rows, b, e)

@@ -9,6 +9,7 @@ import os
 import pickle
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -32,7 +33,7 @@ class Elsewhere(Agents):
     def __init__(self, *made_of: Any) -> None:
         """`made_of`: the arguments of `traffic.make`."""
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "slipstream.envs.traffic.elsewhere"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            [sys.executable, "-m", "slipstream.envs.traffic"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(p for p in sys.path if p)},
         )  # fmt: skip
         self.envs = [self]
@@ -95,10 +96,8 @@ class Elsewhere(Agents):
             self.close()
 
 
-def serve() -> None:
+def serve(make: Callable[..., Agents]) -> None:
     """Answer the questions of standard input until it ends. SUMO's own messages go to standard error."""
-    from slipstream.envs import traffic
-
     answers, questions = os.fdopen(os.dup(1), "wb"), sys.stdin.buffer
     os.dup2(2, 1)
     rows: Any = None
@@ -110,7 +109,7 @@ def serve() -> None:
         result, error = None, None
         try:
             if name == "make":
-                rows = traffic.make(*arguments)
+                rows = make(*arguments)
             elif name == "render":
                 result = rows.simulation.render()
             else:
@@ -120,7 +119,3 @@ def serve() -> None:
         state = {} if rows is None else {key: getattr(rows, key) for key in (FORM if name == "make" else LIVE)}
         pickle.dump((result, error, state), answers)
         answers.flush()
-
-
-if __name__ == "__main__":
-    serve()

@@ -18,11 +18,10 @@ from slipstream.config.run import Run
 from slipstream.config.seeding import Role
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import MOMENTS, STEPS, ReplayBuffer
-from slipstream.experience.replay_buffer.demonstrations import Demonstrations
 from slipstream.experience.replay_buffer.flags import BEGINS, VALID
-from slipstream.experience.replay_buffer.hindsight import AGAIN, Hindsight
 from slipstream.experience.replay_buffer.sequences import gather
-from slipstream.exploration.counts import Counts
+from slipstream.experience.replay_buffer.transforms import Selection, Transform
+from slipstream.exploration.interface import Exploration
 from slipstream.rollout import Array, Batch, Drawn, Rollout, Source
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word, as_memoryview
@@ -110,11 +109,10 @@ class ReplayBatches:
 
     def __init__(
         self, run: Run, store: Store, memory: ReplayBuffer, sampler: Any, rng: np.random.Generator,
-        sizes: tuple[int, ...] = (), index: int = 0, hindsight: Hindsight | None = None,
-        demonstrations: Demonstrations | None = None,
+        sizes: tuple[int, ...] = (), index: int = 0, transforms: tuple[Transform, ...] = (),
     ) -> None:  # fmt: skip
         """`sizes` are the parts of moments, `index` the learner's number among the run's processes."""
-        self.hindsight, self.demonstrations = hindsight, demonstrations
+        self.transforms = transforms
         self.seeds = run.seed, int(Role.NOISE), index
         self.run, self.store, self.row, self.memory, self.sampler = run, store, store.row, memory, sampler
         self.rng, self.limiter, self.sizes = rng, Limiter(run, memory), sizes
@@ -194,8 +192,8 @@ class ReplayBatches:
                 if self.counts:
                     self.steps[actor] = new[-1, STEPS]
                 self.new.append((actor, early, new))
-            if self.hindsight is not None:
-                self.hindsight.note(actor, int(self.heads[actor]), head)
+            for transform in self.transforms:
+                transform.inserted(actor, int(self.heads[actor]), head)
             known = max(0, int(self.heads[actor]) + 1 - self.reach)  # what begins before could be drawn already
             rows = np.arange(max(known, head - m.rows + margin), head + margin)
             cells = m.cell(actor, rows[:, None], np.arange(m.columns))
@@ -225,7 +223,15 @@ class ReplayBatches:
         beta = o.beta + (1 - o.beta) * done
         before = self.rng.bit_generator.state
         cells, weight = self.sampler.sample(self.each, self.rng, beta, self.together)
-        drawn = self._gather(cells, weight) if self.hindsight is None else self._in_hindsight(cells, weight, beta)
+
+        def resample(at: Array) -> None:
+            cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)
+
+        selection = Selection(cells, self.heads, self.rng, resample)
+        for transform in self.transforms:
+            transform.select(selection)
+        drawn = self._gather(cells, weight)
+        replaced = [transform.apply(drawn, selection) for transform in self.transforms if isinstance(drawn, Batch)]
         actor, first, _ = m.place(cells, self.heads)
         behind = version + np.arange(len(cells)) // self.each - m.fields["version"][actor, first % m.rows]
         self.store.fence()
@@ -238,50 +244,15 @@ class ReplayBatches:
         row[Counter.SAMPLE_AGE] += float((self.heads[actor] - first).sum()) * m.columns * m.actors * self.steps_each
         row[Counter.LAG] += float(behind.sum()) * self.steps_each
         row[Counter.LAG_MAX] = max(row[Counter.LAG_MAX], float(behind.max()))
-        if self.demonstrations is not None and isinstance(drawn, Batch):
-            first[self.demonstrations.mix(drawn, self.rng)] = NOWHERE
+        for indices in replaced:
+            if indices is not None:
+                first[indices] = NOWHERE
         return True
 
-    def _in_hindsight(self, cells: Array, weight: Array, beta: float) -> Drawn:
-        """The transitions that begin at `cells`, some with other goals; cells may be drawn again, in place."""
-        assert self.hindsight is not None
-        o = self.run.replay
-
-        def redraw(at: Array) -> None:
-            cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)
-            if o.moved:
-                self._prefer_moved(cells, weight, beta, at)
-
-        if o.moved:
-            self._prefer_moved(cells, weight, beta)
-        self.hindsight.balance(cells, self.heads, self.rng)
-        picked = self.hindsight.filter(cells, self.heads, self.rng, redraw) if o.filtered else None
-        drawn = self._gather(cells, weight)
-        if isinstance(drawn, Batch):
-            if picked is None:
-                self.hindsight.relabel(drawn, cells, self.heads, self.rng)
-            else:
-                self.hindsight.give(drawn, *picked, cells)
-        return drawn
-
-    def _prefer_moved(self, cells: Array, weight: Array, beta: float, among: Array | None = None) -> None:
-        """Draw again what is of episodes in which nothing has changed; what is so each time stays."""
-        assert self.hindsight is not None
-        at = np.arange(len(cells)) if among is None else among
-        for _ in range(AGAIN):
-            at = at[self.hindsight.still(cells[at], self.heads)]
-            if not len(at):
-                return
-            cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)
-
-    def normalize(self, by: Normalizer | Normalizers) -> None:
+    def normalize(self, by: Normalizer | Normalizers, exploration: Exploration | None = None) -> None:
         """Normalize the batch by today's statistics: the memory holds what the environments gave."""
-        batch, columns, bonus = self.rollout, self.cells % self.memory.columns, None
-        if isinstance(by.novelty, Counts):
-            if by.novelty.actions.size:
-                batch.bonus = by.novelty.hope(by.novelty.tries(batch.then_seen))
-            else:
-                bonus = by.novelty.worth(batch.first_seen)
+        batch, columns = self.rollout, self.cells % self.memory.columns
+        bonus = None if exploration is None else exploration.reward_bonus(batch)
         if by.obs:
             for seen in batch.seen:
                 by.observations(seen, seen, np.resize(columns, len(seen)))
@@ -369,8 +340,9 @@ class ReplayBatches:
         if there and values["rows"] == self.memory.rows:
             self.sampler.restore({k[8:]: v for k, v in arrays.items() if k.startswith("sampler.")})
             self.heads = arrays["memory.heads"].copy()
-            for actor, head in enumerate(self.heads.tolist() if self.hindsight is not None else ()):
-                self.hindsight.note(actor, 0, head)  # type: ignore[union-attr]
+            for transform in self.transforms:
+                for actor, head in enumerate(self.heads.tolist()):
+                    transform.inserted(actor, 0, head)
             if "places.0" in arrays:
                 drawn: dict[str, Any] = {k[6:]: v for k, v in arrays.items() if k.startswith("drawn.")}
                 self.drawn = Batch(**drawn)

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from slipstream.config import telemetry
 from slipstream.envs.core.spaces import Actions, Observations
 from slipstream.errors import ConfigError
+from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.rollout import Batch, Step
 from slipstream.store.checkpoint import write_file
 
@@ -164,7 +165,7 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
     return {name: np.concatenate(parts) for name, parts in made.done.items()}
 
 
-class Demonstrations:
+class Demonstrations(Transform):
     """Takes the place of some transitions in each batch."""
 
     def __init__(
@@ -192,6 +193,10 @@ class Demonstrations:
             self.reward[there] += np.float32(gamma**k) * reward[now[there] + k]
         over = a["terminated"].astype(bool)[episode] & (now + taken == end)
         self.discount = np.where(over, 0, gamma**taken).astype(np.float32)
+
+    def apply(self, batch: Batch, selection: Selection) -> Array:
+        """See `Transform.apply`."""
+        return self.mix(batch, selection.rng)
 
     def mix(self, batch: Batch, rng: np.random.Generator) -> Array:
         """Put demonstrations into a batch; returns the rows that are some now."""

@@ -29,6 +29,8 @@ from slipstream.rollout import Environment
 
 EVALUATION_COPIES = 16
 
+Described = Environment | Description
+
 
 def request(run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, first: int = 0) -> registry.Request:
     """What the registry is asked for; `first`: `env_index` of the first environment, among those of the run."""
@@ -49,7 +51,7 @@ def request(run: Run, given: Given, copies: int, sequence: np.random.SeedSequenc
     )
 
 
-def environment(
+def make_environment(
     run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, training: bool = False, first: int = 0
 ) -> Environment:
     """`copies` of the run's environment; `training`: with the run's `time_limit`; `first`: see `request`.
@@ -82,7 +84,7 @@ def description_of(run: Run, given: Given) -> Description:
     """The description that the run was given; without one, an environment is made for a moment."""
     if given.description is not None:
         return describe(given.description)
-    with closing(environment(run, given, 1, seeds(run, Role.EVALUATION, 0))) as env:
+    with closing(make_environment(run, given, 1, seeds(run, Role.EVALUATION, 0))) as env:
         return describe(env)
 
 

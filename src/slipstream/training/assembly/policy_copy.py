@@ -7,20 +7,31 @@ from slipstream.nets.device import select
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten
 from slipstream.store.layout import Snapshot
-from slipstream.training.assembly import factory
+from slipstream.training.assembly import low_level_policy
+from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.exploration import make_exploration
+from slipstream.training.assembly.network import make_network, target_update
+from slipstream.training.assembly.normalization import make_normalizer
 
 
 class PolicyCopy:
     """What a pull fills: `snapshot.weights` is the memory that `network` computes with."""
 
-    def __init__(self, run: Run, given: Given, env: factory.Described, learns: bool) -> None:
+    def __init__(self, run: Run, given: Given, env: Described, learns: bool) -> None:
         """`learns`: gradients are made too, with a target network where the algorithm has one."""
-        self.network = factory.policy_for(run, given, env)
+        self.network = make_network(run, given, env)
         pinned = learns and select(run.device)
         weights, self.gradient = flatten(self.network, pinned)
         self.target: Network | None = None
-        if learns and factory.target_update(run) is not None:
-            self.target = factory.policy_for(run, given, env)
+        if learns and target_update(run) is not None:
+            self.target = make_network(run, given, env)
         followed = flatten(self.target, pinned)[0] if self.target is not None else None
-        self.normalizer = factory.normalizer_for(run, env)
-        self.snapshot = Snapshot(weights, self.normalizer.size, followed)
+        self.normalizer = make_normalizer(run, env)
+        self.exploration = make_exploration(run, env)
+        self.snapshot = Snapshot(weights, self.normalizer.size + self.exploration.size, followed)
+        self.trainable = low_level_policy.begin(self.network) if run.hierarchy.frozen else len(weights)
+
+    def use_statistics(self) -> None:
+        """Normalize and explore with the statistics that were pulled with the weights."""
+        self.normalizer.use(self.snapshot.moments)
+        self.exploration.use(self.snapshot.moments[self.normalizer.size :])

@@ -41,7 +41,12 @@ from slipstream.nets.torsos import MLP, Joined, remember_background
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
 from slipstream.store.optimizer import state_layout
-from slipstream.training.assembly import factory, low_level_policy
+from slipstream.training.assembly import low_level_policy
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import make_network, target_update
+from slipstream.training.assembly.normalization import moment_sizes, relabels
+from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, make_rollout_her, rollout_shapes
+from slipstream.training.assembly.updates import make_compressor, weight_decay
 
 
 def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
@@ -50,7 +55,7 @@ def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layou
     `directory` is the run's, where it keeps its demonstrations.
     """
     device.there(run.device)
-    with closing(factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
+    with closing(make_environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
         return _layout(run, given, env, directory)
 
 
@@ -58,8 +63,8 @@ def _layout(
     run: Run, given: Given, env: Environment, directory: Path | None
 ) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
     check_opponents(run, env)
-    factory.hindsight_rollouts(run, env)
-    policy = factory.policy_for(run, given, env)
+    make_rollout_her(run, env)
+    policy = make_network(run, given, env)
     places, _ = pieces(policy)
     weights, _ = flatten(policy)
     if run.net.background and not run.normalize_observations:
@@ -80,7 +85,7 @@ def _layout(
         "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
         "parameters": sum(int(np.prod(p.shape)) for p in places),
         "pieces": [[p.name, list(p.shape), p.offset] for p in places],
-        "moment_sizes": factory.moment_sizes(run, env),
+        "moment_sizes": moment_sizes(run, env),
         "said": [*scaled(run, described), *notes, *shortened(run)],
         "ignored": unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
     }
@@ -96,7 +101,7 @@ def _layout(
             if directory is not None:
                 source: Any = env
                 demonstrations.keep(run.replay.demonstrations, directory, source.encoder, source.decoder)
-        row, stack = factory.memory_row(run, env, policy)
+        row, stack = buffer_row(run, env, policy)
         rows = run.replay_rows // env.agents
         if rows < run.least_rows:
             least = run.least_rows * env.agents * run.worker_count * run.copies
@@ -104,15 +109,15 @@ def _layout(
                 f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
                 f"copies of {run.worker_count} actors: the least is {least}"
             )
-        replay = rows, memory_size(row, run.worker_count, rows, sum(factory.moment_sizes(run, env)))
+        replay = rows, memory_size(row, run.worker_count, rows, sum(moment_sizes(run, env)))
         parts["memory"] = describe(row, stack)
     replicas = run.worker_count if run.update_rule.replicated else 0
     made = Layout(
         weights=len(weights),
         optimizer=state_layout(
-            run.algo.optimizer, len(weights), run.rule_options, factory.target_update(run) is not None, replicas
+            run.algo.optimizer, len(weights), run.rule_options, target_update(run) is not None, replicas
         ),
-        moments=sum(factory.moment_sizes(run, env)),
+        moments=sum(moment_sizes(run, env)),
         workers=run.worker_count + len(run.hubs),
         offers=run.update_rule.meets,
         in_place=run.update_rule.in_place,
@@ -120,14 +125,14 @@ def _layout(
         uplink=_uplink(run, len(weights)),
         rollouts=_ring(run, env, policy),
         replay=replay,
-        questions=run.halves * inference_client.size(factory.question(run, env, policy))
+        questions=run.halves * inference_client.size(inference_shapes(run, env, policy))
         if run.split.inference == "server"
         else 0,
         pieces=tuple(p.offset for p in places) if len(places) <= 1000 else (),
         learners=run.replay.learners,
         replicas=replicas,
         resting=policy.resting,
-        decaying=decaying(policy) if factory.weight_decay(run) else (),
+        decaying=decaying(policy) if weight_decay(run) else (),
     )
     return made, weights, parts
 
@@ -138,7 +143,7 @@ def keep_info(run: Run, env: Environment) -> list[str]:
     Raises:
         ConfigError: it has goals that HER cannot relabel.
     """
-    if not factory.relabels(run):
+    if not relabels(run):
         return []
     if isinstance(env, Levels) and run.hindsight_info and info_needed(env.level.env):
         return ["compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"]
@@ -154,7 +159,7 @@ def reward_model(run: Run, given: Given) -> bytes:
     Raises:
         ConfigError: its `compute_reward` needs the open environment.
     """
-    rows: Any = factory.environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
+    rows: Any = make_environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
     with closing(rows):
         env = rows.level.env if isinstance(rows, Levels) else rows.envs[0]
         obs, _ = env.reset(seed=0)
@@ -258,7 +263,7 @@ def _uplink(run: Run, size: int) -> tuple[int, int, int]:
     """Messages a worker may have on the way to the server, bytes of each gradient, weights sent with it."""
     if not run.update_rule.served:
         return 0, 0, 0
-    made = factory.compressor(run, 0, 0, size)
+    made = make_compressor(run, 0, 0, size)
     capacity = 4 * size if made is None else made.capacity
     options = run.rule_options
     return options.under_way(run.worker_count), capacity, size if options.delay_compensation != "none" else 0
@@ -268,5 +273,5 @@ def _ring(run: Run, env: Environment, policy: Network) -> tuple[int, int]:
     """Rollouts in an actor's ring, and bytes of one."""
     if not run.has_learner or run.has_replay:
         return 0, 0
-    shapes, _ = factory.rollout_shapes(run, env, policy)
-    return run.slots_per_actor, slot_bytes(shapes, sum(factory.moment_sizes(run, env)))
+    shapes, _ = rollout_shapes(run, env, policy)
+    return run.slots_per_actor, slot_bytes(shapes, sum(moment_sizes(run, env)))

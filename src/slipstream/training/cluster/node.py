@@ -23,6 +23,7 @@ from slipstream.store.wakeup import Bell
 from slipstream.training.cluster.mirror import Copy, Down, Up
 from slipstream.training.cluster.replicas import Changes
 from slipstream.training.processes.process_pool import Ended, ProcessPool
+from slipstream.training.workers.job import Job
 
 OFTEN = 0.5  # seconds between looks at what workers print and at numbers that have names
 
@@ -75,19 +76,16 @@ class Node:
         """Of what must be the same everywhere."""
         return versions()
 
-    def start(
-        self, index: int, function: Callable[..., None], args: tuple[Any, ...], state: bytes | None, *joining: Any
-    ) -> None:
-        """Start a worker; `args` are those of the run but for where things are, `joining` is of `Source.join`."""
-        run, given, _, incarnation, *_ = args
+    def start(self, index: int, function: Callable[[Job], None], job: Job, state: bytes | None, *joining: Any) -> None:
+        """Start a worker; `job` has the parent's paths, `joining` is of `Source.join`."""
         saved = None
         if state is not None:
             saved = self.directory / f"{index}.saved"
             saved.write_bytes(state)
         self.copy.join(index, *joining)
         self.workers.add(index)
-        place = self.segments[0].path, self.directory
-        self.pool.start(index, function, run, given, index, incarnation, *place, saved)
+        here = replace(job, store_path=self.segments[0].path, directory=self.directory, state=saved)
+        self.pool.start(index, function, here)
 
     def exchange(self, news: Down, wait: float) -> Reply:
         """Take the run's news, and answer as soon as a worker has sent something, or after `wait` seconds."""

@@ -18,6 +18,7 @@ from slipstream.training.cluster.mirror import Source
 from slipstream.training.cluster.node import Node, Reply, versions
 from slipstream.training.processes.launcher import Launcher, leave_error
 from slipstream.training.processes.process_pool import Ended, ProcessPool
+from slipstream.training.workers.job import Job
 
 WAIT = 0.05  # seconds until a node answers that has nothing to say: each exchange costs both sides some milliseconds
 SETTLE = 0.005  # seconds for what a node has sent to be taken up
@@ -52,7 +53,7 @@ class Relay(threading.Thread):
                     if name == "close":
                         return
                     if source is None:
-                        source = Source(Store(args[2][4]), self.parts)
+                        source = Source(Store(args[2].store_path), self.parts)
                         place = NodeAffinitySchedulingStrategy(self.node, soft=False)
                         made = ray.remote(Node).options(
                             num_cpus=0, num_gpus=self.gpus, scheduling_strategy=place, max_restarts=0
@@ -61,10 +62,8 @@ class Relay(threading.Thread):
                         handle = made.remote(source.store.layout, sys.path, self.parts, first)
                         self._same(ray.get(handle.versions.remote(), timeout=PATIENCE))
                     if name == "start":
-                        index, function, given, state = args
-                        ray.get(
-                            handle.start.remote(index, function, given, state, *source.join(index)), timeout=PATIENCE
-                        )
+                        index, function, job, state = args
+                        ray.get(handle.start.remote(index, function, job, state, *source.join(index)), timeout=PATIENCE)
                     else:
                         ray.get(getattr(handle, name).remote(*args), timeout=PATIENCE)
                 news = source.down()
@@ -135,18 +134,16 @@ class ClusterPool(ProcessPool):
 
     def start(self, index: int, function: Callable[..., None], *args: Any) -> None:
         """Start a worker where it belongs, or elsewhere if that node is gone."""
-        if index >= self.workers or len(args) < 7 or args[2] != index:  # not a worker's life
-            super().start(index, function, *args)
-            return
-        relay = self._relay(index)
+        job = args[0]
+        relay = self._relay(index) if index < self.workers and isinstance(job, Job) else None
         if relay is None:
             super().start(index, function, *args)
             return
         self.error(index).unlink(missing_ok=True)
-        state = args[6]
+        state = None if job.state is None else job.state.read_bytes()
         relay.workers.add(index)
         relay.parts = self.parts
-        relay.tasks.put(("start", (index, function, args, None if state is None else Path(state).read_bytes())))
+        relay.tasks.put(("start", (index, function, job, state)))
 
     def _relay(self, index: int) -> Relay | None:
         """Of the node a worker is on; another one, which may be new, if that is gone."""

@@ -3,7 +3,7 @@
 Importing torch takes seconds and 150 MB. The launcher does it once, while the parent still reads its
 options, and never runs a tensor operation, so it has a single thread and forking it is safe (forking
 after torch's threads have started is not). It ignores Ctrl-C and SIGTERM, dies with the parent, and its
-workers die with it. Run as `python -m slipstream.training.processes.launcher FD fork|solo PARENT`; `solo` runs one job in the
+workers die with it. It is run as a module with the arguments `FD fork|solo PARENT`; `solo` runs one job in the
 process itself, for systems where forking is not safe. `acquire` gives a thread the launcher of its last run again, so
 that the next run of a script or notebook need not wait for imports; `standby` does so for one command after another.
 
@@ -31,7 +31,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.machine import PATIENT, SINGLE_THREADED
+from slipstream.config.machine import PATIENT, SINGLE_THREADED, single_threaded
 from slipstream.training.processes import standby
 from slipstream.training.processes.allocator import keep_freed_memory
 from slipstream.training.processes.launcher_channel import LENGTH, framed, receive, say
@@ -245,12 +245,11 @@ def main() -> None:
     broken: BaseException | None = None
     gc.disable()  # nothing of what is imported is garbage
     try:
-        import slipstream.training.assembly.factory
         import slipstream.training.assembly.store_contents
         import slipstream.training.workers.learner
-        import slipstream.training.workers.worker
+        import slipstream.training.workers.worker  # noqa: F401
 
-        slipstream.training.assembly.factory.single_threaded()
+        single_threaded()
     except (ImportError, OSError, MemoryError) as e:  # no memory, no more files: each job gets that as its answer
         broken = e
     gc.enable()

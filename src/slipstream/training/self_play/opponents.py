@@ -21,11 +21,13 @@ from slipstream.envs.board_games.positions import Position
 from slipstream.envs.board_games.programs import program
 from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.store import checkpoint
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.network import by_value, make_network
+from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.self_play.pool import WINDOW, files, interval, score_of
 
 Array = NDArray[Any]
@@ -94,12 +96,12 @@ class Opponents:
         """A past version with weights of its own."""
         run, env = self.run, self.env
         _, arrays = checkpoint.read_part(file)
-        network, normalizer = factory.policy_for(run, self.given, env), factory.normalizer_for(run, env)
+        network, normalizer = make_network(run, self.given, env), make_normalizer(run, env)
         weights, _ = flatten(network)
         weights[:] = arrays["weights"]
         normalizer.use(arrays["moments"])
         forward, _ = forward_for(network)
-        by_value = factory.by_value(run)
+        value_based = by_value(run)
 
         def moves(positions: Sequence[Position], obs: Array, mask: Array) -> Array:
             seen, n = obs, len(obs)
@@ -107,9 +109,9 @@ class Opponents:
                 seen = np.zeros(obs.shape, np.float32)
                 normalizer.observations(obs, out=seen)
             params, _ = forward(seen, np.zeros((n, 0), np.float32), np.ones(n, bool))
-            if not by_value:
+            if not value_based:
                 return distributions.sample(env.head, params, self.rng, mask)
-            choose = distributions.EpsilonGreedy(env.head, n)
+            choose = EpsilonGreedy(env.head, n)
             choose.epsilon[:] = run.pool.epsilon
             return choose(params, self.rng, mask)
 

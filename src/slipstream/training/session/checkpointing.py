@@ -4,33 +4,39 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from slipstream.config.files import run_to_dict
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word, checksum
+from slipstream.training.session.context import Context
 
-if TYPE_CHECKING:
-    from slipstream.training.session.session import Session
-
+FIRST = 5.0  # seconds after which a killed run can be resumed
 PATIENCE = 30.0  # seconds that a checkpoint waits for a worker
 
 
 class Checkpointing:
     """Pauses the workers of a session, and writes what they and the store have."""
 
-    def __init__(self, session: Session) -> None:
-        self.session, self.store, self.supervisor = session, session.store, session.supervisor
+    def __init__(self, context: Context) -> None:
+        self.context, self.store, self.supervisor = context, context.store, context.supervisor
         self.requests = 0
         self.saved = time.monotonic()
+
+    def due(self) -> bool:
+        """Whether it is time for a checkpoint, or one was requested; a request counts once."""
+        context, every = self.context, self.context.run.watch.checkpoint_every
+        early = max(FIRST, time.perf_counter() - context.meter.started)  # at 5, 10, 20, 40 … seconds
+        requested, context.save_soon = context.save_soon, False
+        timed = 0 < min(every, early) <= time.monotonic() - self.saved
+        return timed or requested or checkpoint.asked(context.directory)
 
     def _pause(self, patience: float, stopping: bool) -> bool:
         """Bring every worker to the boundary of a rollout, its state written; False if one did not come.
 
         `stopping`: the run is to end, so the wish to end it is no reason to wait no longer.
         """
-        session, control, rows = self.session, self.store.control, self.store.rows
+        context, control, rows = self.context, self.store.control, self.store.rows
         self.requests += 1
         version, _ = self.store.progress()
         control[Word.PAUSE_STATE] = 1
@@ -41,54 +47,54 @@ class Checkpointing:
             waiting = [i for i in self.supervisor.running if rows[i, Counter.PAUSED] < self.requests]
             if not waiting:
                 return True
-            if session.hurry or (session.asked and not stopping) or (control[Word.DISK_FULL] and stopping):
+            if context.hurry or (context.signal and not stopping) or (control[Word.DISK_FULL] and stopping):
                 return False
             time.sleep(0.002)
-            if session.versions is not None:  # a worker may be waiting for one
-                session.versions.look()
+            for service in context.services:
+                service.while_waiting()
             self.supervisor.tick(replace=self.supervisor.headless and not stopping)
         return False
 
     def checkpoint(self) -> Path | None:
         """A checkpoint in the middle of training: nothing in flight, nobody moves, then on."""
         whole = self._pause(PATIENCE, stopping=False)
-        if not (whole or self.session.asked):
-            self.session.log(
+        if not (whole or self.context.signal):
+            self.context.log(
                 "warning",
                 f"a worker did not come to the checkpoint in {PATIENCE:g} s; its open episodes are not saved",
             )
-        saved = None if self.session.asked else self.save(patience=0.0)
+        saved = None if self.context.signal else self.save(patience=0.0)
         self.store.control[Word.RESUME] = self.requests
         self.saved = time.monotonic()
         return saved
 
     def halt(self) -> None:
         """Stop the workers at the boundary of their rollouts; kill what does not come in time."""
-        limit = self.session.options.limits.stop_seconds
+        limit = self.context.run.limits.stop_seconds
         if self.supervisor.running and not self._pause(limit, stopping=True):
             late = [i for i in self.supervisor.running if self.store.rows[i, Counter.PAUSED] < self.requests]
-            self.session.log("warning", f"workers {late} did not finish their rollouts in {limit} s")
+            self.context.log("warning", f"workers {late} did not finish their rollouts in {limit} s")
         self.store.control[Word.STOP] = 1
         # who has paused leaves at once; an environment that exists once must be closed before it is opened again
-        deadline = time.monotonic() + (limit if self.session.options.exclusive else 1.0)
-        while self.supervisor.running and time.monotonic() < deadline and not self.session.hurry:
+        deadline = time.monotonic() + (limit if self.context.run.exclusive else 1.0)
+        while self.supervisor.running and time.monotonic() < deadline and not self.context.hurry:
             time.sleep(0.005)
             self.supervisor.tick(replace=False)
         self.supervisor.deactivate()
 
     def save(self, patience: float) -> Path | None:
         """Write a checkpoint of the current slot; tries again for `patience` seconds where the disk is full."""
-        session, rows = self.session, self.store.rows
+        context, rows = self.context, self.store.rows
         slot = self.store.slots[0] if self.store.layout.in_place else self.store.current
         version, steps = self.store.progress()
         header = slot.header.copy()
         if self.store.layout.in_place:  # the counts are in the workers' rows
             slot.header[: Header.ENTRIES] = version, version, steps
-        states = sorted((session.directory / "workers").glob("*.state"))
-        before = session.loaded.state["incarnations"] if session.loaded is not None else {}
-        episodes = session.meter.episodes
+        states = sorted((context.directory / "workers").glob("*.state"))
+        before = context.loaded.state["incarnations"] if context.loaded is not None else {}
+        episodes = context.meter.episodes
         state = {
-            "config": run_to_dict(session.options), "parts": session.parts,
+            "config": run_to_dict(context.run), "parts": context.parts,
             "incarnations": {
                 **before, **{str(i): int(rows[i, Counter.INCARNATION]) for i in range(len(rows))},
             },
@@ -101,14 +107,12 @@ class Checkpointing:
             while True:
                 try:
                     path = checkpoint.save_checkpoint(
-                        session.directory, slot, state, states, session.options.watch.keep_checkpoints or 1
+                        context.directory, slot, state, states, context.run.watch.keep_checkpoints or 1
                     )
-                    session.log("info", f"checkpoint {path.name}", version=version)
+                    context.log("info", f"checkpoint {path.name}", version=version)
                     return path
                 except OSError as e:
-                    text = f"checkpoint not written ({e.strerror}); the previous one is kept"
-                    session.log("error", text)
-                    session.view.say(text)
+                    context.say(f"checkpoint not written ({e.strerror}); the previous one is kept", "error")
                     if time.monotonic() >= deadline:
                         return None
                     time.sleep(0.5)

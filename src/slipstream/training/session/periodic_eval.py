@@ -1,131 +1,133 @@
-"""Evaluations while a run goes on: in a process of their own, on environments of their own; the best policy is kept."""
+"""Evaluation during training, in a process and on environments of its own; the best policy is kept."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+import time
 from contextlib import suppress
-from pathlib import Path
-from typing import Any
 
-from slipstream.config.run import Given, Run
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import KeptPolicy
 from slipstream.training.processes.process_pool import Ended
-from slipstream.training.processes.supervisor import Supervisor
+from slipstream.training.session.context import Context, Service
 from slipstream.training.workers.entry_points import evaluate
-from slipstream.watch.log import Log
 
-FAILURES = 3  # in a row, after which nobody tries again
+FAILURES = 3  # in a row, after which evaluation is given up
 
 
-class Evaluator:
-    """The parent's side. A version is measured as soon as its turn has come and the one before is done."""
+class PeriodicEvaluation(Service):
+    """One evaluation at a time; the first is due a whole interval after the segment's start."""
 
-    def __init__(
-        self, run: Run, given: Given, directory: Path, supervisor: Supervisor, present: Callable[[], KeptPolicy],
-        say: Callable[[str], None], log: Log,
-    ) -> None:  # fmt: skip
-        """`present()` is the policy as it is now.
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        self.context, workers = context, context.directory / "workers"
+        self.policy_file, self.result_file = workers / "evaluated", workers / "evaluation.json"
+        self.best_file = context.directory / "checkpoints" / checkpoint.BEST
+        self.running: KeptPolicy | None = None
+        self.last = context.steps  # of the policy evaluated last
+        self.failures = 0
+        self.worse: int = 0  # evaluations since the best one
+        self.pending: list[Json] = []  # metrics
+        with suppress(ConfigError):  # a resumed run may have one
+            context.best_evaluation = checkpoint.read_policy(self.best_file).state["evaluation"]
+        if context.previous is not None and not context.environment_changed:
+            self.worse = sum(s.worse for s in context.previous.services if isinstance(s, PeriodicEvaluation))
 
-        The first to be measured is that of a whole interval after the steps that a run has at its start.
-        """
-        self.run, self.given, self.directory, self.supervisor = run, given, directory, supervisor
-        self.present, self.say, self.log = present, say, log
-        self.policy, self.found = directory / "workers" / "evaluated", directory / "workers" / "evaluation.json"
-        self.going: KeptPolicy | None = None
-        self.last = int(present().state["steps"])  # of the policy measured last
-        self.best: dict[str, Any] | None = None
-        self.worse = self.failures = 0
-        self.new: list[dict[str, Any]] = []  # for the metrics, one after the other
-        with suppress(ConfigError):  # a run that is resumed has one, or not yet
-            self.best = checkpoint.read_policy(self.kept).state["evaluation"]
+    def needs_turn(self) -> bool:
+        """Whether an evaluation is due."""
+        every = self.context.run.evaluate_every
+        return self.failures < FAILURES and self.context.steps // every > self.last // every
 
-    @property
-    def kept(self) -> Path:
-        """The file of the best policy."""
-        return self.directory / "checkpoints" / checkpoint.BEST
+    def poll(self) -> None:
+        """Collect a finished evaluation, and start the next if it is due."""
+        self._collect()
+        if self.running is None and not self.context.run.exclusive and self.needs_turn():
+            self._begin()
 
-    def look(self, steps: int) -> list[dict[str, Any]]:
-        """Take what has come of the last one, and begin the next if it is due; returns what was found."""
-        found = []
-        while self.supervisor.aside:
-            if (one := self._take(self.supervisor.aside.pop())) is not None:
-                found.append(one)
-        if self.going is None and self.due(steps):
-            self._begin(steps)
-        return found
-
-    def due(self, steps: int) -> bool:
-        """Whether it is time for an evaluation."""
-        every = self.run.evaluate_every
-        return self.failures < FAILURES and steps // every > self.last // every
-
-    def behind(self, steps: int) -> bool:
-        """Whether the policy of the last step is still to be measured; begins with that."""
-        if self.going is None and self.last < steps and not self.failures:
-            self._begin(steps)
-        return self.going is not None
-
-    def _begin(self, steps: int) -> None:
-        """Measure the present policy from now on; on a full disk that is left out."""
-        policy, self.last = self.present(), steps
-        try:
-            policy.write(self.policy)
-        except OSError as e:
-            self.log("error", f"no evaluation at step {steps}: {e.strerror}")
+    def finish(self, final: bool) -> None:
+        """Evaluate the newest policy and wait for the result, unless the user or another segment waits."""
+        context, begun, announced = self.context, time.monotonic(), not final
+        if not (final or self.needs_turn()):
             return
-        self.going, seat = policy, len(self.supervisor.seats)
-        self.supervisor.pool.start(seat, evaluate, self.run, self.given, self.policy, self.found)
+        while not context.signal and context.next_options is None:
+            if self.running is None and self.last < context.steps and not self.failures:
+                self._begin()
+            if self.running is None:
+                return
+            context.supervisor.tick(replace=False)
+            self._collect()
+            time.sleep(0.02)
+            if not announced and time.monotonic() > begun + 2:
+                context.view.say("training is over; the last policy is being evaluated (Ctrl-C skips it)")
+                announced = True
 
-    def _take(self, ended: Ended) -> dict[str, Any] | None:
-        """What came of it; the policy is kept if there was none better."""
-        policy, self.going = self.going, None
+    def metrics(self) -> list[Json]:
+        """One entry for each evaluation since the last call."""
+        new, self.pending = self.pending, []
+        return new
+
+    def summary(self) -> Json:
+        """See `Service.summary`."""
+        return {"best_evaluation": best} if (best := self.context.best_evaluation) else {}
+
+    def _begin(self) -> None:
+        context = self.context
+        self.last, policy = context.steps, context.current_policy()
+        try:
+            policy.write(self.policy_file)
+        except OSError as e:
+            context.log("error", f"no evaluation at step {self.last}: {e.strerror}")
+            return
+        self.running, seat = policy, len(context.supervisor.seats)
+        context.supervisor.pool.start(seat, evaluate, context.run, context.given, self.policy_file, self.result_file)
+
+    def _collect(self) -> None:
+        context = self.context
+        while context.supervisor.aside:
+            if (result := self._read(context.supervisor.aside.pop())) is not None:
+                for service in context.services:
+                    service.on_evaluation(result)
+                context.stop_reason = context.stop_reason or self._stop_reason()
+
+    def _read(self, ended: Ended) -> Json | None:
+        """The result of an evaluation that has ended; its policy is kept if it is the best."""
+        context, policy, self.running = self.context, self.running, None
         if policy is None:
             return None
         if ended.code != 0:
             self.failures += 1
-            text = f"the evaluation at step {policy.state['steps']:,} failed: {self.supervisor.why(ended)}"
-            self.say(text)
-            self.log("error", text)
+            why = context.supervisor.why(ended)
+            context.say(f"the evaluation at step {policy.state['steps']:,} failed: {why}", "error")
             return None
         self.failures = 0
-        found: dict[str, Any] = json.loads(self.found.read_text(encoding="utf-8"))
-        new = {"evaluation_return": found["mean"], "evaluation_steps": found["steps"]}
-        if found["success_rate"] is not None:
-            new["evaluation_success_rate"] = found["success_rate"]
-        self.new.append(new)
-        better = self.best is None or found["mean"] > self.best["mean"]
-        if better:
-            self.best, self.worse = found, 0
-            self._keep(policy, found)
+        result: Json = json.loads(self.result_file.read_text(encoding="utf-8"))
+        self.pending.append({"evaluation_return": result["mean"], "evaluation_steps": result["steps"]})
+        if result["success_rate"] is not None:
+            self.pending[-1]["evaluation_success_rate"] = result["success_rate"]
+        best = context.best_evaluation
+        if best is None or result["mean"] > best["mean"]:
+            context.best_evaluation, self.worse, note = result, 0, "the best so far"
+            self._keep(policy, result)
         else:
-            self.worse += 1
-        best = "the best so far" if better or self.best is None else f"best: {self.best['mean']:.1f}"
-        self.say(
-            f"evaluation at step {found['steps']:,}: {found['mean']:.1f} over {found['episodes']} episodes ({best})"
-        )
-        return found
+            self.worse, note = self.worse + 1, f"best: {best['mean']:.1f}"
+        figures = f"{result['mean']:.1f} over {result['episodes']} episodes"
+        context.view.say(f"evaluation at step {result['steps']:,}: {figures} ({note})")
+        return result
 
-    def _keep(self, policy: KeptPolicy, found: dict[str, Any]) -> None:
-        policy.state["evaluation"] = found
+    def _keep(self, policy: KeptPolicy, result: Json) -> None:
+        policy.state["evaluation"] = result
         try:
-            self.kept.parent.mkdir(exist_ok=True)
-            policy.write(self.kept)
+            self.best_file.parent.mkdir(exist_ok=True)
+            policy.write(self.best_file)
         except OSError as e:
-            self.log("error", f"the best policy, of step {found['steps']}, was not written: {e.strerror}")
+            self.context.log("error", f"the best policy, of step {result['steps']}, was not written: {e.strerror}")
 
-    def enough(self) -> str:
-        """Why the run need not go on; empty: it does."""
-        run, best = self.run, self.best
+    def _stop_reason(self) -> str | None:
+        run, best = self.context.run, self.context.best_evaluation
         if best is not None and run.evaluate_target is not None and best["mean"] >= run.evaluate_target:
             return f"an evaluation reached {best['mean']:.1f} (evaluate_target {run.evaluate_target:g})"
         if run.evaluate_patience and self.worse >= run.evaluate_patience:
             return f"{self.worse} evaluations were no better than that at step {best['steps'] if best else 0:,}"
-        return ""
-
-    def metrics(self) -> list[dict[str, Any]]:
-        """What has been found since the last call, evaluation after evaluation."""
-        new, self.new = self.new, []
-        return new
+        return None

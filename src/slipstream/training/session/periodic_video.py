@@ -1,4 +1,4 @@
-"""A video of the policy every so many steps, made by `slipstream watch` in a process beside the run."""
+"""A video of the policy at intervals of steps, recorded by `slipstream watch` in a process beside the run."""
 
 from __future__ import annotations
 
@@ -6,66 +6,73 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
-from typing import Any
 
-from slipstream.store.checkpoint import KeptPolicy
+from slipstream.store.checkpoint import VIDEO_POLICY
 from slipstream.training.processes.launcher import die_with_parent, inherited
+from slipstream.training.session.context import Context, Service
 
-FILMED = "filmed.safetensors"  # the policy of the video that is being made
 PATIENCE = 120.0  # seconds that the end of a run waits for the last video
 
 
-class Filming:
-    """One video at a time; one that fails is a warning."""
+class PeriodicVideo(Service):
+    """One video at a time; a failure is a warning."""
 
-    def __init__(self, directory: Path, every: int, steps: int, present: Callable[[], KeptPolicy], warn: Any) -> None:
-        self.directory, self.every, self.last, self.present, self.warn = directory, every, steps, present, warn
-        self.policy, self.said = directory / "checkpoints" / FILMED, directory / "workers" / "video.txt"
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        self.context, self.last = context, context.steps
+        self.policy_file = context.directory / "checkpoints" / VIDEO_POLICY
+        self.output = context.directory / "workers" / "video.txt"
         self.process: subprocess.Popen[bytes] | None = None
 
-    def due(self, steps: int) -> bool:
-        """Whether it is time for a video."""
-        return steps // self.every > self.last // self.every
+    def needs_turn(self) -> bool:
+        """Whether a video is due."""
+        every = self.context.run.watch.video_every
+        return self.context.steps // every > self.last // every
 
-    def look(self, steps: int) -> None:
-        """Begin a video if it is time, and see to the end of the one before."""
+    def poll(self) -> None:
+        """Collect a finished recording, and start the next if it is due."""
+        self._collect()
+        if not self.context.run.exclusive:
+            self._record_if_due()
+
+    def finish(self, final: bool) -> None:
+        """Use the turn with the only environment; `close` waits for the video."""
+        if self.context.run.exclusive and not self.context.signal:
+            self._record_if_due()
+
+    def close(self) -> None:
+        """Wait for the last video, unless the user has stopped the run."""
+        deadline = time.monotonic() + (0 if self.context.signal else PATIENCE)
+        while self.process is not None and time.monotonic() < deadline:
+            self._collect()
+            time.sleep(0.05)
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+        self.policy_file.unlink(missing_ok=True)
+
+    def _collect(self) -> None:
         if self.process is not None and self.process.poll() is not None:
             if self.process.returncode:
-                lines = self.said.read_text(encoding="utf-8", errors="replace").strip().splitlines()
-                self.warn(f"no video: {lines[-1] if lines else f'exit code {self.process.returncode}'}")
+                lines = self.output.read_text(encoding="utf-8", errors="replace").strip().splitlines()
+                self.context.warn(f"no video: {lines[-1] if lines else f'exit code {self.process.returncode}'}")
             self.process = None
-        if self.process is not None or not self.due(steps):
-            return
-        self.last = steps
-        with suppress(OSError):  # a full disk
-            self.policy.parent.mkdir(exist_ok=True)
-            self.present().write(self.policy)
-            self.process = self._start()
 
-    def _start(self) -> subprocess.Popen[bytes]:
-        parent = os.getpid()
+    def _record_if_due(self) -> None:
+        if self.process is not None or not self.needs_turn():
+            return
+        self.last, parent = self.context.steps, os.getpid()
 
         def prepare() -> None:
             os.nice(10)
             die_with_parent(parent)
 
-        with self.said.open("wb") as said:
-            return subprocess.Popen(
-                [sys.executable, "-m", "slipstream", "watch", str(self.policy), "--episodes", "1"],
-                stdin=subprocess.DEVNULL, stdout=said, stderr=said, env=inherited()["environ"],
+        with suppress(OSError), self.output.open("wb") as output:  # a full disk
+            self.policy_file.parent.mkdir(exist_ok=True)
+            self.context.current_policy().write(self.policy_file)
+            self.process = subprocess.Popen(
+                [sys.executable, "-m", "slipstream", "watch", str(self.policy_file), "--episodes", "1"],
+                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=inherited()["environ"],
                 preexec_fn=prepare if sys.platform == "linux" else None,
             )  # fmt: skip
-
-    def close(self, hurry: bool) -> None:
-        """Wait for the last video, unless somebody waits for the end."""
-        deadline = time.monotonic() + (0 if hurry else PATIENCE)
-        while self.process is not None and time.monotonic() < deadline:
-            self.look(0)
-            time.sleep(0.05)
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-        self.policy.unlink(missing_ok=True)

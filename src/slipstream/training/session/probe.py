@@ -25,7 +25,7 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.nets.images import image_like, small_layout
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
-from slipstream.training.assembly.environment import environment
+from slipstream.training.assembly.environment import make_environment
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
@@ -48,7 +48,7 @@ def opened(run: Run, given: Given) -> tuple[Run, Environment]:
 
 
 def _one(run: Run, given: Given) -> tuple[Run, Environment]:
-    return run, environment(run, given, 1, seeds(run, Role.EVALUATION, 3), training=True)
+    return run, make_environment(run, given, 1, seeds(run, Role.EVALUATION, 3), training=True)
 
 
 def play(run: Run, env: Environment, seconds: float = SECONDS) -> RandomPlay:
@@ -61,7 +61,7 @@ def independence(run: Run, given: Given) -> random_play.Independence:
     """As `probe.independence`; a second copy is opened only where training would open one in the same process."""
     two = run.copies > 1 and not run.exclusive
     return random_play.independence(
-        lambda n: environment(run, given, n, seeds(run, Role.EVALUATION, 5), training=True), two
+        lambda n: make_environment(run, given, n, seeds(run, Role.EVALUATION, 5), training=True), two
     )
 
 

@@ -24,16 +24,17 @@ from slipstream.envs.core.spaces import paths
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.envs.wrappers.hierarchy import Levels
 from slipstream.errors import ArgumentError, ConfigError, unknown
+from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Environment
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
-from slipstream.training.assembly import factory
-from slipstream.training.assembly.environment import description_of, indices
+from slipstream.training.assembly.environment import description_of, indices, make_environment
+from slipstream.training.assembly.network import by_value, make_network
+from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.user_objects import given_again, with_arguments
-from slipstream.training.session.periodic_video import FILMED
 
 Array = NDArray[Any]
 
@@ -50,13 +51,13 @@ class Policy:
         # a run of an older format has not stored it
         self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, given)
         self.env: Any = self.description if self.description.team is None else self.description.stand_in()
-        self.network: Any = factory.policy_for(run, given, self.description).eval()  # perhaps several in one
+        self.network: Any = make_network(run, given, self.description).eval()  # perhaps several in one
         weights, _ = flatten(self.network)
         if loaded.arrays["weights"].shape != weights.shape:
             raise ConfigError(f"{loaded.path}: weights are of another network than config.yaml describes")
         weights[:] = loaded.arrays["weights"]
         self.forward, self.value = forward_for(self.network)
-        self.normalizer: Any = factory.normalizer_for(run, self.description)
+        self.normalizer: Any = make_normalizer(run, self.description)
         self.normalizer.use(loaded.arrays["moments"])
         self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
         self.state: Array | None = None
@@ -141,8 +142,8 @@ class Policy:
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
             return distributions.mode(self.env.head, params, mask)
-        if factory.by_value(self.run):
-            choose = distributions.EpsilonGreedy(self.env.head, len(rows))
+        if by_value(self.run):
+            choose = EpsilonGreedy(self.env.head, len(rows))
             choose.epsilon[:] = 0.05
             return choose(params, self.rng, mask)
         return distributions.sample(self.env.head, params, self.rng, mask)
@@ -173,7 +174,7 @@ def opened(policy: Policy, options: Run, given: Given, copies: int) -> Environme
         ConfigError: they have other spaces than the policy was trained with.
     """
     once = options.exclusive or (isinstance(given.env, Instance) and given.env.borrowed)
-    rows = factory.environment(options, given, 1 if once else copies, seeds(options, Role.EVALUATION, 1))
+    rows = make_environment(options, given, 1 if once else copies, seeds(options, Role.EVALUATION, 1))
     if not policy.description.fits(found := description.describe(rows)):
         rows.close()
         raise ConfigError(f"env: it has {found}, but the policy was trained with {policy.description}")
@@ -209,7 +210,9 @@ def load(
         options = _with_integer_keys(options, checkpoint.home(Path(run)))
     given = given_again(run, env, torso, bool(options.exclusive))
     if trainer(checkpoint.home(Path(run))) is not None:  # its own environments are open
-        given = replace(given, first_index=indices(options)["video" if Path(run).name == FILMED else "end"])
+        given = replace(
+            given, first_index=indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"]
+        )
     return Policy(with_arguments(options, given, Path(run), env_kwargs), given, loaded)
 
 

@@ -16,11 +16,14 @@ from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector, together
 from slipstream.experience.inference_client import Asking, Mailbox
+from slipstream.exploration.action_noise import ActionNoise
 from slipstream.rollout import Rollout
 from slipstream.store.counters import RING, Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.exploration import epsilons
+from slipstream.training.assembly.pipeline import inference_shapes, make_collector, make_sink
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
 from slipstream.training.self_play.opponents import join
@@ -37,7 +40,7 @@ class Actor:
         run, given, index, incarnation = context.run, context.given, context.index, context.incarnation
         self.context = context
         seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
-        self.env = factory.environment(run, given, run.columns, seed, training=True, first=index * run.copies)
+        self.env = make_environment(run, given, run.columns, seed, training=True, first=index * run.copies)
         self.policy = PolicyCopy(run, given, self.env, learns)
         self.opponents = join(run, given, self.env, context.pool, index, incarnation)
         envs = [self.env]
@@ -48,8 +51,8 @@ class Actor:
                     "Atari's vector form"
                 )
             seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
-            envs.append(factory.environment(run, given, run.columns, seed, training=True))
-        self.collectors = [factory.collector(context, self.policy, env, i) for i, env in enumerate(envs)]
+            envs.append(make_environment(run, given, run.columns, seed, training=True))
+        self.collectors = [make_collector(context, self.policy, env, i) for i, env in enumerate(envs)]
 
     @property
     def rng(self) -> np.random.Generator:
@@ -59,7 +62,7 @@ class Actor:
     def collect(self, rollouts: list[Rollout], stopped: Callable[[], bool]) -> bool:
         """Fill `rollouts`, one a collector, with the weights pulled last; False if stopped."""
         context, snap = self.context, self.policy.snapshot
-        self.policy.normalizer.use(snap.moments)
+        self.policy.use_statistics()
         self._prepare(stopped)
         context.row[Counter.PULLED], begun = snap.version, perf_counter()
         for collector, rollout in zip(self.collectors, rollouts, strict=True):
@@ -75,11 +78,10 @@ class Actor:
         if self.opponents is not None:
             self.opponents.catch_up(steps, stopped)
         run, rows = self.context.run, self.context.run.copies * self.env.agents
-        for i, collector in enumerate(self.collectors if factory.explores(run) else ()):
-            streams = self.context.index * rows + np.arange(rows).reshape(len(self.collectors), -1)[i]
-            choose: Any = collector.choose
-            choose.epsilon = factory.explore(run, steps, streams, rows * run.worker_count)
-            collector.rollout.epsilon = choose.epsilon
+        for i, collector in enumerate(self.collectors):
+            if isinstance(noise := collector.selector.sample, ActionNoise):
+                streams = self.context.index * rows + np.arange(rows).reshape(len(self.collectors), -1)[i]
+                noise.epsilon = collector.rollout.epsilon = epsilons(run, steps, streams, rows * run.worker_count)
 
     def finite(self, c: Collector) -> bool:
         """Whether the environment gave numbers only; copies that did not begin a new episode.
@@ -151,7 +153,7 @@ def begin(context: WorkerContext, store: Store) -> Actor:
 
 def ask(actor: Actor, store: Store) -> list[Asking]:
     """Have an actor's collectors ask the inference server for what their own network would say."""
-    arrays, made = factory.question(actor.context.run, actor.env, actor.policy.network), []
+    arrays, made = inference_shapes(actor.context.run, actor.env, actor.policy.network), []
     for i, collector in enumerate(actor.collectors):
         box = Mailbox(store, actor.context.index, i, arrays)
         made.append(Asking(store, box, actor.policy.snapshot, collector.act))
@@ -173,7 +175,7 @@ def oldest(asking: list[Asking], rollouts: list[Rollout]) -> None:
 def act(actor: Actor, store: Store, directory: Path) -> None:
     """Collect until the run's steps are used up or the parent says stop."""
     run, snapshot = actor.context.run, actor.policy.snapshot
-    outbox = factory.outbox(run, store, actor.env, actor.policy.network, actor.context.index)
+    outbox = make_sink(run, store, actor.env, actor.policy.network, actor.context.index)
     asking = ask(actor, store) if run.split.inference == "server" else []
     row, control, parts = store.row, store.control, len(actor.collectors)
 

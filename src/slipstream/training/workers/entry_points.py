@@ -6,20 +6,21 @@ import dataclasses
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
-from slipstream.config.run import Run
+from slipstream.config.run import Given, Run
 from slipstream.store import checkpoint
+from slipstream.training.workers.job import Job
 
 LOW = 10  # how much lower the priority of evaluations is: beside busy workers they get a tenth of a core
 
 
-def describe(run: Run, given: Any, file: Path) -> None:
+def describe(run: Run, given: Given, file: Path) -> None:
     """In a worker process: what the store must hold, and the first weights."""
     from slipstream.envs.description import Description
-    from slipstream.training.assembly import factory, store_contents
+    from slipstream.training.assembly import store_contents
+    from slipstream.training.assembly.normalization import relabels
 
     layout, weights, parts = store_contents.layout(run, given, file.parents[1])
     first: checkpoint.Arrays = {
@@ -27,51 +28,51 @@ def describe(run: Run, given: Any, file: Path) -> None:
         "moments": store_contents.first_moments(run, parts, file.parents[1]),
     }
     described = Description.from_dict(parts["environment"]) if run.exclusive and run.has_learner else None
-    if described is not None and factory.relabels(run) and (described.relabels or run.hierarchy.every):
+    if described is not None and relabels(run) and (described.relabels or run.hierarchy.every):
         model = store_contents.reward_model(run, dataclasses.replace(given, description=described))
         first["reward_model"] = np.frombuffer(model, np.uint8)
     checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts}, first)
 
 
-def worker(*args: Any) -> None:
+def worker(job: Job) -> None:
     """In a process of its own: a worker that acts and learns (torch is imported there, not in the parent)."""
     from slipstream.training.workers.lifecycle import Life, live
     from slipstream.training.workers.worker import Worker, work
 
-    live(Life(lambda context, store: Worker(context), work), *args)
+    live(Life(lambda context, store: Worker(context), work), job)
 
 
-def actor(*args: Any) -> None:
+def actor(job: Job) -> None:
     """In a process of its own: an actor."""
     from slipstream.training.workers.actor import act, begin
     from slipstream.training.workers.lifecycle import Life, live
 
-    live(Life(begin, act), *args)
+    live(Life(begin, act), job)
 
 
-def learner(*args: Any) -> None:
+def learner(job: Job) -> None:
     """In a process of its own: a learner."""
     from slipstream.training.workers.learner import Learner, learn
     from slipstream.training.workers.lifecycle import Life, live
 
-    live(Life(Learner, learn), *args)
+    live(Life(Learner, learn), job)
 
 
-def infer(*args: Any) -> None:
+def infer(job: Job) -> None:
     """In a process of its own: the inference server."""
     from slipstream.training.workers.inference_server import infer
 
-    infer(*args)
+    infer(job)
 
 
-def serve(*args: Any) -> None:
+def serve(job: Job) -> None:
     """In a process of its own: the server of rule `server`."""
     from slipstream.training.workers.parameter_server import serve
 
-    serve(*args)
+    serve(job)
 
 
-def evaluate(run: Run, given: Any, policy: Path, into: Path) -> None:
+def evaluate(run: Run, given: Given, policy: Path, into: Path) -> None:
     """In a process of its own: measure a policy, and write what came of it. Workers come first."""
     import json
 

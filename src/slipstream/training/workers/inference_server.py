@@ -6,9 +6,7 @@ else it needs is in the questions (inference_client.py), so it may be killed at 
 
 from __future__ import annotations
 
-from pathlib import Path
 from time import perf_counter
-from typing import Any
 
 import torch
 
@@ -24,8 +22,10 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.store.timing import file_of
 from slipstream.store.wakeup import LONGEST
-from slipstream.training.assembly import factory
 from slipstream.training.assembly.environment import description_of
+from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.pipeline import inference_shapes
+from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
 
 Questions = list[tuple[Mailbox, int]]
@@ -97,36 +97,25 @@ class Desk:
 def desk(run: Run, given: Given, store: Store) -> Desk:
     """The server's parts."""
     env = description_of(run, given)
-    policy = factory.policy_for(run, given, env)
+    policy = make_network(run, given, env)
     weights, _ = flatten(policy, select(run.device))
     snapshot = Snapshot(weights, store.layout.moments)
-    arrays = factory.question(run, env, policy)
+    arrays = inference_shapes(run, env, policy)
     boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]
     return Desk(run, store, boxes, arrays, snapshot, policy)
 
 
-def infer(
-    run: Run, given: Given, index: int, incarnation: int, store_path: str, directory: Path, resume: Any = None
-) -> None:
-    """The life of the inference server; what the supervisor starts.
-
-    Args:
-        run: what to do.
-        given: Python objects that override names in `run`.
-        index: its row of counters, the last.
-        incarnation: how often it had been started before.
-        store_path: where the parameter store is.
-        directory: the run directory.
-        resume: nothing; it has no state.
-    """
+def infer(job: Job) -> None:
+    """The inference server from its start to its end. It has no state to restore."""
+    run, index, incarnation, directory = job.run, job.index, job.incarnation, job.directory
     torch.set_num_threads(run.split.threads)
-    store, log = Store(store_path, index), Log(directory, worker=index)
+    store, log = Store(job.store_path, index), Log(directory, worker=index)
     row, control = store.row, store.control
     row[Counter.PHASE], row[Counter.INCARNATION] = Phase.STARTING, incarnation
     try:
         if run.trace:
             store.spans.keep(file_of(directory, index, incarnation), log)
-        answers = desk(run, given, store)
+        answers = desk(run, job.given, store)
         log("info", "inference server started", incarnation=incarnation)
         while not control[Word.STOP]:
             row[Counter.BEAT] += 1

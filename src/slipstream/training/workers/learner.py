@@ -23,9 +23,11 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly import factory
-from slipstream.training.assembly.environment import description_of, indices
+from slipstream.training.assembly.environment import Described, description_of, indices, make_environment
+from slipstream.training.assembly.normalization import relabels
+from slipstream.training.assembly.pipeline import make_source
 from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.lifecycle import pause, write_state
@@ -37,12 +39,12 @@ class Learner:
     def __init__(self, context: WorkerContext, store: Store) -> None:
         run, given = context.run, context.given
         self.context = context
-        self.env: factory.Described = description_of(run, given)
+        self.env: Described = description_of(run, given)
         self.opened: Environment | None = None
-        if factory.relabels(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
+        if relabels(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
             self.env = self.opened = _for_rewards(context)
         self.policy = PolicyCopy(run, given, self.env, learns=True)
-        self.source: RolloutQueue | ReplayBatches = factory.feed(context, store, self.env, self.policy.network)
+        self.source: RolloutQueue | ReplayBatches = make_source(context, store, self.env, self.policy.network)
         self.gradients = Gradients(context, self.policy, self.env)
 
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:
@@ -51,15 +53,15 @@ class Learner:
         context.row[Counter.PULLED] = snapshot.version
         begins = not self.gradients.left
         if begins:
-            self.policy.normalizer.use(snapshot.moments)
+            self.policy.use_statistics()
             context.row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
             if isinstance(source, ReplayBatches):
                 source.progress = snapshot.steps
             fresh = source.collect(snapshot.version, stopped)
             if fresh is None:
                 return None
-            if isinstance(source, ReplayBatches) and self.policy.normalizer.size:
-                source.normalize(self.policy.normalizer)
+            if isinstance(source, ReplayBatches) and len(snapshot.moments):
+                source.normalize(self.policy.normalizer, self.policy.exploration)
             context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
             mark = context.count(fresh, snapshot.tick, isinstance(source, RolloutQueue))
             self.gradients.begin(fresh, True, source.rng)
@@ -99,14 +101,14 @@ def _for_rewards(context: WorkerContext) -> Environment:
         given = replace(given, env=lambda **_: instances.copy_of(context.given.reward_model))
     first = indices(run)["learners"] + index - run.worker_count
     sequence = seeds(run, Role.ENVIRONMENT, index, context.incarnation)
-    return factory.environment(replace(run, time_limit=0), given, 1, sequence, training=True, first=first)
+    return make_environment(replace(run, time_limit=0), given, 1, sequence, training=True, first=first)
 
 
 def learn(learner: Learner, store: Store, directory: Path) -> None:
     """Learn until the run's steps are used up or the parent says stop."""
     run, source, gradients, snapshot = learner.context.run, learner.source, learner.gradients, learner.policy.snapshot
     torch.set_num_threads(run.split.threads)
-    rule, row, control = factory.rule(run, store, learner.env), store.row, store.control
+    rule, row, control = make_rule(run, store, learner.env), store.row, store.control
     while not control[Word.STOP]:
         begun = perf_counter()
         rule.pull(snapshot)

@@ -8,7 +8,6 @@ from pathlib import Path
 from time import perf_counter, sleep
 from typing import Any, Protocol
 
-from slipstream.config.run import Given, Run
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -17,6 +16,7 @@ from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import file_of
 from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
 
 
@@ -43,39 +43,34 @@ class Life:
     loop: Callable[[Any, Store, Path], None]
 
 
-def live(
-    life: Life, run: Run, given: Given, index: int, incarnation: int, store_path: str, directory: Path,
-    resume: Path | None,
-) -> None:  # fmt: skip
-    """Everything from the start of a process to its end; what the supervisor starts.
-
-    Args:
-        life: what it is: a worker, an actor or a learner.
-        run: what to do.
-        given: Python objects that override names in `run`.
-        index: which worker.
-        incarnation: how often it had been started before.
-        store_path: where the parameter store is.
-        directory: the run directory.
-        resume: a saved worker to go on from; it keeps its own incarnation unless its environment cannot.
-    """
+def live(life: Life, job: Job) -> None:
+    """A process from its start to its end. A restored worker keeps its saved incarnation if its environment can."""
+    run, index, directory = job.run, job.index, job.directory
     mine = run.recorded and (not run.has_hub or index >= run.worker_count)  # a server or learners keep it alone
     recorder = Recorder(directory / "schedule.bin") if mine else None
-    store = Store(store_path, index, recorder)
+    store = Store(job.store_path, index, recorder)
     store.row[Counter.PHASE] = Phase.STARTING
     log = Log(directory, worker=index)
     member: Member | None = None
     if run.trace:
-        store.spans.keep(file_of(directory, index, incarnation), log)
+        store.spans.keep(file_of(directory, index, job.incarnation), log)
 
     def make(incarnation: int) -> Any:
         context = WorkerContext(
-            run, given, index, incarnation, store.row, log, directory, store.spans, NamedNumbers(store)
+            run,
+            job.given,
+            index,
+            incarnation,
+            row=store.row,
+            log=log,
+            directory=directory,
+            spans=store.spans,
+            numbers=NamedNumbers(store),
         )
         return life.make(context, store)
 
     try:
-        member = begin(make, incarnation, log, resume)
+        member = begin(make, job.incarnation, log, job.state)
         store.row[Counter.INCARNATION] = member.context.incarnation
         log("info", "started", incarnation=member.context.incarnation)
         life.loop(member, store, directory)

@@ -6,7 +6,6 @@ All its state is in the store: it may be killed at any moment and started again.
 from __future__ import annotations
 
 from functools import partial
-from pathlib import Path
 from time import perf_counter
 from typing import Any
 
@@ -14,15 +13,17 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.registry import find_algorithm
-from slipstream.config.run import Run
 from slipstream.store.contribution import count
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Slot, Word
 from slipstream.store.messages import Message, Rings, ServerEnd, sending
 from slipstream.store.optimizer import Stepper
 from slipstream.store.parameters import Store
+from slipstream.store.recording import Recorder
 from slipstream.store.timing import file_of
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.updates import make_compressor, make_optimizer
+from slipstream.training.workers.job import Job
+from slipstream.watch.log import Log
 
 
 class Server:
@@ -116,32 +117,18 @@ class Server:
         return out
 
 
-def serve(run: Run, index: int, incarnation: int, store_path: str, directory: Path, moments: tuple[int, ...]) -> None:
-    """The life of the server; what the supervisor starts.
-
-    Args:
-        run: what to do.
-        index: its row of counters, after those of the workers.
-        incarnation: how often it had been started before.
-        store_path: where the parameter store is.
-        directory: the run directory.
-        moments: sizes of the parts of a slot's normalizer statistics.
-    """
-    from slipstream.store.recording import Recorder
-    from slipstream.watch.log import Log
-
+def serve(job: Job) -> None:
+    """The parameter server from its start to its end."""
+    run, index, incarnation, directory = job.run, job.index, job.incarnation, job.directory
     recorder = Recorder(directory / "schedule.bin") if run.record else None
-    store = Store(store_path, index, recorder)
+    store = Store(job.store_path, index, recorder)
     row, control, log = store.row, store.control, Log(directory, worker=index)
     row[Counter.PHASE], row[Counter.INCARNATION] = Phase.STARTING, incarnation
     try:
         a = run.algo
-        stepper = Stepper(
-            store, a.optimizer, a.epsilon, a.rmsprop_decay, moments, run.rule_options, factory.target_update(run),
-            factory.weight_decay(run),
-        )  # fmt: skip
+        stepper = make_optimizer(run, store, job.moment_sizes)
         rate = partial(find_algorithm(run.algorithm).learning_rate, a, horizon=run.total_steps)
-        packing = factory.compressor(run, 0, 0, store.layout.weights)
+        packing = make_compressor(run, 0, 0, store.layout.weights)
         server = Server(store, stepper, rate, packing.decode if packing else None, Rings(store))
         if run.trace:
             store.spans.keep(file_of(directory, index, incarnation), log)

@@ -16,7 +16,7 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly import factory
+from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
 from slipstream.training.workers.gradients import Gradients
@@ -71,7 +71,7 @@ class Worker:
 
 def work(worker: Worker, store: Store, directory: Path) -> None:
     """The life of a worker, under the run's update rule."""
-    loop(worker, factory.rule(worker.context.run, store, worker.actor.env), store, directory)
+    loop(worker, make_rule(worker.context.run, store, worker.actor.env), store, directory)
 
 
 def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:

@@ -18,13 +18,13 @@ from slipstream.nets.images import image_like
 
 Array = NDArray[Any]
 BITS = 14
-PLACES = 1 << BITS  # that are told apart; states whose places are the same are taken for one
+BUCKETS = 1 << BITS  # that are told apart; states whose places are the same are taken for one
 BIT = (1 << np.arange(BITS)).astype(np.float32)  # a product of such numbers is quicker, and exact
 CELLS = 16  # that each number is divided into where its bounds are known
 FEW = 8  # of such numbers; more would make every state a new one
 
 
-class Places:
+class StateHash:
     """The number of the place of each observation."""
 
     def __init__(self, encoder: Observations, width: int) -> None:
@@ -44,13 +44,13 @@ class Places:
         if isinstance(space, spaces.Box) and width <= FEW and space.is_bounded() and space.dtype != np.uint8:
             self.low = space.low.reshape(-1).astype(np.float32)
             self.cell = np.maximum(space.high.reshape(-1).astype(np.float32) - self.low, 1e-8) / CELLS
-        factors, states = number(space) if self.low is not None or not any_box(space) else ([], PLACES)
-        self.whole = not factors and told_apart(space)  # bytes, too
-        self.mixed = states > PLACES or self.whole
+        factors, states = number(space) if self.low is not None or not any_box(space) else ([], BUCKETS)
+        self.whole = not factors and is_discrete(space)  # bytes, too
+        self.mixed = states > BUCKETS or self.whole
         if self.mixed:
             factors = [int(f) | 1 for f in rng.integers(1, 2**63, width)]
         self.factors = np.array(factors, np.uint64)
-        self.size = min(PLACES, states)
+        self.size = min(BUCKETS, states)
 
     def __call__(self, obs: Array) -> NDArray[np.int64]:
         """Of observations `[N, ...]`."""
@@ -71,26 +71,39 @@ class Places:
         sides = x.astype(np.float32, copy=False) @ self.planes > self.from_origin
         return np.asarray(sides.astype(np.float32) @ BIT).astype(np.int64)
 
+    def of_rollout(self, obs: Array) -> Array:
+        """The buckets `[T, B]` of observations `[T, B, ...]`."""
+        return self(obs.reshape(-1, *obs.shape[2:])).reshape(obs.shape[:2])
+
 
 class Visits:
     """The places that the episodes that go on have been to."""
 
-    def __init__(self, rows: int, places: int) -> None:
-        self.visited = np.zeros((rows, places), bool)
+    def __init__(self, rows: int, buckets: int) -> None:
+        self.visited = np.zeros((rows, buckets), bool)
 
-    def first(self, places: Array, starts: Array) -> Array:
+    def first(self, buckets: Array, starts: Array) -> Array:
         """Whether each visit `[T, B]` is the first one of its episode; `starts` `[T, B]` says where these begin."""
-        found, rows = np.empty(places.shape, bool), np.arange(places.shape[1])
-        begun = set(np.flatnonzero(starts) // places.shape[1])
-        for t, row in enumerate(places):
+        found, rows = np.empty(buckets.shape, bool), np.arange(buckets.shape[1])
+        begun = set(np.flatnonzero(starts) // buckets.shape[1])
+        for t, row in enumerate(buckets):
             if t in begun:
                 self.visited[starts[t]] = False
             found[t] = ~self.visited[rows, row]
             self.visited[rows, row] = True
         return found
 
+    def save(self) -> dict[str, Array]:
+        """The state, for a checkpoint."""
+        return {"visited": np.packbits(self.visited, 1)}
 
-def told_apart(space: spaces.Space[Any]) -> bool:
+    def restore(self, arrays: dict[str, Array]) -> None:
+        """Continue from what `save` returned, if it is among the arrays."""
+        if "visited" in arrays:
+            self.visited = np.unpackbits(arrays["visited"], 1, self.visited.shape[1]).astype(bool)
+
+
+def is_discrete(space: spaces.Space[Any]) -> bool:
     """Whether what differs at all is another place."""
     return all(exact(leaf) for leaf in leaves(space))
 
@@ -122,4 +135,4 @@ def number(space: spaces.Space[Any]) -> tuple[list[int], int]:
             for _ in range(width(leaf)):
                 factors.append(total)
                 total *= each
-    return (factors, total) if total <= PLACES else ([], total)
+    return (factors, total) if total <= BUCKETS else ([], total)

@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from statistics import median
 from typing import Any
 
-from slipstream.commands.tune_workers import Trial
+from slipstream.commands.tune.trial import Trial
 from slipstream.config.run import Run
 
 SIZES = ((1, 1), (2, 2), (4, 2), (16, 4), (64, 8), (256, 16), (1024, 64))  # workers and nodes predicted

@@ -20,6 +20,7 @@ from typing import Any
 import tyro
 
 from slipstream.commands.arguments import EnvName
+from slipstream.commands.tune.trial import Trial as Trial
 from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError, Interrupted
@@ -33,47 +34,6 @@ BAR = 40  # characters of the longest bar
 
 
 # -- a trial ---------------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True)
-class Trial:
-    """What a short training did, from when all its workers worked to when it was stopped."""
-
-    workers: int
-    copies: int
-    steps_per_second: float
-    updates_per_second: float
-    wait_share: float
-    """Share of the workers' time spent waiting: for the lock, for the others (`sync`) or for the server."""
-    staleness: float
-    """Mean over the updates."""
-    critical_batch: float
-    """Samples of the batch at which a sample is worth half of one in a tiny batch."""
-    shares: dict[str, float] = dataclasses.field(default_factory=dict)
-    """Every `*_share` of metrics.jsonl and the cores kept busy, mean over the time."""
-    bytes_per_second: float = 0.0
-    """Of rollouts or gradients, from the workers."""
-    parameters: int = 0
-    """Of the network."""
-
-    @property
-    def samples(self) -> float:
-        """Environment steps an update is made of."""
-        return self.steps_per_second / self.updates_per_second if self.updates_per_second else 0.0
-
-    @property
-    def progress(self) -> float:
-        """The proxy for time to target: steps/s, each worth 1 / (1 + batch / critical batch).
-
-        That is the law of large batches (McCandlish et al. 2018, arXiv 1812.06162), with gradients of which none
-        has seen another's update taken as one batch: samples x (1 + staleness). So four workers under `lock` count
-        no more than four under `sync` with the same steps/s, which errs against the asynchronous rules.
-        """
-        return self.steps_per_second / (1 + self.samples * (1 + self.staleness) / self.critical_batch)
-
-    def to_dict(self) -> dict[str, Any]:
-        """Plain values, the derived ones included."""
-        return {**dataclasses.asdict(self), "samples_per_update": self.samples, "progress_per_second": self.progress}
 
 
 def read_trial(lines: list[dict[str, Any]], workers: int, copies: int, critical_batch: float) -> Trial | None:
@@ -267,7 +227,7 @@ def command(options: Options, train: Callable[..., Any], run: Run, tell: Callabl
     if run.cluster and run.update_rule.replicated:
         tell(f"\nno prediction for larger clusters: under {run.update} what travels depends on who averages with whom")
     elif run.cluster:
-        from slipstream.commands import cluster_scaling
+        from slipstream.commands.tune import cluster_scaling
 
         more = {"cluster": cluster_scaling.scaling(run, trials, cluster_scaling.measure_link(), tell)}
     return more | {

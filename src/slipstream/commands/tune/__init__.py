@@ -1,0 +1,1 @@
+"""`slipstream tune-workers`: measures which numbers of workers and environments are fastest."""

@@ -1,0 +1,29 @@
+"""The environments that are open in this process, and the index of the one that is being made."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any
+
+from slipstream.envs.core import instances
+
+ROW: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappers between a batch and its factory
+OPEN: weakref.WeakValueDictionary[int, object] = weakref.WeakValueDictionary()  # by id
+
+
+def for_row(build: Callable[[], Any], row: int) -> Any:
+    """Make the environment at index `row` of a batch."""
+    token = ROW.set(row)
+    try:
+        return build()
+    finally:
+        ROW.reset(token)
+
+
+def release(env: Any) -> bool:
+    """Note that an environment is out of use; returns whether it is ours to close."""
+    inner = instances.innermost(env)
+    OPEN.pop(id(inner), None)
+    return not getattr(inner, "__dict__", {}).pop(instances.BORROWED, False)

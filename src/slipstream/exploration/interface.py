@@ -1,0 +1,75 @@
+"""What the data path knows of exploration. These base classes add no bonus; each method overrides what it needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from slipstream.rollout import Array, Drawn, Rollout
+from slipstream.store.named_numbers import NamedNumbers
+
+if TYPE_CHECKING:
+    from slipstream.nets.multi_policy import Network
+
+Sample = Callable[[Array, np.random.Generator, Array | None], Array]
+"""Actions from the network's outputs, a generator and an action mask."""
+
+
+class ActionSelector:
+    """Selects the actions of one collector, and adds exploration bonuses to its rollouts."""
+
+    marks_revisits = False  # whether it fills `Rollout.again`
+
+    def __init__(self, sample: Sample) -> None:
+        self.sample = sample
+
+    def select(self, t: int, params: Array, obs: Array, rng: np.random.Generator, mask: Array | None) -> Array:
+        """The actions at timestep `t`; `obs` are the newest frames, not normalized."""
+        return self.sample(params, rng, mask)
+
+    def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
+        """Add bonuses to a finished rollout; returns its addition to the shared state. `obs` is `[T + 1, B, ...]`."""
+        return np.zeros(0)
+
+    def save(self) -> dict[str, Array]:
+        """The state of open episodes, for a checkpoint."""
+        return {}
+
+    def restore(self, arrays: dict[str, Array]) -> None:
+        """Continue from what `save` returned."""
+
+
+class Exploration:
+    """One process's view of a method. Its shared state follows the normalization statistics in each version."""
+
+    sizes: tuple[int, ...] = ()  # of the parts of the shared state, as `merge_each` takes them
+    has_loss = False  # whether it trains a network of its own
+
+    @property
+    def size(self) -> int:
+        """Length of the shared state."""
+        return sum(self.sizes)
+
+    def use(self, shared: Array) -> None:
+        """Use the shared state that was pulled with the weights."""
+
+    def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
+        """For a collector of `[steps, envs]` rollouts. `deferred`: the learner normalizes them and adds the bonus."""
+        return ActionSelector(sample)
+
+    def reward_bonus(self, batch: Drawn) -> Array | None:
+        """The bonus for a batch from the replay buffer, before it is normalized; it may set `batch.bonus` instead."""
+        return None
+
+    def attach(self, network: Network, autograd: bool) -> None:
+        """Take the network that is trained; without `autograd` its gradient may be computed in NumPy."""
+
+    def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: NamedNumbers) -> dict[str, Array]:
+        """With `has_loss`: add intrinsic rewards, update the end of `statistics`, and return the data of the loss."""
+        return {}
+
+    def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
+        """Add the gradient of its own loss on part of that data; returns metrics."""
+        return {}

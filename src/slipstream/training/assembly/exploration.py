@@ -1,0 +1,79 @@
+"""The exploration method of a run, and its schedule of random actions."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import numpy as np
+from numpy.typing import NDArray
+
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.envs.description import Description, describe
+from slipstream.errors import ConfigError
+from slipstream.experience.collector import stack_of
+from slipstream.experience.replay_buffer.hindsight_levels import LOWER
+from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
+from slipstream.exploration.counts import Counts
+from slipstream.exploration.interface import Exploration, Sample
+from slipstream.exploration.rnd import RND
+from slipstream.exploration.rnd_inputs import InputStatistics
+from slipstream.exploration.state_hash import StateHash, is_discrete
+from slipstream.exploration.ucb import UCB
+from slipstream.nets import distributions
+from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.network import by_value
+
+
+def make_exploration(run: Run, source: Described) -> Exploration:
+    """The run's exploration method.
+
+    Raises:
+        ConfigError: the environment has several agents.
+    """
+    env, algorithm = describe(source), find_algorithm(run.algorithm)
+    if run.explore == "none":
+        return Exploration()
+    if env.team is not None or env.two_players:
+        what = "a hierarchical agent (set hierarchy.every 0)" if run.hierarchy.every else run.env
+        raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {what}")
+    if run.explore == "ucb":
+        return UCB(env.head.outputs, run.bonus)
+    width = int(np.prod(env.shape)) // stack_of(env, run.normalize_observations)
+    if run.explore == "counts":
+        pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
+        return Counts(env.encoder, width, run.bonus, env.head.outputs if pairs else 0)
+    standardize = run.net.standardize_rnd and not run.normalize_observations
+    return RND(
+        run.bonus,
+        to_advantages=algorithm.BONUS,
+        workers=run.worker_count,
+        buckets=StateHash(env.encoder, width) if marks_revisits(run, env) else None,
+        inputs=InputStatistics(env.shape, env.encoder.parts) if standardize else None,
+    )
+
+
+def make_sampler(run: Run, head: distributions.Head, envs: int) -> Sample:
+    """How actions are sampled from the network's outputs."""
+    if find_algorithm(run.algorithm).explore is None:
+        return partial(distributions.sample, head)
+    return (EpsilonGreedy if by_value(run) else ActionNoise)(head, envs)
+
+
+def marks_revisits(run: Run, env: Description) -> bool:
+    """Whether rollouts say what has been seen before in its episode, of which nothing new is to be learned."""
+    return run.explore == "rnd" and not run.has_replay and is_discrete(env.observation_space)
+
+
+def epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArray[np.float32]:
+    """Share of random actions of each of `rows`, of `total` in the run, where the algorithm acts by values.
+
+    Of two levels the lower acts at random only as long as both always do. Else it is chance that frees it from walls,
+    and the upper learns to set sub-goals behind them.
+    """
+    shares = find_algorithm(run.algorithm).explore
+    assert shares is not None
+    found = np.asarray(shares(run.algo, steps, run.total_steps, rows, total))
+    if run.hierarchy.every:
+        found = np.where((rows % 2 == LOWER) & (found < 1), np.float32(0), found)
+    return found

@@ -1,0 +1,44 @@
+"""The normalizer of a run, and the layout of the statistics that its workers share."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from slipstream.config.run import Run
+from slipstream.envs.core.goals import places_of_goals
+from slipstream.envs.description import describe
+from slipstream.errors import ConfigError
+from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.store.running_stats import stats_size
+from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.exploration import make_exploration
+
+
+def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
+    """The run's normalizer of observations and rewards; each network of many agents has its own statistics."""
+    env = describe(source)
+    if run.normalize_observations and env.dtype == np.uint8:
+        what = "8-bit images" if len(env.shape) > 1 else "pictures and numbers, or bytes"
+        raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
+    options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma, run.normalize_epsilon
+    if env.team is not None:
+        network, frozen = np.array(env.team.network), run.hierarchy.frozen
+        return Normalizers(*options[:-1], network, run.normalize_epsilon, frozen, invariant=run.unit_invariant)
+    # the achieved goal takes the place of the desired one
+    alike = places_of_goals(env) if env.relabels and relabels(run) else None
+    if run.net.relative_goals:  # else the way would not be 0 at the goal
+        alike = places_of_goals(env)
+    return Normalizer(*options, alike, invariant=run.unit_invariant)
+
+
+def relabels(run: Run) -> bool:
+    """Whether the run uses hindsight experience replay (HER) where the environment has goals."""
+    return run.replay.hindsight != "none" if run.has_replay else bool(getattr(run.algo, "hindsight", 0))
+
+
+def moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
+    """Sizes of the parts of a slot's moments: observations, rewards, each of every network."""
+    n = make_normalizer(run, env)
+    count = len(n.each) if isinstance(n, Normalizers) else 1
+    sizes = [s for s in (n.obs_size // count, stats_size(1) if n.reward else 0) for _ in range(count) if s]
+    return (*sizes, *make_exploration(run, env).sizes)

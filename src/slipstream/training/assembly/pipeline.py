@@ -1,0 +1,202 @@
+"""The data path of a run: collectors, the rollout queue or replay buffer, and transforms of experience."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import numpy as np
+
+from slipstream.config.registry import find_sampler
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core.goals import goals_in, goals_of
+from slipstream.envs.description import describe
+from slipstream.envs.wrappers import hierarchy
+from slipstream.errors import ConfigError
+from slipstream.experience import inference_client
+from slipstream.experience.collector import Collector, stack_of
+from slipstream.experience.hindsight_rollouts import HindsightRollouts
+from slipstream.experience.normalizer import Normalizer, Normalizers
+from slipstream.experience.replay_buffer import demonstrations
+from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, row_of
+from slipstream.experience.replay_buffer.demonstrations import Demonstrations
+from slipstream.experience.replay_buffer.hindsight import Hindsight
+from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
+from slipstream.experience.replay_buffer.relabelling import Relabelling
+from slipstream.experience.replay_buffer.transforms import Transform
+from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
+from slipstream.nets.acting import forward_for, torch_forward
+from slipstream.nets.multi_policy import Network
+from slipstream.rollout import Environment, Rollout, Shapes, aligned, shapes
+from slipstream.store.parameters import Store
+from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.exploration import make_sampler, marks_revisits
+from slipstream.training.assembly.normalization import moment_sizes, relabels
+from slipstream.training.assembly.policy_copy import PolicyCopy
+from slipstream.training.assembly.worker_context import WorkerContext
+
+RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]
+
+
+def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes, int]:
+    """The arrays of a rollout in an actor's ring, and the frames stacked in an observation."""
+    env = describe(source)
+    stack = stack_of(env, run.normalize_observations)
+    dtype = np.float32 if run.normalize_observations else env.dtype
+    behaviour = not run.has_replay
+    columns = run.columns * env.agents
+    made = shapes(
+        env, run.algo.rollout_steps, columns, policy.state_size, stack, dtype, behaviour, marks_revisits(run, env)
+    )
+    return made, stack
+
+
+def buffer_row(run: Run, env: Described, policy: Network) -> tuple[Shapes, int]:
+    """What a row of replay holds, and the frames stacked in an observation."""
+    arrays, stack = rollout_shapes(run, env, policy)
+    return row_of(arrays, stack, env.head.choices), stack
+
+
+def inference_shapes(run: Run, env: Described, policy: Network) -> Shapes:
+    """The arrays of what a collector asks of the inference server, and of the answer."""
+    dtype = np.float32 if run.normalize_observations else env.dtype
+    return inference_client.shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
+
+
+def make_sink(run: Run, store: Store, env: Environment, policy: Network, actor: int) -> RolloutRing | Inserter:
+    """An actor's end of its ring, or of replay."""
+    arrays, stack = rollout_shapes(run, env, policy)
+    if not run.has_replay:
+        return RolloutRing(store, actor, arrays, stack)
+    memory = ReplayBuffer(store, buffer_row(run, env, policy)[0], stack)
+    return Inserter(run, memory, actor, {name: aligned(*form) for name, form in arrays.items()})
+
+
+def make_source(context: WorkerContext, store: Store, env: Described, policy: Network) -> RolloutQueue | ReplayBatches:
+    """The learner's end of all rings, or of replay."""
+    run, index, incarnation = context.run, context.index, context.incarnation
+    rng = np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, index, incarnation)))
+    sizes = moment_sizes(run, env)
+    if run.has_replay:
+        memory = ReplayBuffer(store, *buffer_row(run, env, policy))
+        sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
+        transforms = tuple(_batch_transforms(context, env, memory))
+        return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)
+    arrays, stack = rollout_shapes(run, env, policy)
+    return RolloutQueue(run, store, arrays, stack, env.shape, sizes=sizes, rng=rng)
+
+
+def _batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
+    """What changes the batches from the replay buffer, in order."""
+    run, described = context.run, describe(env)
+    if (her := make_her(run, env, buffer)) is not None:
+        yield Relabelling(her, run.replay.moved, run.replay.filtered)
+    if run.replay.demonstrations:
+        yield Demonstrations(
+            context.home / demonstrations.FILE,
+            described.decoder,
+            run.replay.demonstrated,
+            steps=run.n_step,
+            gamma=run.algo.gamma,
+            scale=run.reward_scale,
+            clip=described.reward_clip and bool(run.replay.clip_demonstrations),
+        )
+
+
+def rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normalizers) -> list[RolloutTransform]:
+    """What changes a rollout before its gradients are computed, in order."""
+    her = make_rollout_her(run, env)
+    if her is None:
+        return []
+
+    def normalized(rollout: Rollout, rng: np.random.Generator) -> Rollout:  # goals are relabelled in raw units
+        obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])
+        normalizer.observations(obs, out=obs)
+        return rollout
+
+    return [her, normalized] if normalizer.obs else [her]
+
+
+def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None:
+    """What gives experience other goals, where the run asks for it and the environment has any."""
+    kind = run.replay.hindsight
+    if kind == "none":
+        return None
+    levels = env if isinstance(env, hierarchy.Levels) else None
+    goals = goals_of(env) if levels is None else goals_in(levels.level.all, levels.level.env)
+    if goals is None:
+        if kind != "auto":
+            raise ConfigError(
+                f"replay.hindsight: {kind!r} is for environments with goals, whose observations are a Dict with "
+                f"achieved_goal and desired_goal, not for {run.env}"
+            )
+        return None
+    if run.n_step > 1 or run.chain is not None:
+        what = f"algo.n_step: {run.n_step}" if run.n_step > 1 else f"net.core: {run.net.core!r}"
+        raise ConfigError(f"{what} does not go with replay.hindsight: {kind}, whose goals are for single steps")
+    options = "future" if kind == "auto" else kind, run.replay.relabelled, run.reward_scale, run.algo.gamma
+    if levels is not None:
+        if run.replay.filtered:
+            raise ConfigError(
+                f"replay.filtered: true is for agents of one level, not with hierarchy.every {run.hierarchy.every}; "
+                "set it to false"
+            )
+        return LevelsHindsight(memory, goals, *options, levels.level)
+    return Hindsight(memory, goals, *options)
+
+
+def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
+    """What adds to rollouts the same with other goals, where the algorithm asks for it.
+
+    Raises:
+        ConfigError: the environment has none, or an option does not go with it.
+    """
+    times = 0 if run.has_replay else getattr(run.algo, "hindsight", 0)
+    if not times:
+        return None
+    goals = goals_of(env)
+    if goals is None:
+        raise ConfigError(
+            f"algo.hindsight: {times} is for environments with goals, whose observations are a Dict with achieved_goal "
+            f"and desired_goal, not for {run.env}"
+        )
+    for name, value, plain in (
+        ("normalize_rewards", run.normalize_rewards, False),
+        ("net.core", run.net.core, "none"),
+    ):
+        if value != plain:
+            raise ConfigError(f"{name}: {value} does not go with algo.hindsight, which changes what was seen")
+    return HindsightRollouts(goals, times, run.reward_scale)
+
+
+def keeps_behaviour(run: Run) -> bool:
+    """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
+    return not run.has_replay and (run.has_learner or getattr(run.algo, "hindsight", 0) > 0)
+
+
+def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
+    """A collector of one worker; `number` tells it from the worker's other collector."""
+    run, network, envs = context.run, policy.network, env.copies * env.agents
+    act, value = forward_for(network)
+    if run.explore == "ucb":  # the ensemble's members, too
+        act = torch_forward(network, whole=True)[0]
+    key = (context.index, context.incarnation, *((number,) if number else ()))
+    deferred = run.has_replay or relabels(run)  # the learner normalizes
+    selector = policy.exploration.selector(make_sampler(run, env.head, envs), run.algo.rollout_steps, envs, deferred)
+    return Collector(
+        env,
+        run.algo.rollout_steps,
+        act=act,
+        value=value,
+        selector=selector,
+        rng=np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, *key))),
+        state_size=network.state_size,
+        normalizer=policy.normalizer,
+        row=context.row,
+        behaviour=keeps_behaviour(run),
+        reward_scale=run.reward_scale,
+        raw=deferred,
+        spans=context.spans,
+        numbers=context.numbers,
+    )

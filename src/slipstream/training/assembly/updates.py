@@ -1,0 +1,50 @@
+"""How the gradients of a run become new weights: compressor, optimizer and update rule."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role, seeds
+from slipstream.rules import compression
+from slipstream.store.optimizer import Stepper
+from slipstream.store.parameters import Store
+from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.network import target_update
+from slipstream.training.assembly.normalization import moment_sizes
+
+
+def make_compressor(run: Run, worker: int, incarnation: int, size: int) -> compression.Compressor | None:
+    """What a worker compresses its gradients with, or None."""
+    if run.compress == "none":
+        return None
+    return compression.make(run.compress, size, seeds(run, Role.COMPRESSION, worker, incarnation))
+
+
+def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> Stepper:
+    """The optimizer over the store's slots; `sizes` are the run's `moment_sizes`."""
+    a = run.algo
+    return Stepper(
+        store,
+        a.optimizer,
+        a.epsilon,
+        a.rmsprop_decay,
+        moment_sizes=sizes,
+        options=run.rule_options,
+        target_update=target_update(run),
+        weight_decay=weight_decay(run),
+    )
+
+
+def weight_decay(run: Run) -> float:
+    """That of algorithms with critics of actions; others that have an option of this name see to it themselves."""
+    return float(getattr(run.algo, "weight_decay", 0.0)) if find_algorithm(run.algorithm).critics else 0.0
+
+
+def make_rule(run: Run, store: Store, env: Described) -> Any:
+    """The run's update rule over this handle of the store."""
+    algorithm = find_algorithm(run.algorithm)
+    rate = partial(algorithm.learning_rate, run.algo, horizon=run.total_steps)
+    return run.update_rule.Rule(store, make_optimizer(run, store, moment_sizes(run, env)), rate)

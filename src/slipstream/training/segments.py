@@ -1,0 +1,106 @@
+"""A run as a chain of segments: each continues the last one's checkpoint, with other options or after a turn."""
+
+from __future__ import annotations
+
+import dataclasses
+import tempfile
+from pathlib import Path
+
+from slipstream.config.checks import check_resumed, check_run
+from slipstream.config.files import differences, load_config, run_from_dict
+from slipstream.config.run import Given, Run
+from slipstream.config.values import Json, nested
+from slipstream.envs.core import instances
+from slipstream.errors import ConfigError
+from slipstream.store import checkpoint
+from slipstream.training.assembly.user_objects import separated, with_arguments
+from slipstream.training.callbacks import Callbacks
+from slipstream.training.cluster.connection import connect, gpus_of_workers
+from slipstream.training.processes.launcher import Launcher
+from slipstream.training.session.configure import Configuration
+from slipstream.training.session.context import Context
+from slipstream.training.session.result import Result
+from slipstream.training.session.session import Session
+from slipstream.training.session.worker_count import best_workers
+
+
+class Segments:
+    """The segments of one call of `train` or `resume`; `start` or `resume` opens the first."""
+
+    def __init__(self, show: str, launcher: Launcher | None, callbacks: Callbacks) -> None:
+        self.show, self.launcher, self.callbacks = show, launcher, callbacks
+
+    @property
+    def directory(self) -> Path:
+        """The run directory."""
+        return self.session.context.directory
+
+    def start(self, run: Run, given: Given, directory: Path, configuration: Configuration | None = None) -> Segments:
+        """Open a new run."""
+        context = Context(run, given, directory, random_returns=configuration.random_returns if configuration else ())
+        self.session = Session(context, self.show, self.launcher, [self.callbacks], configuration=configuration)
+        self.callbacks.bind(context)
+        return self
+
+    def resume(self, directory: Path, given: Given, settings: Json, previous: Context | None = None) -> Segments:
+        """Open a run at its newest checkpoint, with `settings` over its options."""
+        loaded, old = checkpoint.newest(directory), load_config(directory / "config.yaml")
+        new = changed(old, settings, given, directory)
+        if new.workers == "auto":
+            new = with_best_workers(new, given)
+        check_resumed(old, new)
+        if loaded.state["steps"] >= new.total_steps:
+            raise ConfigError(
+                f"total_steps: the run has {loaded.state['steps']:,} of its {new.total_steps:,} steps; "
+                "give a larger --total-steps to continue"
+            )
+        context = Context(new, given, directory, loaded, previous, first_step=loaded.state["steps"])
+        if previous is not None:
+            context.seconds_before, context.first_step, previous.previous = previous.seconds, previous.first_step, None
+        self.session = Session(context, self.show, self.launcher, [self.callbacks], changes=differences(old, new))
+        self.callbacks.bind(context)
+        return self
+
+    def run(self) -> Result:
+        """Run the open segment and all that follow it."""
+        while True:
+            session, self.launcher = self.session, None
+            result, context = session.run(), session.context
+            if context.next_options is None or self.callbacks.progress.ending:
+                return result
+            self.resume(context.directory, context.given, context.next_options, context)
+            self.session.notebook = session.notebook
+
+
+def changed(old: Run, settings: Json, given: Given, directory: Path) -> Run:
+    """A run's options with `settings` over them, checked."""
+    new = with_arguments(separated(run_from_dict(nested(settings), old), given), given, directory)
+    if isinstance(given.env, instances.Instance) and differences(
+        old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
+    ):
+        given.env(**new.env_kwargs)
+    return check_run(on_cluster(new))
+
+
+def on_cluster(run: Run) -> Run:
+    """With a cluster: join it, and take as many workers as it has cores where none are asked for."""
+    if not run.cluster:
+        return run
+    check_run(run)  # before anybody waits for a network
+    cores = connect(run.cluster, gpus_of_workers(run))
+    return run if run.workers else dataclasses.replace(run, workers=cores)
+
+
+def with_best_workers(run: Run, given: Given) -> Run:
+    """The run with as many workers as are fastest here; each count is tried for a moment."""
+
+    def measure(workers: int, seconds: float) -> float:
+        with tempfile.TemporaryDirectory() as place:
+            trial = dataclasses.replace(
+                run, workers=workers, target_return=None, total_steps=10**12, record=False,
+                limits=dataclasses.replace(run.limits, max_seconds=seconds),
+                watch=dataclasses.replace(run.watch, tensorboard=False, wandb="", mlflow=""),
+            )  # fmt: skip
+            return Session(Context(trial, given, Path(place)), "none", None).run().steps_per_second
+
+    return dataclasses.replace(run, workers=best_workers(measure))

@@ -1,0 +1,150 @@
+"""What the parent process knows of a running segment of a run, and the interface of the services that it polls."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.config.files import FORMAT, run_to_dict
+from slipstream.config.run import Given, Run
+from slipstream.config.values import Json
+from slipstream.store.checkpoint import KeptPolicy, Loaded
+from slipstream.store.layout import Snapshot
+from slipstream.store.parameters import Store
+from slipstream.training.processes.supervisor import Supervisor
+from slipstream.watch.log import Log
+from slipstream.watch.metrics import Meter
+from slipstream.watch.terminal import View
+from slipstream.watch.warnings import Warnings
+
+
+class Service:
+    """An optional feature of the parent process. These methods do nothing; a service overrides what it needs."""
+
+    def start(self, context: Context) -> None:
+        """Called before the workers start."""
+        self.context = context
+
+    def poll(self) -> None:
+        """Called 50 times a second while the workers run."""
+
+    def while_waiting(self) -> None:
+        """Called while the workers are being paused or have just stopped; it must not start anything."""
+
+    def needs_turn(self) -> bool:
+        """Whether it needs the environment now, where that can be open only once."""
+        return False
+
+    def finish(self, final: bool) -> None:
+        """Called with the workers stopped: at the end (`final`), or for a turn with the only environment."""
+
+    def on_checkpoint(self, path: Path) -> None:
+        """A checkpoint has been written."""
+
+    def on_evaluation(self, result: Json) -> None:
+        """An evaluation has finished."""
+
+    def metrics(self) -> list[Json]:
+        """New metrics; each entry needs a line of its own."""
+        return []
+
+    def summary(self) -> Json:
+        """Entries for the run's summary."""
+        return {}
+
+    def close(self) -> None:
+        """Called at the end, however the segment ended."""
+
+
+class UserCodeRaised(Exception):
+    """A service called the user's code, which raised this exception's cause. The run ends with a checkpoint."""
+
+
+@dataclass
+class Context:
+    """The state that the session and its services share. A segment runs from a start or resumption to the next stop.
+
+    Attributes:
+        loaded: the checkpoint that the segment continues.
+        previous: the segment before it in the same call, as after a change of options.
+        seconds_before, first_step: training time of such segments, and the step at which the first began.
+        environment_changed: returns are not comparable with those of the checkpoint.
+        random_returns: of the episodes of random play before a new run.
+        signals: the names of the stop signals that have arrived.
+        stop_reason: why the segment ends before `total_steps`.
+        next_options: the changes with which another segment is to follow.
+        parts: the description of environment and network that is stored in parts.json.
+    """
+
+    run: Run
+    given: Given
+    directory: Path
+    loaded: Loaded | None = None
+    previous: Context | None = None
+    seconds_before: float = 0.0
+    first_step: int = 0
+    environment_changed: bool = False
+    random_returns: tuple[float, ...] = ()
+    signals: list[str] = field(default_factory=list)
+    stop_reason: str | None = None
+    next_options: Json | None = None
+    save_soon: bool = False
+    ended: float | None = None
+    parts: Json = field(default_factory=dict)
+    metrics: Json = field(default_factory=dict)
+    best_evaluation: Json | None = None
+    services: list[Service] = field(default_factory=list)
+    log: Log = field(init=False)
+    warnings: Warnings = field(init=False)
+    view: View = field(init=False)
+    store: Store = field(init=False)
+    supervisor: Supervisor = field(init=False)
+    meter: Meter = field(init=False)
+
+    @property
+    def steps(self) -> int:
+        """Environment steps of the run so far."""
+        return self.store.progress()[1]
+
+    @property
+    def seconds(self) -> float:
+        """Training time, with the earlier segments of the same call."""
+        return self.seconds_before + (self.ended or time.perf_counter()) - self.meter.started
+
+    @property
+    def signal(self) -> str | None:
+        """The name of the signal that asked for a stop."""
+        return self.signals[0] if self.signals else None
+
+    @property
+    def hurry(self) -> bool:
+        """Whether a second signal has arrived, after which nothing is waited for."""
+        return len(self.signals) > 1
+
+    def current_policy(self) -> KeptPolicy:
+        """A copy of the newest weights and statistics."""
+        layout = self.store.layout
+        snapshot = Snapshot(np.zeros(layout.weights, np.float32), layout.moments)
+        self.store.read(snapshot)
+        version, steps = self.store.progress() if layout.in_place else (snapshot.version, snapshot.steps)
+        state = {"format": FORMAT, "config": run_to_dict(self.run), "steps": steps, "version": version}
+        state["parts"] = {"environment": self.parts["environment"]}
+        return KeptPolicy(self.directory, state, {"weights": snapshot.weights, "moments": snapshot.moments})
+
+    def say(self, text: str, level: str = "info") -> None:
+        """Show a line and log it."""
+        self.view.say(text)
+        self.log(level, text)
+
+    def warn(self, text: str) -> None:
+        """Log a warning and show it."""
+        self.log("warning", text)
+        self.show_warnings()
+
+    def show_warnings(self) -> None:
+        """Show the warnings that any process has logged since the last call."""
+        for text in self.warnings.new():
+            self.view.warn(text)

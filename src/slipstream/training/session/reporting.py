@@ -1,0 +1,80 @@
+"""Metrics and alarms of a running segment: measured at intervals, shown, and written."""
+
+from __future__ import annotations
+
+import time
+
+from slipstream.config.registry import find_algorithm
+from slipstream.config.values import Json
+from slipstream.store.counters import Counter
+from slipstream.store.layout import Word
+from slipstream.training.session.context import Context
+from slipstream.watch.health import Health
+from slipstream.watch.usage import Usage
+from slipstream.watch.writer import Writer
+
+
+class Reporting:
+    """Feeds the terminal, metrics.jsonl, TensorBoard and the trackers."""
+
+    def __init__(self, context: Context) -> None:
+        run, loaded = context.run, context.loaded
+        self.context = context
+        self.usage = Usage(run.worker_count, run.hub_kinds)
+        self.health = Health(run, context.parts["actions"])
+        first = loaded.state["steps"] + 1 if loaded is not None else None
+        self.writer = Writer(context.directory, run.watch, context.parts["pieces"], first, context.log)
+        self.next_memory = self.next_metrics = 0.0
+        self.disk_full, self.torn_reads = False, 0
+
+    def poll(self, last_checkpoint: float) -> None:
+        """Measure what is due. Memory is measured more often after a checkpoint, whose time is `time.monotonic`."""
+        now, context = time.monotonic(), self.context
+        if now >= self.next_memory:
+            self.measure_memory()
+            took = time.monotonic() - now  # 10 ms for each process that has PyTorch: at most a fiftieth of the time
+            self.next_memory = now + max(0.5 if now - last_checkpoint < 5 else 5.0, 50 * took)
+        if now >= self.next_metrics:  # more often at first, so that a short run has curves
+            early = 0.1 + 0.2 * (time.perf_counter() - context.meter.started)
+            self.next_metrics = now + min(context.run.watch.every, early)
+            self.publish(self.measure())
+
+    def measure_memory(self) -> None:
+        """Update the peak."""
+        self.usage.memory(self.context.supervisor.pool.pids())
+
+    def measure(self) -> Json:
+        """The metrics of the time since the last call."""
+        m, run, supervisor = self.context.meter.look(), self.context.run, self.context.supervisor
+        m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
+        m |= self.usage.look(supervisor.pool.pids())
+        m["restarts"] = sum(seat.restarts for seat in supervisor.seats)
+        return m
+
+    def publish(self, metrics: Json, last: bool = False) -> None:
+        """Show and write metrics, with those of the services."""
+        context = self.context
+        entries = [found for service in context.services if (found := service.metrics())]
+        for earlier in (entry for found in entries for entry in found[:-1]):
+            self.writer.write(metrics | earlier, context.store)
+        for found in entries:
+            metrics = metrics | found[-1]
+        context.metrics = metrics
+        context.view.show(metrics, last)
+        self.writer.write(metrics, context.store)
+        context.supervisor.output()
+        self._alarms(metrics)
+        context.show_warnings()
+
+    def _alarms(self, metrics: Json) -> None:
+        context = self.context
+        for name, text in self.health.look(metrics):
+            context.log("warning", text, alarm=name)
+        full = bool(context.store.control[Word.DISK_FULL])
+        if full and not self.disk_full:
+            context.say(f"the disk of {context.directory} is full: training waits for room for its recording", "error")
+        self.disk_full = full
+        torn = int(context.store.rows[:, Counter.READS_BAD].sum())
+        if torn > self.torn_reads:
+            self.torn_reads = torn
+            context.log("error", f"{torn} reads were torn: this must not happen under rule {context.run.update}")

@@ -1,0 +1,74 @@
+"""The result of a run, and its summary.json."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import math
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from slipstream.config.files import write_file
+from slipstream.config.run import Given
+from slipstream.config.values import Json
+from slipstream.training.session.context import Context
+
+
+@dataclasses.dataclass(frozen=True)
+class Result:
+    """What came of a run; `slipstream.load` and `slipstream.evaluate` take it as they take its directory."""
+
+    directory: Path
+    steps: int
+    updates: int
+    episodes: int
+    mean_return: float
+    solved_at: int | None
+    seconds: float
+    steps_per_second: float
+    interrupted: str | None
+    summary: dict[str, Any]
+    given: Given = dataclasses.field(default_factory=Given, repr=False, compare=False)
+    """What it was trained with in Python: so `slipstream.evaluate` needs not be told again."""
+
+    def __fspath__(self) -> str:
+        return str(self.directory)
+
+
+def from_summary(summary: Json, given: Given, interrupted: str | None = None) -> Result:
+    """The result that a summary describes."""
+    figures = {name: summary[name] for name in ("steps", "updates", "episodes", "solved_at", "seconds")}
+    return Result(
+        Path(summary["run"]),
+        **figures,
+        mean_return=math.nan if summary["mean_return"] is None else summary["mean_return"],
+        steps_per_second=summary["steps_per_second"],
+        interrupted=interrupted,
+        summary=summary,
+        given=given,
+    )
+
+
+def summarize(context: Context, started: float, peak_memory: float) -> Result:
+    """Write the summary of a segment that has ended; `started` is the `perf_counter` of its creation."""
+    run, episodes, seconds = context.run, context.meter.episodes, context.seconds
+    version, steps = context.store.progress()
+    summary = {
+        "run": str(context.directory), "env": run.env, "algorithm": run.algorithm, "update": run.update,
+        "workers": run.workers, "seed": run.seed, "steps": steps, "steps_asked": run.total_steps, "updates": version,
+        "episodes": episodes.count, "mean_return": episodes.mean if episodes.returns else None,
+        "episodes_in_mean": len(episodes.returns), "solved_at": episodes.solved_at,
+        "seconds_to_solved": None if episodes.solved_after is None else episodes.solved_after - started,
+        "seconds": seconds, "steps_per_second": (steps - context.first_step) / seconds,
+        "peak_memory_mib": round(peak_memory, 1), "parameters": context.parts["parameters"],
+        "restarts": sum(seat.restarts for seat in context.supervisor.seats), **context.meter.totals(),
+        **({"mean_return_of": episodes.of_agents()} if episodes.agents else {}),
+        **({} if episodes.success_rate is None else {"success_rate": episodes.success_rate}),
+        **({"ended": context.stop_reason} if context.stop_reason else {}),
+    }  # fmt: skip
+    for service in context.services:
+        summary |= service.summary()
+    with suppress(OSError):
+        write_file(context.directory / "summary.json", json.dumps(summary, indent=1).encode())
+    return from_summary(summary, context.given, context.signal)

@@ -1,0 +1,94 @@
+"""The services that a run's options ask for, and the process pool that its workers need."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from slipstream.config.run import Run
+from slipstream.config.values import Json
+from slipstream.training.cluster.connection import gpus_of_workers
+from slipstream.training.cluster.pool import ClusterPool
+from slipstream.training.processes.launcher import Launcher
+from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
+from slipstream.training.self_play.pool import Pool
+from slipstream.training.session.context import Context, Service
+from slipstream.training.session.periodic_eval import PeriodicEvaluation
+from slipstream.training.session.periodic_video import PeriodicVideo
+from slipstream.watch.random_play import StillRandom
+
+
+def make_pool(run: Run, directory: Path, launcher: Launcher | None) -> ProcessPool | ThreadPool:
+    """The pool that starts the workers."""
+    if run.cluster:
+        return ClusterPool(directory, launcher, run.worker_count, gpus_of_workers(run))
+    return ThreadPool(directory) if run.backend == "thread" else ProcessPool(directory, launcher)
+
+
+def make_services(run: Run) -> list[Service]:
+    """In the order in which they are polled."""
+    needed: dict[type[Service], object] = {
+        ClusterTraffic: run.cluster,
+        OpponentPool: run.self_play != "mirror",
+        NoProgressAlarm: True,
+        PeriodicEvaluation: run.evaluate_every,
+        PeriodicVideo: run.watch.video_every,
+    }
+    return [kind() for kind, asked in needed.items() if asked]
+
+
+class ClusterTraffic(Service):
+    """Describes the run to the cluster's pool, and reports the bytes sent between nodes."""
+
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        assert isinstance(context.supervisor.pool, ClusterPool)
+        self.context, self.pool = context, context.supervisor.pool
+        self.pool.parts = context.parts
+
+    def metrics(self) -> list[Json]:
+        """See `Service.metrics`."""
+        hours = max(time.perf_counter() - self.context.meter.started, 1e-3) / 3600
+        return [{"bytes_network": self.pool.bytes, "network_gb_per_hour": self.pool.bytes / 1e9 / hours}]
+
+
+class OpponentPool(Service):
+    """Adds past versions to the self-play pool, and rates the policy against them."""
+
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        self.context, self.pool = context, Pool(context.run, context.directory, context.store, context.log)
+        context.meter.episodes.pooled = True
+
+    def poll(self) -> None:
+        """See `Service.poll`."""
+        self.pool.take(self.context.meter.episodes.against)
+        self.pool.look()
+
+    def while_waiting(self) -> None:
+        """A worker may be waiting for the next opponent."""
+        self.poll()
+
+    def metrics(self) -> list[Json]:
+        """See `Service.metrics`."""
+        self.pool.take(self.context.meter.episodes.against)
+        return [self.pool.metrics()]
+
+
+class NoProgressAlarm(Service):
+    """Warns when the return is still that of random play after half of the budget."""
+
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        self.context = context
+        self.check: StillRandom = StillRandom(context.run, context.random_returns)
+        if context.previous is not None and not context.environment_changed:
+            self.check = next(s.check for s in context.previous.services if isinstance(s, NoProgressAlarm))
+        elif context.loaded is not None or context.parts["environment"]["two_players"]:
+            self.check.over = True  # there is no random play to compare with
+
+    def poll(self) -> None:
+        """See `Service.poll`."""
+        episodes = self.context.meter.episodes
+        if warning := self.check.poll(self.context.steps, episodes.returns, episodes.count):
+            self.context.log("warning", warning, alarm="no progress")

@@ -1,0 +1,133 @@
+"""The backward pass of an algorithm's loss: by autograd or by its hand-written derivative, on the CPU or a GPU."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any
+
+import numpy as np
+import torch
+
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.nets import critics_backprop, device, sparse_backprop
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.numpy_backprop import derivative_of
+from slipstream.nets.precision import configure
+
+GENERATOR = threading.Lock()  # torch has one for all threads
+
+
+class Backward:
+    """An algorithm's loss and its derivative by a policy's weights, in the fastest way that policy has."""
+
+    def __init__(
+        self,
+        run: Run,
+        policy: Network,
+        target: Network | None,
+        log: Callable[..., None],
+        target_version: Callable[[], int] = lambda: -1,
+    ) -> None:
+        """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
+        self.run, self.algorithm = run, find_algorithm(run.algorithm)
+        networks = [n for n in (policy, target) if n is not None]
+        self.twins = [] if run.device == "cpu" else [device.DeviceCopy(n, device.there(run.device)) for n in networks]
+        self.networks = [twin.network for twin in self.twins] or networks
+        self.target_version = target_version
+        for level, text in configure(self.networks[0], run.precision, run.compile):
+            log(level, text)
+        for follower in self.networks[1:]:  # the target network, which only evaluates
+            configure(follower, run.precision, compile=False)
+        # where critics judge actions, each network of many agents learns from its own transitions
+        first = self.networks[0]
+        self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
+        self.own_torsos = [p for p in (first.each if isinstance(first, MultiPolicy) else [first]) if p.own_torso]
+        self.each: list[Any] = [self.networks]
+        if self.team is not None:
+            members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
+            self.each = list(zip(*members, strict=True))
+        # of each what takes the place of autograd; nothing where nothing does
+        self.derivatives: list[list[Any]] = [[] for _ in self.each]
+        plain = run.precision == "float32" and not run.compile and not self.twins
+        self.autograd = not plain or run.split.threads > 1  # for an auxiliary loss; NumPy has one thread
+        if plain and self.algorithm.differentiate is not None:
+            found = [[self._derivative(n, i == 0) for i, n in enumerate(own)] for own in self.each]
+            self.derivatives = [[] if None in own else own for own in found]
+        if self.sparse and sparse_backprop.MISSING and any(self.derivatives):
+            log("info", f"no sparse products, which only costs time: {sparse_backprop.MISSING}")
+
+    @property
+    def sparse(self) -> bool:
+        """Whether products are to skip units that are off; only the libraries' dense ones use several threads."""
+        net, threads = self.run.net, self.run.split.threads
+        return bool(self.algorithm.critics and net.sparse) and net.activation == "relu" and threads == 1
+
+    def _derivative(self, network: Network, learns: bool) -> Any:
+        """What takes the place of autograd for a network, if anything does."""
+        if isinstance(network, ActorCritic):
+            if self.sparse and not sparse_backprop.MISSING:
+                return critics_backprop.derivative_of(network, learns, sparse_backprop.SparseLayers)
+            return critics_backprop.derivative_of(network, learns)
+        return None if self.run.split.threads > 1 else derivative_of(network)  # NumPy has one thread
+
+    def training_mode(self, *key: int) -> AbstractContextManager[None]:
+        """While a gradient is computed, a user's torso is in `train()` mode; `key` seeds its dropout."""
+        return self._training(key) if self.own_torsos else nullcontext()
+
+    @contextmanager
+    def _training(self, key: tuple[int, ...]) -> Iterator[None]:
+        with GENERATOR, torch.random.fork_rng(devices=[]):
+            torch.default_generator.manual_seed(int(np.random.SeedSequence([self.run.seed, *key]).generate_state(1)[0]))
+            try:
+                for policy in self.own_torsos:
+                    policy.learning(True)
+                yield
+            finally:
+                for policy in self.own_torsos:
+                    policy.learning(False)
+
+    def network(self) -> Network:
+        """The network that learns, with the weights as they are now."""
+        for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
+            twin.fill(version)
+        return self.networks[0]
+
+    def differentiate(
+        self, batch: Any, steps: int, auxiliary: Callable[[], dict[str, float]] = dict
+    ) -> dict[str, float]:
+        """Add the gradient of the loss to the policy's gradients, which are zero; returns the terms of the loss.
+
+        `steps` are those of the run so far; `auxiliary()` adds the gradient of another loss and returns its terms.
+        """
+        self.network()
+        terms = self._learn(0, batch, steps) if self.team is None else self._learn_each(self.team, batch, steps)
+        terms |= auxiliary()
+        for twin in self.twins[:1]:
+            twin.fetch()
+        return terms
+
+    def _learn(self, g: int, batch: Any, steps: int) -> dict[str, float]:
+        """The same for one of the networks that learn by themselves."""
+        run, algorithm = self.run, self.algorithm
+        if self.derivatives[g] and algorithm.differentiate is not None:
+            net, *target = self.derivatives[g]
+            return dict(algorithm.differentiate(run.algo, net, batch, steps, run.total_steps, *target))
+        net, *target = self.each[g]
+        loss, terms = algorithm.loss(run.algo, net, batch, steps, run.total_steps, *target)
+        loss.backward()
+        return dict(terms)
+
+    def _learn_each(self, team: MultiPolicy, batch: Any, steps: int) -> dict[str, float]:
+        """Each network learns from its own transitions; the terms are the means over all of these."""
+        terms: dict[str, float] = {}
+        for g, (mine, own) in enumerate(team.drawn(batch)):
+            if not len(mine):
+                continue
+            for name, value in self._learn(g, own, steps).items():
+                terms[name] = terms.get(name, 0.0) + value * len(mine) / batch.samples
+            batch.error[mine] = own.error
+        return terms

@@ -1,0 +1,30 @@
+"""What the parent tells a process that it starts."""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass
+from pathlib import Path
+
+from slipstream.config.run import Given, Run
+
+
+@dataclass(frozen=True)
+class Job:
+    """One worker, actor, learner or server.
+
+    Attributes:
+        index: its seat.
+        incarnation: how often that seat had been started before; part of its seeds.
+        state: a saved state to continue from.
+        moment_sizes: the parts of the statistics in the store, for a server, which builds no environment.
+    """
+
+    run: Run
+    given: Given
+    _: KW_ONLY
+    index: int
+    incarnation: int
+    store_path: str
+    directory: Path
+    state: Path | None = None
+    moment_sizes: tuple[int, ...] = ()
