@@ -75,11 +75,11 @@ test-lowest:
 	$(LOWEST_INSTALL) pytest pytest-timeout pytest-xdist hypothesis
 	$(LOWEST_PYTEST) $$(grep -v '^#' tests/lowest.txt)
 	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS),robotics,federated]'
-	$(LOWEST_PYTEST) -m "slow or not slow" tests/contract/test_federated.py tests/contract/test_robot_arms.py
+	$(LOWEST_PYTEST) -m "slow or not slow" tests/commands/test_federated.py tests/envs/test_robot_arms.py
 
 bench: $(VENV)/.dev
 	@$(call install,-e '.[bench]')
-	$(BIN)/python benchmarks/cartpole.py
+	$(BIN)/python -m benchmarks.versus.cartpole
 
 clean:
 	rm -rf $(VENV) $(LOWEST) build *.egg-info src/*.egg-info

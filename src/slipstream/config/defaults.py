@@ -1,6 +1,6 @@
 """The configuration of an environment without a preset, derived from its spaces, its episodes and the step budget.
 
-It is one rule for all environments; `benchmarks/defaults/` measures it. Options have their dotted names here.
+It is one rule for all environments; `benchmarks/learning/defaults/` measures it. Options have their dotted names here.
 """
 
 from __future__ import annotations

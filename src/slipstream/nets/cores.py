@@ -17,7 +17,7 @@ from torch import Tensor, nn
 
 from slipstream.nets import lstm_backprop
 
-LARGE = 128  # units from which on NumPy is the faster to learn with, wherever episodes begin (benchmarks/lstm.py)
+LARGE = 128  # units from which on NumPy is the faster to learn with, wherever episodes begin (benchmarks/micro/lstm.py)
 
 
 class LSTM(nn.Module):

@@ -4,7 +4,7 @@ Images are scaled to [0, 1] by dividing the first layer's weights: thousands of 
 Convolutions take each channel less its own mean (`centre`): what moves is a few pixels before a bright, constant
 ground, whose share of the features would have to be unlearned first.
 Convolutions run with channels last in memory (shapes are as ever): on CPUs learning takes about 0.7 (nature, a3c) and
-0.55 (impala) of the time; benchmarks/networks.py measures it.
+0.55 (impala) of the time; benchmarks/micro/networks.py measures it.
 """
 
 from __future__ import annotations

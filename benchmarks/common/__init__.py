@@ -1,0 +1,1 @@
+"""Shared by the benchmarks: timing, turns, tables and the machine's description."""

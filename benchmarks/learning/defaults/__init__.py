@@ -1,0 +1,1 @@
+"""The derived configuration on environments without a preset."""

@@ -1,0 +1,1 @@
+"""Models of more workers and nodes than there are."""

@@ -1,0 +1,1 @@
+"""Whole runs: update rules, stragglers, start-up, overheads."""

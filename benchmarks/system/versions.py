@@ -1,0 +1,57 @@
+"""Steps a second of one training by this checkout and by another, in turn: what a change has gained, or cost.
+
+    git worktree add ../before HEAD~1
+    python -m benchmarks.system.versions ../before -- PongNoFrameskip-v4 --algo impala --total-steps 12_000
+
+What follows `--` goes to `slipstream train`. Steps are counted from the first update on; a ratio is that of one turn.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+OURS = Path(__file__).resolve().parents[2]
+
+
+def speed(checkout: Path, options: list[str], seed: int) -> float:
+    """Steps a second of a training by a checkout's code."""
+    with tempfile.TemporaryDirectory() as place:
+        run = Path(place) / "run"
+        done = subprocess.run(
+            [sys.executable, "-m", "slipstream", "train", *options, "--seed", str(seed), "--run", str(run), "--json"],
+            capture_output=True, text=True, env={**os.environ, "PYTHONPATH": str(checkout / "src")}, check=False,
+        )  # fmt: skip
+        if done.returncode:
+            sys.exit(f"{checkout}: {done.stderr}")
+        looks = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
+    learning = [look for look in looks if look["updates"]]
+    if len(learning) < 2:
+        sys.exit("too short a run to be timed: give it more --total-steps")
+    return float((learning[-1]["steps"] - learning[0]["steps"]) / (learning[-1]["wall"] - learning[0]["wall"]))
+
+
+def main() -> None:
+    """Measure and print."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("other", type=Path, help="a checkout of the project at the other commit")
+    parser.add_argument("options", nargs="+", help="of slipstream train, after --")
+    parser.add_argument("--turns", type=int, default=3)
+    a = parser.parse_args()
+    if not (a.other / "src" / "slipstream").is_dir():
+        parser.error(f"{a.other} is no checkout of Slipstream: it has no src/slipstream")
+    turns = [[speed(side, a.options, seed) for side in (a.other.resolve(), OURS)] for seed in range(a.turns)]
+    theirs, ours = zip(*turns, strict=True)
+    ratios = [this / other for other, this in turns]
+    for name, found, form in (("the other", theirs, ",.0f"), ("this", ours, ",.0f"), ("ratio", ratios, ".2f")):
+        print(f"{name}: {statistics.median(found):{form}} ({min(found):{form}} to {max(found):{form}})")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Slipstream beside other libraries."""

@@ -1,0 +1,205 @@
+"""Exported policies do what the original does, in every format; what a format cannot take is refused."""
+
+from __future__ import annotations
+
+import json
+import runpy
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+from gymnasium import spaces
+from helpers import open_store
+
+import slipstream as ss
+from slipstream.commands import cli
+from slipstream.commands.export.export import KINDS
+from slipstream.commands.export.verify import differences
+from slipstream.config.checks import check_run
+from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.run import Given
+from slipstream.errors import ConfigError
+from slipstream.nets.distributions import Head
+from slipstream.store.checkpoint import save_checkpoint
+from slipstream.store.layout import Header
+from slipstream.training.assembly import store_contents
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
+WITHOUT_EXTRA = [k for k in KINDS if k != "onnx"]
+
+
+class Parts(gym.Env):
+    """Observations and actions of every kind; an action that is not the space's own ends the test."""
+
+    observation_space = spaces.Dict(
+        {
+            "where": spaces.Discrete(3, start=-1),
+            "how": spaces.Tuple((spaces.MultiDiscrete([2, 4], start=[1, 0]), spaces.Box(-1, 1, (2, 2), np.float64))),
+            "eye": spaces.Box(0, 255, (3, 2), np.uint8),
+            "flags": spaces.MultiBinary(3),
+        }
+    )
+    action_space = spaces.MultiDiscrete([3, 2], start=[5, -1])
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.observation_space.seed(seed)
+        return self.observation_space.sample(), {}
+
+    def step(self, action: Any) -> Any:
+        assert self.action_space.contains(action), action
+        return self.observation_space.sample(), 0.0, bool(self.np_random.random() < 0.1), False, {}
+
+
+class Choice(Parts):
+    """One choice that does not begin at 0, with masks."""
+
+    observation_space = spaces.Discrete(4, start=2)
+    action_space = spaces.Discrete(3, start=7)
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return super().reset(seed=seed)[0], {"action_mask": np.array([1, 0, 1], np.int8)}
+
+    def step(self, action: Any) -> Any:
+        assert action != 8, "not allowed"
+        return *super().step(action)[:4], {"action_mask": np.array([1, 0, 1], np.int8)}
+
+
+class Arm(Parts):
+    """Components with and without bounds, in float64, whose 0.1 is not float32's."""
+
+    observation_space = spaces.Box(-np.inf, np.inf, (3,), np.float64)
+    action_space = spaces.Box(np.array([-0.1, -np.inf, 0]), np.array([0.3, np.inf, np.inf]), dtype=np.float64)
+
+
+def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Path:
+    """A run with a checkpoint of random weights and statistics: nothing was trained."""
+    run = check_run(run_from_dict({"env": env, "workers": 1, **settings}))
+    layout, weights, parts = store_contents.layout(run, Given(maker))
+    directory.mkdir()
+    rng, spread = np.random.default_rng(0), 0.2 if len(weights) < 100_000 else 0.02
+    with open_store(directory, layout, weights) as store:
+        slot = store.slots[0]
+        slot.weights[:] += rng.normal(0, spread, len(weights)).astype(np.float32)
+        slot.header[Header.STEPS] = 7
+        if layout.moments:
+            n = len(slot.moments) // 2
+            slot.moments[:] = [10, *rng.normal(0, 0.1, n), *rng.uniform(1, 20, n)]
+        save_checkpoint(directory, slot, {"config": run_to_dict(run), "parts": parts, "incarnations": {}}, [], 1)
+    return directory
+
+
+CRITICS = {"env_kwargs": {"max_episode_steps": 20}, "net": {"activation": "silu"}, "replay": {"capacity": 10_000}}
+CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
+    "vector": ("CartPole-v1", None, {}, WITHOUT_EXTRA),
+    "value of its own": ("CartPole-v1", None, {"algorithm": "nstep_q", "net": {"activation": "relu"}}, ["numpy"]),
+    "silu": ("CartPole-v1", None, {"net": {"activation": "silu"}}, ["numpy"]),
+    "td3": ("Pendulum-v1", None, {**CRITICS, "algorithm": "td3"}, WITHOUT_EXTRA),
+    "tqc": ("Pendulum-v1", None, {**CRITICS, "algorithm": "tqc", "algo": {"layer_norm": True}}, ["numpy"]),
+    "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, ["torchscript", "torch.export"]),
+    "masks": ("Choice", Choice, {"algorithm": "dqn", "algo": {"quantiles": 4}}, ["torchscript"]),
+    "half bounded": ("Arm", Arm, {"normalize_observations": True}, ["numpy", "torchscript"]),
+    "images": ("slipstream/Catch-v0", None, {"net": {"torso": "a3c", "core": "lstm"}}, ["torchscript"]),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_exported_policies_do_what_the_original_does(case: str, tmp_path: Path) -> None:
+    env, maker, settings, formats = CASES[case]
+    run = run_of(tmp_path / "run", env, maker, **settings)
+    for kind in formats:
+        made = ss.export(run, kind, env=maker)
+        assert made.difference <= 1e-5
+        assert made.observations >= 1000
+        assert made.episodes > 10
+        assert Path(made.file).parent == run / "exports"
+
+
+@pytest.mark.slow
+def test_onnx_takes_memory_masks_and_images(tmp_path: Path) -> None:
+    pytest.importorskip("onnxruntime", reason="needs the extra export")
+    net = {"core": "attention", "window": 4, "core_size": 16}
+    made = ss.export(run_of(tmp_path / "choice", "Choice", Choice, net=net), env=Choice)
+    assert made.difference <= 1e-5
+    assert [i["name"] for i in made.inputs] == ["observation", "mask", "state", "starts"]
+    made = ss.export(run_of(tmp_path / "catch", "slipstream/Catch-v0", net={"torso": "a3c"}))
+    assert made.inputs == [{"name": "observation", "shape": (1, 84, 84), "dtype": "uint8"}]
+
+    import onnxruntime
+
+    about = onnxruntime.InferenceSession(made.file).get_modelmeta().custom_metadata_map
+    assert (about["run"], about["env"], about["steps"]) == ("catch", "slipstream/Catch-v0", "7")
+
+
+def test_what_is_too_different_is_not_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    run = run_of(tmp_path / "run", "CartPole-v1")
+    command = ["export", str(run), "--format", "torchscript", "--out", str(tmp_path / "out" / "policy.pt"), "--json"]
+    assert cli.run([*command, "--tolerance", "0"]) == 1
+    said = capsys.readouterr()
+    assert "differs from the original by" in said.err
+    assert not said.out
+    assert not list((tmp_path / "out").iterdir())
+    assert cli.run(command) == 0
+    found = json.loads(capsys.readouterr().out)
+    assert [str(p) for p in (tmp_path / "out").iterdir()] == [found["file"]]
+    assert 0 < found["difference"] <= found["tolerance"]
+
+
+def test_a_wrong_choice_is_found() -> None:
+    """As from an action that is not counted from its start; equal choices may go either way."""
+    head = Head("multi", (2, 3))
+    one = [[np.array([[0.0, 0.5, 1.0, 1.0, 0.2]], np.float32), np.zeros(1), np.array([[1, 0]]), np.zeros((1, 0))]]
+    other = [[*one[0][:2], np.array([[1, 1]]), one[0][3]]]
+    assert differences(head, one, other)["action"] == 0
+    other[0][2] = np.array([[0, 0]])
+    assert differences(head, one, other)["action"] == 0.5
+    other[0][2] = np.array([1, 0])  # without its row
+    assert differences(head, one, other)["action"] == np.inf
+
+
+@pytest.mark.parametrize(
+    ("env", "maker", "net", "why"),
+    [
+        ("slipstream/Catch-v0", None, {}, "fully connected networks only"),
+        ("CartPole-v1", None, {"core": "lstm"}, "no networks with a memory"),
+        ("Parts", Parts, {}, "no observations in parts"),
+    ],
+)
+def test_numpy_says_what_it_cannot_take(env: str, maker: Any, net: dict[str, str], why: str, tmp_path: Path) -> None:
+    run = run_of(tmp_path / "run", env, maker, net=net)
+    with pytest.raises(ConfigError, match=f"format: numpy takes .*{why}.*onnx, torch.export and torchscript do"):
+        ss.export(run, "numpy", env=maker)
+    assert not list((run / "exports").iterdir())
+
+
+def test_unknown_formats_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"format: no such value 'onxx'\. Did you mean 'onnx'"):
+        ss.export(tmp_path, "onxx")
+
+
+@pytest.mark.parametrize(("kind", "script"), [("numpy", "run_numpy.py"), ("onnx", "run_onnx.py")])
+def test_examples_run_a_policy_without_slipstream(kind: str, script: str, tmp_path: Path) -> None:
+    if kind == "onnx":
+        pytest.importorskip("onnxruntime", reason="needs the extra export")
+    made = ss.export(run_of(tmp_path / "run", "CartPole-v1"), kind)
+    code = (
+        "import runpy, sys; script = sys.argv.pop(1); sys.modules |= {'slipstream': None, 'torch': None}; "
+        "runpy.run_path(script, None, '__main__')"
+    )
+    command = [sys.executable, "-c", code, str(EXAMPLES / script), made.file]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=200)
+    assert done.stdout.startswith("CartPole-v1, trained for 7 steps: return "), done.stderr
+
+
+@pytest.mark.parametrize("case", ["silu", "td3", "tqc"])
+def test_the_example_in_numpy_acts_as_the_policy_does(case: str, tmp_path: Path) -> None:
+    env, _, settings, _ = CASES[case]
+    run = run_of(tmp_path / "run", env, **settings)
+    act, policy = runpy.run_path(str(EXAMPLES / "run_numpy.py"))["act"], ss.load(run)
+    with np.load(ss.export(run, "numpy").file) as file:
+        seen = np.random.default_rng(0).normal(size=(50, len(file["mean"]))).astype(np.float32)
+        np.testing.assert_allclose(act(dict(file), seen), [policy.act(one) for one in seen], atol=1e-4)

@@ -1,0 +1,143 @@
+"""Actors that ask an inference server, with real processes: killed, stopped, paused, resumed; and devices."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from harness import Live, resume, train, until
+from test_actor_learner import LEARNER, SPLIT, assert_every_rollout_counts_once
+
+import slipstream as ss
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import Given
+from slipstream.nets import device
+from slipstream.store.counters import Counter
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.policy_copy import PolicyCopy
+
+SERVER = 3  # its seat, after the learner's
+ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}
+
+
+@pytest.mark.slow
+def test_killed_and_stopped_servers_and_actors_hold_nobody_up(tmp_path: Path) -> None:
+    def script(live: Live) -> bool:
+        live.steps_reach(200)
+        for n, seat in enumerate((SERVER, 0, SERVER, LEARNER, 1, SERVER)):
+            pid = live.worker(seat)
+            time.sleep(0.01 * n)
+            os.kill(pid, signal.SIGKILL)
+            live.steps_reach(live.steps + 100, 20)
+            live.worker(seat, but=pid)
+        until(lambda: len(list((tmp_path / "r" / "checkpoints").glob("[0-9]*"))) >= 2, 30)
+        os.kill(live.worker(SERVER), signal.SIGSTOP)
+        live.steps_reach(live.steps + 300, 30)  # it is replaced, and actors go on by themselves meanwhile
+        answered = live.counter(SERVER, Counter.ANSWERED)
+        until(lambda: live.counter(SERVER, Counter.ANSWERED) > answered + 200, 30, what="answers of its successor")
+        return True
+
+    run = train(
+        tmp_path / "r", script, **ASKING, total_steps=10**9, watch={"checkpoint_every": 0.5},
+        limits={"lock_seconds": 0.5, "max_restarts": 20},
+    )  # fmt: skip
+    assert isinstance(run.error, ss.Interrupted), run.error
+    assert run.summary["restarts"] >= 7
+    assert_every_rollout_counts_once(run, run.summary["restarts"])
+    assert run.log("the inference server replaced")
+    assert 0 < run.summary["inference_away_share"] < 1
+    assert 1 <= run.summary["inference_batch_mean"] <= 4  # two actors with two copies
+    more = resume(run.directory, total_steps=run.state["steps"] + 500)
+    assert more.error is None
+    with pytest.raises(ss.ConfigError, match="with an inference server cannot be replayed: which observations met"):
+        ss.replay(run.directory)
+
+
+@pytest.mark.slow
+def test_cartpole_is_learned_by_actors_that_ask(tmp_path: Path) -> None:
+    """Of two seeds one reaches a mean return of 300 in twice the steps that three seeds took at most, 73,447."""
+    reached = []
+    for seed in (1, 2):
+        run = train(
+            tmp_path / str(seed), None, algorithm="impala", workers=2, seed=seed, total_steps=150_000,
+            target_return=300, split={"inference": "server"},
+        )  # fmt: skip
+        reached.append(run.summary["mean_return"])
+        if run.summary["solved_at"] is not None:
+            assert run.summary["inference_away_share"] < 0.01  # it was waited for, but for a start on a busy machine
+            return
+    pytest.fail(f"mean returns reached: {reached}")
+
+
+def test_a_whole_run_goes_the_way_to_a_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As threads, which can be told that the processor is the GPU they are to use."""
+    filled, fill = [], device.DeviceCopy.fill
+
+    def counted(twin: device.DeviceCopy, version: int = -1) -> None:
+        filled.append(twin)
+        fill(twin, version)
+
+    monkeypatch.setattr(device, "there", lambda name: torch.device("cpu"))
+    monkeypatch.setattr(device.DeviceCopy, "fill", counted)
+    run = train(tmp_path / "r", **{**ASKING, "backend": "thread"}, device="cuda:1", total_steps=3_000)
+    assert run.error is None
+    assert len(set(filled)) == 2  # the learner's and the server's
+    assert len(filled) > run.summary["updates"] > 100
+    assert run.summary["inference_batch_mean"] > 1
+
+
+def test_the_target_network_is_copied_to_the_device_only_when_it_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copies: dict[device.DeviceCopy, int] = {}
+    fill = device.DeviceCopy.fill
+
+    def counted(twin: device.DeviceCopy, version: int = -1) -> None:
+        twin.gradient[-1] = 1  # a copy zeroes it
+        fill(twin, version)
+        copies[twin] = copies.get(twin, 0) + int(twin.gradient[-1] == 0)
+        assert torch.equal(twin.weights, twin.home)
+
+    monkeypatch.setattr(device, "there", lambda name: torch.device("cpu"))
+    monkeypatch.setattr(device.DeviceCopy, "fill", counted)
+    run = ss.train(
+        "CartPole-v1", algorithm="dqn", backend="thread", device="cuda", total_steps=2_000, run=tmp_path / "r",
+        algo={"target_every": 20, "tau": 1.0}, replay={"start": 200, "learners": 1}, show="none",
+    )  # fmt: skip
+    online, target = copies.values()
+    assert run.summary["restarts"] == 0
+    assert online > 60
+    assert 2 <= target <= run.updates / 20 + 2
+
+
+def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise pinning makes a CUDA context on GPU 0. Torch's calls are recorded, as there may be no GPU."""
+    calls: list[str] = []
+    zeros = torch.zeros
+
+    def recorded(*size: int, pin_memory: bool = False, **options: Any) -> torch.Tensor:
+        calls.extend(["pin"] * pin_memory)
+        return zeros(*size, **options)
+
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
+    monkeypatch.setattr(torch.cuda, "set_device", lambda chosen: calls.append(str(chosen)))
+    monkeypatch.setattr(torch, "zeros", recorded)
+    run = run_from_dict({"algorithm": "dqn", "device": "cuda:1"})
+    with closing(make_environment(run, Given(), 1, np.random.SeedSequence(0))) as env:
+        PolicyCopy(run, Given(), env, learns=True)
+    assert calls == ["cuda:1", *["pin"] * 4]  # weights and gradients of the online and the target network
+
+
+def test_without_a_gpu_one_line_says_so(tmp_path: Path) -> None:
+    if torch.cuda.is_available():
+        pytest.skip("there is a GPU")
+    with pytest.raises(ss.ConfigError, match="device: 'cuda' is not here") as caught:
+        ss.train("CartPole-v1", algorithm="impala", device="cuda", run=tmp_path / "r", show="none")
+    assert "\n" not in str(caught.value)

@@ -1,0 +1,121 @@
+"""Runs that were stored by released versions open whole: they evaluate, replay, resume, export and report as then.
+
+The last digits of arithmetic depend on the CPU and the libraries. So what is right on this machine is asked of the
+released commit itself: where it replays a stored run bit for bit, so must we; where it does not, it records a new one.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+from pathlib import Path
+
+import pytest
+
+import slipstream as ss
+from slipstream.commands.report.write import report
+from slipstream.config.files import FORMAT, load_config
+from slipstream.store import checkpoint
+
+ROOT = Path(__file__).parents[2]
+DATA = ROOT / "tests" / "data"
+RELEASED = {"b0a9f86": DATA / "runs-format-1" / "avx2", "13d0cc3": DATA / "runs-format-2"}
+FOLDERS = [*RELEASED.values(), DATA / "runs-format-1" / "avx512"]
+RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if run.is_dir()]
+
+
+def copied(run: Path, place: Path) -> Path:
+    return Path(shutil.copytree(run, place / "ours" / run.name))
+
+
+def test_all_are_there() -> None:
+    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 5]
+
+
+def checkout(commit: str, place: Path) -> Path:
+    """The source of a commit, with its compiled module where this checkout has one."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this checkout has no commit {commit} in its history")
+    place.mkdir()
+    subprocess.run(
+        ["tar", "-x", "-C", place, "--exclude", "tests", "--exclude", "docs"], input=archive.stdout, check=True
+    )
+    if (place / "setup.py").exists() and any((ROOT / "src").rglob("*.so")):
+        include = f"-I{sysconfig.get_paths()['include']}"
+        module = place / "src" / "slipstream" / "nets"
+        subprocess.run(
+            ["cc", "-O3", "-shared", "-fPIC", include, "_sparse.c", "-o", "_sparse.so"], cwd=module, check=True
+        )
+    return place / "src"
+
+
+@pytest.mark.parametrize("commit", RELEASED)
+def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: str, tmp_path: Path) -> None:
+    source = checkout(commit, tmp_path / "checkout")
+    command = [sys.executable, str(ROOT / "tests" / "support" / "released.py"), str(RELEASED[commit]), str(tmp_path)]
+    environ = {**os.environ, "PYTHONPATH": str(source), "SLIPSTREAM_STANDBY": "0"}
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    then = json.loads((tmp_path / "found.json").read_text())
+    assert then.pop("source").startswith(str(source))
+    assert then
+    for name, found in then.items():
+        stored = copied(RELEASED[commit] / name, tmp_path)
+        assert ss.evaluate(stored, episodes=20).returns == found["returns"], name
+        recorded = stored if found["replays"] else tmp_path / name
+        ss.resume(
+            recorded,
+            total_steps=checkpoint.newest(recorded).state["steps"] + 300,
+            show="none",
+            watch={"keep_checkpoints": 9},
+        )
+        again = ss.replay(recorded)  # bit for bit: what that commit recorded, and what this one added
+        assert (again.identical, again.compared_with_checkpoint, again.checkpoints >= 2) == (True, True, True), name
+
+
+@pytest.mark.parametrize("run", RUNS, ids=lambda run: f"{run.parent.name}-{run.name}")
+def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
+    stored = copied(run, tmp_path)
+    then = json.loads(run.with_suffix(".eval.json").read_text())
+    # another CPU may change an action, and with it a whole episode
+    assert ss.evaluate(stored, episodes=20).mean == pytest.approx(then["mean"], abs=then["std"] / 2 + 1e-3)
+    before = load_config(stored / "config.yaml")
+    steps = checkpoint.newest(stored).state["steps"]
+    assert ss.resume(stored, total_steps=steps + 300, show="none").steps >= steps + 300
+    assert f"format: {FORMAT}" in (stored / "config.yaml").read_text()
+    after = load_config(stored / "config.yaml")
+    assert vars(after) == {**vars(before), "total_steps": steps + 300}  # nothing is derived for a stored run
+    assert "the environment has changed" not in (stored / "log.jsonl").read_text()
+    if "tag" not in stored.name:  # policies of many agents are not exported
+        made = ss.export(stored, "torchscript" if "lstm" in stored.name or "her" in stored.name else "numpy")
+        assert Path(made.file).stat().st_size > 0
+    assert stored.name in report([stored]).read_text()
+
+
+def test_a_run_of_a_newer_format_is_refused_in_one_line(tmp_path: Path) -> None:
+    run = copied(RUNS[0], tmp_path)
+    config = run / "config.yaml"
+    config.write_text(f"format: {FORMAT + 1}\n{config.read_text()}")
+    for call in (ss.resume, ss.replay):
+        with pytest.raises(ss.ConfigError, match=f"of format {FORMAT + 1}") as e:
+            call(run)
+        assert len(str(e.value).splitlines()) == 1
+
+
+def test_a_replay_that_differs_names_the_other_machine_first(tmp_path: Path) -> None:
+    run = ss.train("CartPole-v1", total_steps=300, workers=1, run=tmp_path / "run", show="none").directory
+    (part,) = json.loads((run / "parts.json").read_text())
+    assert {"CPU", "torch", "numpy", "gymnasium"} <= set(part["machine"])
+    part["config"]["algo"]["value_coefficient"] *= 1.001  # stands for other arithmetic
+    (run / "parts.json").write_text(json.dumps([part]))
+    with pytest.raises(ss.RunFailed, match=r"^the replay differs first in loss"):
+        ss.replay(run)
+    part["machine"] |= {"CPU": "Z80", "torch": "0.1"}
+    (run / "parts.json").write_text(json.dumps([part]))
+    with pytest.raises(ss.RunFailed, match=r"^the run was recorded with CPU Z80 \(here: .+\), torch 0\.1 \(here: "):
+        ss.replay(run)

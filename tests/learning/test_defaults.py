@@ -1,0 +1,108 @@
+"""The derived configuration learns, in any units, and lies under what the user gives."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from own_envs import Corridor, Target
+
+import slipstream as ss
+from slipstream.commands.train_options import train_options
+from slipstream.config.checks import check_run
+from slipstream.config.defaults import Facts
+from slipstream.config.run import Given, Run
+from slipstream.training.session.configure import configure
+
+CONTINUOUS = ["", "a3c", "appo", "impala", "sac", "td3", "tqc"]
+DISCRETE = ["", "dqn", "nstep_q"]
+STEPS = {"sac": 1_800, "td3": 1_800, "tqc": 1_800, "dqn": 4_000, "": 4_000, "appo": 4_000}
+
+
+@pytest.mark.parametrize(
+    ("algorithm", "discrete"), [*((a, False) for a in CONTINUOUS), *((a, True) for a in DISCRETE)], ids=str
+)
+def test_learning_does_not_depend_on_units(algorithm: str, discrete: bool, tmp_path: Path) -> None:
+    """Random play returns about 0.2, the best policy 3.5, or 2.7 with three actions."""
+    units = [
+        {"scale": (1e-3, 1e6, 1e3), "shift": (1e6, -1e6, 0.1), "reward": 1e-4, "bounds": (2e3, 5e3)},
+        {"scale": (1e6, 1e-3, 1e-3), "shift": (0, 1e3, 1e6), "reward": 1e4, "bounds": (-1e-3, 0)},
+    ]
+    returns = []
+    for i, kwargs in enumerate(units):
+        run = ss.train(
+            Target, env_kwargs={"discrete": discrete, **kwargs}, total_steps=STEPS.get(algorithm, 16_000), workers=1,
+            run=tmp_path / str(i), show="none", **({"algorithm": algorithm} if algorithm else {}),
+        )  # fmt: skip
+        returns.append(ss.evaluate(run, 100).mean / kwargs["reward"])
+    assert min(returns) > (2.3 if discrete else 2.6), returns
+    assert returns[0] == pytest.approx(returns[1], abs=0.1 if not algorithm else 0.5)
+    if not algorithm:  # float64 observations reach the exported policy as they are
+        assert [ss.export(run, kind).inputs[0]["dtype"] for kind in ("numpy", "torchscript")] == ["float64"] * 2
+
+
+def derived(facts: Facts, **settings: Any) -> Run:
+    return check_run(configure("mine", Given(Corridor), settings, examine=lambda run, given: facts).run)
+
+
+@pytest.mark.parametrize(
+    ("facts", "settings", "algorithm"),
+    [
+        (Facts("gaussian"), {}, "ppo"),
+        (Facts("gaussian"), {"update": "hogwild"}, "a3c"),
+        (Facts("gaussian"), {"algo": {"entropy": 0.1}}, "a3c"),
+        (Facts("gaussian"), {"algo": {"entropy": 0.1, "epochs": 2}, "update": "sync"}, "ppo"),
+        (Facts("gaussian"), {"workers": 1, "copies": 1}, "appo"),
+        (Facts("gaussian", goals=True), {}, "sac"),
+        (Facts("gaussian", goals=True), {"device": "cuda"}, "ppo"),
+        (Facts("gaussian", goals=True), {"algo": {"hindsight": 1}}, "a3c"),
+        (Facts("categorical", goals=True), {}, "dqn"),
+        (Facts("categorical", bytes=True, images=True), {"net": {"core": "lstm"}}, "ppo"),
+    ],
+)
+def test_the_algorithm_fits_environment_and_options(facts: Facts, settings: dict[str, Any], algorithm: str) -> None:
+    run = derived(facts, **settings)
+    assert (run.algorithm, run.normalize_observations) == (algorithm, not facts.bytes)
+    assert all(getattr(run.algo, name) == value for name, value in settings.get("algo", {}).items())
+
+
+def test_the_batch_follows_the_budget_and_not_the_workers() -> None:
+    def batch(**settings: Any) -> int:
+        run = derived(Facts("gaussian"), **settings)
+        return int(run.worker_count * run.copies * run.algo.rollout_steps)
+
+    assert {batch(total_steps=100_000, workers=n) for n in (1, 2, 8)} == {1024}
+    assert batch(total_steps=20_000, workers=1) < 1024 < batch(total_steps=1_000_000, workers=1)
+
+
+def test_long_rollouts_are_synchronous_and_a_derived_preset_keeps_algorithm_and_budget() -> None:
+    assert [derived(Facts("gaussian"), total_steps=n).update for n in (100_000, 400_000)] == ["lock", "sync"]
+    run = train_options(["Pendulum-v1", "--algo.learning-rate", "0.01"])[0]
+    assert (run.algorithm, run.total_steps, run.unit_invariant) == ("ppo", 200_000, True)
+
+
+def test_options_in_raw_units_turn_reward_normalization_off() -> None:
+    assert not derived(Facts("gaussian"), reward_scale=0.01).normalize_rewards
+
+
+def test_presets_can_be_ignored_and_are_for_ids_only() -> None:
+    assert train_options(["CartPole-v1"])[0].algorithm == "a3c"
+    run = train_options(["CartPole-v1", "--no-preset", "--seed", "3"])[0]
+    assert (run.algorithm, run.target_return, run.seed, run.algo.gamma) == ("ppo", None, 3, 0.995)
+    fetcher = type("FetchParcels", (Corridor,), {})
+    assert ss.check_env(fetcher, seed=np.int64(1)).config["algorithm"] == "ppo"
+
+
+@pytest.mark.parametrize("level", [None, 1])
+def test_a_run_that_stays_at_random_play_says_so(level: int | None, capsys: pytest.CaptureFixture[str]) -> None:
+    ss.train(Corridor, env_kwargs={"level": level}, total_steps=8_000, workers=1, show="plain")
+    said = "".join(capsys.readouterr())
+    assert "configuration derived from the environment: ppo" in said
+    assert ("the reward does not depend on the actions" in said) == (level is None)
+
+
+@pytest.fixture(autouse=True)
+def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)

@@ -1,0 +1,392 @@
+"""The pages tell the truth: their code and commands run, and what they name exists.
+
+What is run: every ```python block, and every line `$ slipstream ...` of a ```console block, each page in an empty
+directory of its own with few steps. A python block that begins with a comment naming a file is that file. Blocks tagged
+`text` are not run. At hand are the run OLD and the module mypackage, which pages use as examples.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+import slipstream as ss
+from slipstream.commands import cli
+from slipstream.commands.compare.grid import Options as Comparing
+from slipstream.commands.federate.settings import Federation
+from slipstream.commands.search.cli import Options as Searching
+from slipstream.config.checks import check_run
+from slipstream.config.contracts import Algorithm
+from slipstream.config.files import run_from_dict
+from slipstream.config.options import Hierarchy, Limits, Net, Replay, Rule, Split, Watch
+from slipstream.config.registry import hyperparameters, names
+from slipstream.config.run import Run
+from slipstream.config.yaml_files import read_yaml
+from slipstream.store.counters import RING, Counter
+from slipstream.store.layout import Layout
+from slipstream.store.parameters import Segment, Store, initialize
+from slipstream.watch.health import Health
+from slipstream.watch.metrics import Meter
+from slipstream.watch.tensorboard import OF_WORKERS, TAGS
+from slipstream.watch.usage import Usage
+
+ROOT = Path(__file__).parents[2]
+PACKAGE = ROOT / "src" / "slipstream"
+PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").glob("*.md"))]
+STEPS = 1200
+LATER = {
+    "demonstrations.npz",
+    "lower.safetensors",
+    "bad/",
+    "trace.json",
+    "evaluation.json",
+    "videos/",
+    "report.html",
+    "given.json",
+    "arguments/",
+    "environments.json",
+    "best.yaml",
+    "population.json",
+    "members/",
+    "checks/",
+    "options.png",
+    "trials/0007/",
+}  # in a run directory when there is a reason
+OLD = "runs/CartPole-v1-a3c-20261201-120000"
+MYPACKAGE = """
+import gymnasium as gym
+from gymnasium.envs.classic_control.cartpole import CartPoleEnv
+from torch import nn
+
+gym.register("MyEnv-v0", entry_point=CartPoleEnv, max_episode_steps=100)
+
+class Torso(nn.Linear):
+    def __init__(self, shape):
+        super().__init__(shape[0], 16)
+"""
+
+
+def blocks(page: str, tag: str) -> list[str]:
+    return re.findall(rf"^```{tag}\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
+
+
+def commands(page: str) -> list[str]:
+    lines = [line for block in blocks(page, "console") for line in block.splitlines()]
+    return [line.removeprefix("$ ").split("  #")[0].strip() for line in lines if line.startswith("$ slipstream ")]
+
+
+def prose(page: str) -> str:
+    """A page without its blocks of code."""
+    return re.sub(r"^```.*?^```$", "", (ROOT / page).read_text(), flags=re.M | re.S)
+
+
+def named(page: str) -> Iterator[str]:
+    """What stands between single backticks outside blocks."""
+    yield from re.findall(r"`([^`\n]+)`", prose(page))
+
+
+def short(command: str, backend: str) -> list[str]:
+    """The arguments of a command, with few steps and episodes."""
+    arguments = shlex.split(command)[1:]
+    for i, a in enumerate(arguments[:-1]):
+        if a == "--episodes":
+            arguments[i + 1] = str(min(5, int(arguments[i + 1])))
+        if a == "--seeds":
+            arguments[i + 1] = "1"
+    if arguments[0] == "compare":
+        arguments += ["--total-steps", str(STEPS)]
+    if arguments[0] == "tune-workers":
+        arguments += ["--max-workers", "1", "--copies", "4", "--seconds", "0.5"]
+    if arguments[0] == "dashboard":
+        arguments.append("--once")
+    if arguments[0] in ("train", "resume"):
+        atari = any("ALE/" in a for a in arguments)
+        steps = STEPS // 5 if atari else STEPS
+        if "--total-steps" in arguments:
+            at = arguments.index("--total-steps")
+            del arguments[at : at + 2]
+        arguments += ["--total-steps", str(steps if arguments[0] == "train" else 2 * STEPS), "--backend", backend]
+        arguments += ["--workers", "1", "--copies", "2"] if atari else []  # each console takes a second to start
+    return arguments
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A run made by the command itself."""
+    place = tmp_path_factory.mktemp("old")
+    command = ["train", "CartPole-v1", "--workers", "2", "--total-steps", str(STEPS), "--run", OLD]
+    done = subprocess.run(
+        [sys.executable, "-m", "slipstream", *command], cwd=place, capture_output=True, text=True, timeout=200
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"slipstream replay {OLD}" in done.stdout
+    return place / OLD
+
+
+@pytest.fixture
+def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty directory with what pages take for granted."""
+    shutil.copytree(old, tmp_path / OLD)
+    (tmp_path / "mypackage.py").write_text(MYPACKAGE)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+# -- what runs ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(("algorithm.md", "debugging.md"))])
+def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    for command in commands(page):
+        assert cli.run(short(command, "thread")) == 0, f"{command}\n{capsys.readouterr().err}"
+        assert capsys.readouterr().out.strip(), f"{command} said nothing"
+
+
+@pytest.mark.parametrize(
+    "page", [p for p in PAGES if blocks(p, "python") and not p.endswith(("algorithm.md", "debugging.md"))]
+)
+def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    real = ss.train
+
+    def train(*args: Any, **settings: Any) -> Any:
+        settings["total_steps"] = min(STEPS, settings.get("total_steps", STEPS))
+        return real(*args, backend="thread", show="none", **settings)
+
+    monkeypatch.setattr(ss, "train", train)
+    space: dict[str, Any] = {"__name__": "page"}
+    for block in blocks(page, "python"):
+        exec(compile(block, page, "exec"), space)
+
+
+def test_the_algorithms_of_the_worked_examples(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """They are files of a user's; every name that the page lists is in the contract, and the other way round."""
+    page = "docs/adding-an-algorithm.md"
+    monkeypatch.chdir(tmp_path)
+    for block in blocks(page, "python"):
+        Path(re.match(r"# (\w+\.py)\n", block)[1]).write_text(block)
+    for command in commands(page):
+        assert cli.run(short(command, "thread")) == 0, f"{command}\n{capsys.readouterr().err}"
+        said = capsys.readouterr().out
+        assert "replay" not in command or said.startswith("identical: "), said
+    config = read_yaml(tmp_path / "runs/reinforce/config.yaml")
+    assert config["algorithm"] == str(tmp_path / "reinforce.py")
+    assert config["algo"]["learning_rate"] == 3e-3  # its own, not the preset's
+    lines = [json.loads(line) for line in (tmp_path / "runs/soft/metrics.jsonl").read_text().splitlines()]
+    assert max(line.get("soft_value", 0) for line in lines) > 0  # the last may tell of a moment without an update
+    listed = {re.match(r"\w+", row[0])[0] for row in table(page, "What an algorithm offers")}
+    assert listed == {f.name for f in fields(Algorithm)} - {"name"}
+
+
+def test_faults_are_found_as_the_page_says(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Every command says what stands under it, where … is anything; one with … in it is the command said before."""
+    page = "docs/debugging.md"
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    module, look = blocks(page, "python")
+    Path("faults.py").write_text(module)
+    said = ""
+    for block in blocks(page, "console"):
+        for part in block.split("$ ")[1:]:
+            command, _, wanted = part.partition("\n")
+            if "…" in command:
+                command = next(line.strip() for line in said.splitlines() if fits(line.strip(), command))
+            code = cli.run(shlex.split(command)[1:])
+            done = capsys.readouterr()
+            said = done.out + done.err
+            assert fits(said.strip(), wanted.strip()), f"{command}\n{said}"
+            assert code == ("differs" in said), f"{command}\n{said}"
+    exec(compile(look, page, "exec"), {})
+    assert capsys.readouterr().out.startswith("[")
+
+
+def fits(text: str, pattern: str) -> bool:
+    """Whether a text is a pattern in which … stands for anything."""
+    return re.fullmatch(".*".join(map(re.escape, pattern.split("…"))), text, re.S) is not None
+
+
+def test_hyperparameters_that_every_algorithm_needs_are_named() -> None:
+    text = (ROOT / "docs/adding-an-algorithm.md").read_text()
+    sentence = text.split("Six hyper-parameters are read outside the algorithm: ")[1].split(".")[0]
+    assert tuple(re.findall(r"`(\w+)`", sentence)) == Algorithm.REQUIRED
+
+
+# -- what is named -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+def test_links_lead_somewhere(page: str) -> None:
+    for target in re.findall(r"\]\(([^)\s]+)\)", prose(page)):
+        if target.startswith(("http://", "https://")):
+            continue
+        path, _, anchor = target.partition("#")
+        file = (ROOT / page).parent / path if path else ROOT / page
+        assert file.exists(), f"{page}: {target}"
+        if anchor:
+            headings = re.findall(r"^#+ (.*)$", file.read_text(), re.M)
+            slugs = [re.sub(r"[^\w\- ]", "", h.lower()).replace(" ", "-") for h in headings]
+            assert anchor in slugs, f"{page}: {target}"
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_files_named_exist(page: str, old: Path) -> None:
+    places = (ROOT, PACKAGE, ROOT / "docs", old)
+    for name in named(page):
+        if re.fullmatch(r"\.?[\w-][\w./-]*(\.(py|md|yaml|toml|jsonl?|bin|txt|png)|/)", name) and name not in LATER:
+            there = any((place / name).exists() for place in places) or any(old.rglob(name.rstrip("/")))
+            assert there or name == ".venv", f"{page}: {name}"
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_options_named_exist(page: str) -> None:
+    from slipstream.commands.train_options import flags
+
+    every = set(flags(Run)) | {f"--{name.replace('_', '-')}" for name in options()}
+    every |= {
+        f"--{n}"
+        for n in ("config", "run", "show", "notify", "json", "help", "episodes", "sample", "until-update", "live")
+    }
+    every |= {"--format", "--out", "--tolerance", "--save"}
+    every |= {f"--{name.replace('_', '-')}" for name in Federation.__dataclass_fields__}
+    every |= {f"--{name.replace('_', '-')}" for name in Searching.__dataclass_fields__}
+    every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
+    every |= {"--run-config", "--insecure", "--head", "--address"}  # of Flower's and Ray's commands
+    every |= {f"--{n}" for n in ("from", "worker", "dump", "pdb", "stochastic")}
+    every |= {f"--no-{f[2:]}" for f in flags(Run)} | {"--shm-size", "--logdir"}
+    for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):
+        assert option in every, f"{page}: {option}"
+    for name in named(page):
+        if re.fullmatch(r"(limits|watch|net|algo|rule|split|replay|hierarchy)\.[a-z_]+", name):
+            assert name in options(), f"{page}: {name}"
+
+
+def options() -> set[str]:
+    """Every option of a run, as `limits.max_restarts`."""
+    groups = [("net", Net), ("limits", Limits), ("watch", Watch), ("rule", Rule)]
+    groups += [("split", Split), ("replay", Replay), ("hierarchy", Hierarchy)]
+    groups += [("algo", hyperparameters(name)) for name in names("algorithm")]
+    return {f.name for f in fields(Run)} | {f"{g}.{f.name}" for g, cls in groups for f in fields(cls)}
+
+
+@functools.cache
+def methods() -> dict[str, set[str]]:
+    """The methods of each class of the package."""
+    classes: dict[str, set[str]] = {}
+    for file in PACKAGE.rglob("*.py"):
+        for node in ast.walk(ast.parse(file.read_text())):
+            if isinstance(node, ast.ClassDef):
+                classes.setdefault(node.name, set()).update(n.name for n in node.body if isinstance(n, ast.FunctionDef))
+    return classes
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_names_of_code_exist(page: str) -> None:
+    text = (ROOT / page).read_text()
+    for name in set(re.findall(r"\bss\.(\w+)", text)):
+        assert hasattr(ss, name), f"{page}: ss.{name}"
+    classes = methods()
+    for name in named(page):
+        m = re.fullmatch(r"([A-Z]\w+)\.(\w+)(?:\(.*\))?", name)
+        if m:
+            assert m[2] in classes.get(m[1], ()), f"{page}: {name}"
+
+
+def table(page: str, heading: str) -> list[list[str]]:
+    """Rows of the first table under a heading, without the head; cells without backticks."""
+    section = (ROOT / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    rows = [line for line in section.splitlines() if line.startswith("|")][2:]
+    return [[cell.strip().strip("`") for cell in row.strip().removeprefix("|").split("|")] for row in rows]
+
+
+def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
+    rows = table("docs/runs.md", "Metrics")
+    described = [row[0] for row in rows]
+    assert len(described) == len(set(described))
+
+    layout = Layout(16, (("step", 1),), 0, 1, in_place=True)
+    segment = Segment.create(layout.regions()[1], [str(tmp_path)])
+    initialize(segment.path, layout, np.zeros(16, np.float32))
+    store = Store(segment.path, 0)
+    meter = Meter(store, 100)
+    store.rows[0, [Counter.LEARNED, Counter.READS, Counter.EPISODE_HEAD]] = 1
+    assert RING > 1
+    meter.episodes.look(store, None)
+    written = set(meter.look()) | set(
+        re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/session.py").read_text())
+    )
+    usage, processes = Usage(1), {os.getppid(): 0}
+    usage.memory(processes)
+    usage.look(processes)
+    written |= {"success_rate", "policy_loss", "value_loss", "entropy", "explained_variance"}  # of environments, A3C
+    written |= set(usage.look(processes)) - {"gpu_busy_share", "gpu_memory_mib"}
+    store.close()
+    segment.close()
+    assert set(described) == written
+
+    lines = [json.loads(line) for line in (old / "metrics.jsonl").read_text().splitlines()]
+    assert lines
+    for line in lines:
+        assert set(line) <= set(described)
+
+    tags = {row[0]: row[1] for row in rows if row[1]}
+    assert tags.pop("steps") == "the x-axis"
+    for name, tag in OF_WORKERS.items():
+        assert tags.pop(name) == tag.format("N")
+    assert tags == TAGS
+
+
+def test_the_run_directory_is_as_described(old: Path) -> None:
+    described = [row[0] for row in table("docs/runs.md", "The run directory")]
+    there = {p.name + ("/" if p.is_dir() else "") for p in old.iterdir() if not p.name.startswith(".")}
+    assert set(described) - LATER == there
+
+
+def test_alarms_are_those_of_the_code() -> None:
+    rows = table("docs/seeing.md", "Alarms")
+    run = check_run(run_from_dict({"workers": 2}))
+    assert [row[0] for row in rows] == list(Health(run, {"kind": "categorical", "sizes": [2]}).alarms)
+
+
+def test_limits_are_those_of_the_code() -> None:
+    rows = table("docs/runs.md", "Limits")
+    said = {row[0]: 0.0 if row[1] == "none" else float(row[1]) for row in rows}
+    assert said == {f"limits.{k}": float(v) for k, v in vars(Limits()).items()}
+
+
+def test_seeds_are_those_of_the_code() -> None:
+    from slipstream.config.seeding import Role
+
+    rows = table("docs/architecture.md", "Seeds")
+    assert [int(re.match(r"\((\d)", row[1])[1]) for row in rows] == [int(r) for r in Role]
+
+
+def test_the_tree_of_the_package_is_true() -> None:
+    (tree,) = blocks("docs/architecture.md", "text")
+    described = [word for line in tree.splitlines()[1:] for word in re.findall(r"^  (?:\w+\.py  )*\w+(?:\.py|/)", line)]
+    described = sorted(word for group in described for word in group.split())
+    there = {f.name for f in PACKAGE.glob("*.py")} | {f"{d.name}/" for d in PACKAGE.iterdir() if d.is_dir()}
+    assert described == sorted(there - {"__pycache__/"})
+
+
+def test_questions_are_answered_by_files_that_exist() -> None:
+    rows = table("docs/architecture.md", "Where to look")
+    assert len(rows) == 10
+    assert all((PACKAGE / row[1]).is_file() for row in rows)

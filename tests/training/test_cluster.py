@@ -1,0 +1,370 @@
+"""Workers on other nodes: what travels between two stores, who is where, and a run that loses a node."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+import store_tools as tools
+from test_buffer import World
+
+import slipstream as ss
+from slipstream.commands.replay.execute import replay
+from slipstream.commands.search.on_cluster import capacity
+from slipstream.config.run import Rule
+from slipstream.experience.replay_buffer.buffer import describe, open_replay, size
+from slipstream.store.checkpoint import newest
+from slipstream.store.contribution import Contribution
+from slipstream.store.counters import Counter
+from slipstream.store.layout import LINE, Word
+from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.parameters import Store
+from slipstream.store.running_stats import merge_each, stats_of, stats_size
+from slipstream.training.cluster import connection
+from slipstream.training.cluster.channels import Messages
+from slipstream.training.cluster.mirror import Copy, Source
+from slipstream.training.cluster.pool import spread
+
+SIZE, ACTORS, DEPTH = 8, 2, 3
+
+
+def test_a_store_and_its_copy_tell_each_other_what_is_new() -> None:
+    form: dict[str, Any] = {"rollouts": (DEPTH, LINE)}
+    with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
+        here, there = Store(a.path), Store(b.path)
+        source, copy = Source(here, {}), Copy(there, {})
+        here.rows[1, Counter.STEPS] = 7
+        copy.join(1, *source.join(1))
+        assert there.rows[1, Counter.STEPS] == 7  # it was elsewhere before
+        with here.update() as slot:
+            slot.weights[:] = 3
+            slot.numbers[1] = 1
+        here.rows[0, Counter.STEPS] = 5
+        here.control[Word.PAUSE] = 4
+        copy.take(source.down())
+        seen = tools.snapshot(there)
+        assert there.read(seen) == 1
+        assert (seen.weights == 3).all()
+        assert there.rows[0, Counter.STEPS] == 5  # of a worker elsewhere
+        assert there.control[Word.PAUSE] == 4
+        assert source.down().slot is None  # the same weights travel once
+
+        ring: Any = copy.channels[1]
+        ring.put(Messages([bytes([number]) * LINE for number in (1, 2)], 2))
+        there.rows[1, Counter.EPISODE_HEAD], there.rings[1, 0, 0] = 1, 42.0
+        source.take(1, copy.up(1, True))
+        main: Any = source.channels[1]
+        assert main.head[0] == 2
+        assert main.new().data == [bytes([number]) * LINE for number in (1, 2)]
+        assert here.rings[1, 0, 0] == 42
+        assert copy.up(1, False).new is None  # each travels once
+        main.tail[0] = 2
+        copy.take(source.down())
+        assert ring.tail[0] == 2  # there is room again
+        here.close()
+        there.close()
+
+
+@pytest.mark.parametrize("stack", [1, 3])
+def test_rows_of_replay_travel(stack: int) -> None:
+    """What actors on a node write is in the run's replay as if they had written there; so with one that begins anew."""
+    rows, T, rng = 40, 4, np.random.default_rng(stack)
+    worlds = [World(T=T, stack=stack, who=who, masked=True) for who in range(ACTORS)]
+    form: dict[str, Any] = {"moments": 5, "replay": (rows, size(worlds[0].row, ACTORS, rows, 5))}
+    with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
+        here, there, memory = Store(a.path), Store(b.path), describe(worlds[0].row, stack)
+        node = open_replay(there, memory)
+        source, copy = Source(here, {"memory": memory}), Copy(there, {"memory": memory})
+        copy.join(1, *source.join(1))
+        with closing(tools.make(SIZE, ACTORS + 1, **form)) as c:
+            direct = open_replay(Store(c.path), memory)
+            for turn in range(60):
+                if turn == 30:  # killed, and started again: what had been sent stays
+                    source.take(1, copy.up(1, False))
+                    worlds[1] = World(T=T, stack=stack, who=1, seed=1, masked=True)
+                    copy.join(1, *source.join(1))
+                who = int(rng.integers(ACTORS))
+                r = worlds[who].rollout()
+                r.moments = np.arange(5.0) + turn
+                (open_replay(here, memory) if who == 0 else node).append(who, r)
+                direct.append(who, r)
+                if rng.random() < 0.4:
+                    source.take(1, copy.up(1, False))
+                    copy.take(source.down())
+                    assert node.numbers[:, [0, 8]].tolist() == direct.numbers[:, [0, 8]].tolist()
+            source.take(1, copy.up(1, False))
+            found = open_replay(here, memory)
+            assert found.numbers.tolist() == direct.numbers.tolist()
+            assert found.rollouts(1, 0, 10**6).tolist() == direct.rollouts(1, 0, 10**6).tolist()
+            for name, expected in direct.fields.items():
+                np.testing.assert_array_equal(found.fields[name], expected, err_msg=name)
+        here.close()
+        there.close()
+
+
+def test_own_weights_of_workers_on_two_machines() -> None:
+    """What one worker gives another one gets, wherever it is; then both stores are the same but for rounding."""
+    workers, rng = 4, np.random.default_rng(3)
+    sizes = (stats_size(2), 2)
+    state = state_layout("adam", SIZE, replicas=workers)
+    form: dict[str, Any] = {"state": state, "replicas": workers}
+    parts = {"moment_sizes": sizes}
+    with closing(tools.make(SIZE, workers, sum(sizes), **form)) as a:
+        stores = [Store(a.path)]
+        with stores[0].update() as slot:
+            for worker in range(workers):
+                slot.replica(worker)[:] = rng.normal(size=SIZE)
+        source = Source(stores[0], parts)
+        assert source.replicas is not None
+        with closing(tools.make(SIZE, workers, sum(sizes), **form)) as b:
+            stores.append(Store(b.path))
+            copy = Copy(stores[1], parts, source.replicas.first)
+            assert copy.replicas is not None
+            for worker in (1, 3):
+                copy.join(worker, *source.join(worker))
+                copy.join(worker, *source.join(worker))  # it was killed, and starts again
+            steppers = [Stepper(store, "adam", 1e-8, 0.0, sizes, Rule()) for store in stores]
+            steps, everything = 0, np.zeros(sum(sizes))
+            expected = stores[0].current.optimizer["replicas"].astype(float).sum()
+            for _ in range(200):
+                worker = int(rng.integers(workers))
+                store, stepper = stores[worker % 2], steppers[worker % 2]
+                moments = np.concatenate([stats_of(rng.normal(3, 2, (5, 2))), rng.random(2)])
+                merge_each(everything, moments, sizes)
+                gradient = Contribution(np.zeros(SIZE, np.float32), True, 5, 0, 0, worker, 0, 0, moments)
+                with store.update() as slot:
+                    stepper.apply(slot, [gradient], lambda steps: 0.1)  # an average with a neighbour alone
+                steps += 5
+                if rng.random() < 0.3:
+                    copy.take(source.down())
+                if rng.random() < 0.3:
+                    source.merge(copy.replicas.tell(), 0.0)
+            with stores[1].update() as slot:
+                slot.optimizer["exp_avg"][:] = 7  # of which it tells where a checkpoint needs it
+            source.merge(copy.replicas.tell(whole=True), 0.0)
+            news = source.down()
+            assert news.changes is not None
+            copy.take(news)
+            here, there = (store.current for store in stores)
+            for slot in (here, there):
+                assert (slot.steps, slot.version) == (steps, 200)
+                np.testing.assert_allclose(slot.moments, everything, rtol=1e-9)
+                assert slot.optimizer["replicas"].astype(float).sum() == pytest.approx(expected, abs=1e-4)
+                np.testing.assert_allclose(slot.weights, slot.optimizer["replicas"].reshape(workers, -1).mean(0))
+            np.testing.assert_allclose(here.optimizer["replicas"], there.optimizer["replicas"], atol=1e-5)
+            assert here.optimizer["exp_avg"].reshape(workers, -1)[:, 0].tolist() == [0, 7, 0, 7]
+            for _ in range(3):
+                source.merge(copy.replicas.tell(), 0.0)
+                copy.take(source.down())
+            assert source.replicas.tell() is copy.replicas.tell() is None, "nothing new, so nobody writes"
+            stores[1].close()
+        stores[0].close()
+
+
+def test_workers_are_spread_by_cores() -> None:
+    places = list(spread(7, {"": 1, "a": 4, "b": 2}).values())
+    assert [places.count(node) for node in ("", "a", "b")] == [1, 4, 2]
+    assert set(spread(3, {"": 0, "a": 1}).values()) == {"a"}
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"algorithm": "impala", "cluster": "127.0.0.1:9"}, "refused"),
+        ({"algorithm": "impala", "cluster": "here"}, "HOST:PORT"),
+        ({"algorithm": "a3c", "cluster": "auto"}, "update: server"),
+        ({"algorithm": "a3c", "cluster": "auto", "update": "sync", "rule": {"quorum": 2}}, "rule.quorum"),
+        ({"algorithm": "a3c", "cluster": "auto", "update": "own_rule"}, "does not go with update: .*own_rule"),
+        ({"algorithm": "dqn", "cluster": "auto", "trace": True}, "trace"),
+    ],
+)
+def test_refusals(options: dict[str, Any], words: str, tmp_path: Path) -> None:
+    pytest.importorskip("ray")
+    if options.get("update") == "own_rule":  # workers meet under it, and no server does what it does
+        (tmp_path / "own_rule.py").write_text("from slipstream.rules.sync import Rule as Rule\n")
+        options = {**options, "update": str(tmp_path / "own_rule.py")}
+    with pytest.raises(ss.ConfigError, match=words):
+        ss.train("CartPole-v1", run=tmp_path / "r", **options)
+
+
+@pytest.fixture(scope="module")
+def nodes() -> Iterator[Any]:
+    """A cluster of nodes with a core each, the first of which is this process's."""
+    ray = pytest.importorskip("ray")
+    from ray._private import ray_constants
+    from ray.cluster_utils import Cluster
+
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(ray_constants, "ENABLE_RAY_CLUSTER", False)  # Ray keeps to loopback
+        monkeypatch.setenv("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")
+        monkeypatch.setenv("RAY_USAGE_STATS_ENABLED", "0")
+        monkeypatch.setenv("RAY_worker_niceness", "0")  # else other tests that work meanwhile starve it
+        monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+        cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 1, "include_dashboard": False})
+        cluster.add_node(num_cpus=1, num_gpus=1)  # Ray takes its word for the GPU
+        try:
+            yield cluster
+        finally:
+            ray.shutdown()
+            cluster.shutdown()
+
+
+@pytest.mark.slow
+def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("optuna")
+    from slipstream.commands.search.cli import Options, search
+
+    monkeypatch.chdir(tmp_path)
+    asked = Options("CartPole-v1", "a3c", trials=2, total_steps=2000, check=0, ranges={"gamma": [0.9, 0.99]}, out="s")
+    said: list[str] = []
+    found = search(asked, ["--cluster", nodes.address], said.append)
+    assert found["trials"] == 2, said
+    assert "2 trials at a time" in said[0]
+    assert not (tmp_path / "s" / "trials").exists()
+    assert found["candidates"][0]["value"] > 9
+    wrong = ["--cluster", nodes.address, "--env-kwargs", "{nonsense: 1}"]
+    with pytest.raises(ss.ConfigError, match=r"all of the first \d trials failed.*nonsense"):
+        search(replace(asked, trials=9, out="t"), wrong, said.append)
+
+
+def test_a_machine_that_is_no_node_is_refused_at_once(nodes: Any) -> None:
+    """Another machine differs from this one in that it has none of the nodes' sockets."""
+    code = f"from slipstream.training.cluster.connection import connect; connect({nodes.address!r})"
+    sockets = [Path(node.raylet_socket_name) for node in nodes.list_all_nodes()]
+    hidden = [socket.rename(socket.with_name(f"hidden-{socket.name}")) for socket in sockets]
+    try:
+        done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=50, check=False)
+    finally:
+        for place, socket in zip(hidden, sockets, strict=True):
+            place.rename(socket)
+    assert "this machine is not a node" in done.stderr
+    assert "--cluster ray://127.0.0.1:10001" in done.stderr
+
+
+def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_path: Path) -> None:
+    import ray
+
+    assert capacity(nodes.address, "cpu") == (2, 1, 0)
+    assert capacity(nodes.address, "cuda") == (1, 1, 1)
+    assert [len(connection.cores(gpus)) for gpus in (0, 1, 2)] == [2, 2, 1]
+    for algorithm, device, gpus in (("a3c", "cpu", 0), ("a3c", "cuda", 1), ("ppo", "cuda:1", 2), ("impala", "cuda", 0)):
+        assert connection.gpus_of_workers(ss.Run(algorithm=algorithm, device=device)) == gpus
+    free: list[float] = []
+
+    def look(progress: Any) -> None:
+        free.append(ray.available_resources().get("GPU", 0))
+        if not free[-1]:
+            progress.stop()
+
+    with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
+        monkeypatch.setattr(connection, "gpus_of_workers", lambda run: 1)
+        options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
+        ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=look, **options)
+    assert free[-1] == 0
+
+
+class Calm(gym.Wrapper[Any, Any, Any, Any]):
+    """Leaves the processor to others: workers here wait for those of the other node."""
+
+    def step(self, action: Any) -> Any:
+        time.sleep(0.002)
+        return self.env.step(action)
+
+
+def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
+    """Its checkpoint has what workers on the other node have learned: the run goes on here alone."""
+    episodes = [0, 0]
+
+    def count(progress: Any, episode: Any) -> None:
+        episodes[episode.worker] += 1
+        if min(episodes) >= 5:  # the other node begins later
+            progress.stop()
+
+    done = ss.train(
+        lambda: Calm(gym.make("CartPole-v1")), update="gossip", workers=2, copies=2, algo={"rollout_steps": 16},
+        cluster=nodes.address, total_steps=10**9, target_return=None,
+        run=tmp_path / "r", show="none", limits={"max_seconds": 100}, on_episode=count,
+    )  # fmt: skip
+    assert min(episodes) >= 5
+    metrics = json.loads((tmp_path / "r" / "metrics.jsonl").read_text().splitlines()[-1])
+    assert metrics["steps"] == done.steps
+    assert metrics["bytes_network"] > 10_000
+    saved = newest(tmp_path / "r").arrays
+    own = saved["optimizer.replicas"].reshape(2, -1)
+    assert (saved["optimizer.step"] > 0).all(), "all have learned"
+    assert 0 < np.linalg.norm(own - own.mean(0)) < 0.2 * np.linalg.norm(own)
+    np.testing.assert_allclose(saved["weights"], own.mean(0), atol=1e-6)
+    more = done.steps + 200
+    assert ss.resume(done, cluster="", total_steps=more, show="none").steps >= more
+
+
+def test_a_run_goes_on_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
+    [lost] = nodes.worker_nodes
+    counts = tmp_path / "r" / "metrics.jsonl"
+
+    def lose() -> None:
+        while not counts.exists() or counts.read_text().count("\n") < 4:
+            time.sleep(0.1)
+        nodes.remove_node(lost, allow_graceful=False)
+        log = tmp_path / "r" / "log.jsonl"
+        while "replaced" not in log.read_text():
+            time.sleep(0.1)
+        time.sleep(2)  # it learns on
+        os.kill(os.getpid(), signal.SIGINT)
+
+    thread = threading.Thread(target=lose, daemon=True)
+    thread.start()
+    with pytest.raises(ss.Interrupted):
+        ss.train(
+            "CartPole-v1", algorithm="impala", cluster=nodes.address, target_return=None, total_steps=10**9,
+            run=tmp_path / "r", show="none", limits={"max_seconds": 100},
+        )  # fmt: skip
+    thread.join(1)
+    summary = json.loads((tmp_path / "r" / "summary.json").read_text())
+    assert summary["workers"] == 2
+    assert summary["restarts"] == 1
+    assert not [name for name in os.listdir("/dev/shm") if f"-{os.getpid()}-" in name]
+    replayed = replay(tmp_path / "r", until_update=200)
+    assert replayed.identical
+    assert replayed.workers >= 1
+
+
+def test_nothing_is_imported_that_is_not_used() -> None:
+    code = "import slipstream.training.train, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
+    assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"
+
+
+def test_copies_of_weights_are_whole() -> None:
+    """A slot that is overwritten while it is copied is copied again."""
+    with closing(tools.make(SIZE, 2, rollouts=(DEPTH, LINE))) as segment:
+        store = Store(segment.path)
+        writer = Store(segment.path)
+        source = Source(store, {})
+        fence, left = store.fence, [3]
+
+        def disturbed() -> None:
+            fence()
+            while left[0]:
+                left[0] -= 1
+                with writer.update() as slot:
+                    slot.weights += 1
+
+        store.fence = disturbed  # type: ignore[method-assign]
+        slot = source.down().slot
+        assert slot is not None
+        assert np.unique(slot["weights"]).tolist() == [3]
+        store.close()
+        writer.close()
