@@ -103,18 +103,19 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
     import torch
 
     from slipstream.commands.train_options import train_options
-    from slipstream.config.run import Given
-    from slipstream.training.assembly import factory as build
+    from slipstream.config.run import UserObjects
+    from slipstream.training.assembly.environment import make_environment
+    from slipstream.training.assembly.pipeline import make_collector
     from slipstream.training.workers.backward import Backward
 
     torch.set_num_threads(1)
     run = check_run(train_options([game, *options])[0].as_new())
-    env = build.environment(run, Given(), run.columns, seeds(run, Role.ENVIRONMENT, 0, 0))
-    policy = PolicyCopy(run, Given(), env, learns=True)
+    env = make_environment(run, UserObjects(), run.columns, seeds(run, Role.ENVIRONMENT, 0, 0))
+    policy = PolicyCopy(run, UserObjects(), env, learns=True)
     gradient = policy.gradient
     learning = Backward(run, policy.network, None, lambda *_, **__: None)
-    context = WorkerContext(run, Given(), 0, 0, np.zeros(512), lambda *_, **__: None, Path())
-    collector = build.collector(context, policy, env)
+    context = WorkerContext(run, UserObjects(), 0, 0, np.zeros(512), lambda *_, **__: None, Path())
+    collector = make_collector(context, policy, env)
     collector.collect(0, lambda: False)
     rollout, rng = collector.rollout, np.random.default_rng(0)
     action = rollout.action[0].copy()

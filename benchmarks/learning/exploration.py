@@ -1,7 +1,7 @@
 """Deep sea, whose treasure chance finds once in 2^rows episodes: how soon each way of exploring finds it, and its cost.
 
-    python -m benchmarks.learning.exploration                  # 10 to 30 rows, 5 seeds
-    python -m benchmarks.learning.exploration --cost           # steps/s of CartPole with each, beside those without: 3 minutes
+    python -m benchmarks.learning.exploration  # 10 to 30 rows, 5 seeds
+    python -m benchmarks.learning.exploration --cost  # steps/s of CartPole with each, beside those without: 3 minutes
 
 Deep sea is learned by one worker.
 """

@@ -1,6 +1,6 @@
 """MiniGrid with and without rewards for what is new: steps until 0.9 of the best return.
 
-    python -m benchmarks.learning.minigrid_learning                             # 4 environments, 5 seeds, two runs at a time
+    python -m benchmarks.learning.minigrid_learning  # 4 environments, 5 seeds, two runs at a time
     python -m benchmarks.learning.minigrid_learning --envs DoorKey-8x8 --ways counts --seeds 3
 
 The best return is that of who knows the whole grid and goes the shortest way; agents see 7 x 7 cells of it. Where there

@@ -1,6 +1,6 @@
 """Trains environments with their presets, evaluates each policy over 100 episodes, and shows published figures beside.
 
-    python -m benchmarks.learning.presets                                 # every environment below, 5 seeds each
+    python -m benchmarks.learning.presets  # every environment below, 5 seeds each
     python -m benchmarks.learning.presets --envs Pendulum-v1 --seeds 2 --out results
 
 The published figures are single runs of rl-baselines3-zoo's benchmark, with the steps they took. A seed that

@@ -1,9 +1,9 @@
 """Trains robot arms, HalfCheetah and agents in mazes with their presets; then returns and successes in 100 episodes.
 
     pip install 'slipstream-rl[robotics,panda]'
-    python -m benchmarks.learning.robotics --envs Reach --seeds 3              # minutes
-    python -m benchmarks.learning.robotics --envs PointMaze --seeds 3          # with two levels and with one
-    python -m benchmarks.learning.robotics --envs FetchPush --seeds 1          # a million steps: hours
+    python -m benchmarks.learning.robotics --envs Reach --seeds 3  # minutes
+    python -m benchmarks.learning.robotics --envs PointMaze --seeds 3  # with two levels and with one
+    python -m benchmarks.learning.robotics --envs FetchPush --seeds 1  # a million steps: hours
 
 Published figures are single runs of rl-baselines3-zoo's benchmark (arms: TQC with hindsight), with the steps they took.
 An episode in a maze returns 1 if the goal is reached, else 0.

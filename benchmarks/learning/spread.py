@@ -22,7 +22,7 @@ import numpy as np
 import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs.multi_agent import rows, simple_spread
 from slipstream.training.assembly.environment import make_environment
 
@@ -49,7 +49,7 @@ def scripted(obs: Any, how: str) -> Any:
 def returns(choose: Any, episodes: int) -> Any:
     """Returns of whole episodes: the sum over all three agents."""
     run = check_run(run_from_dict({"env": ENV, "workers": 1}))
-    env = make_environment(run, Given(), 10, np.random.SeedSequence(0))
+    env = make_environment(run, UserObjects(), 10, np.random.SeedSequence(0))
     obs, _ = env.reset()
     found: list[float] = []
     while len(found) < episodes:

@@ -1,9 +1,10 @@
 """Searching settings: trials an hour beside rl-baselines3-zoo's, what they are worth, and what a population mends.
 
-    python -m benchmarks.learning.tuning                     # all parts: 40 minutes on 2 cores
-    python -m benchmarks.learning.tuning --parts hooks       # what hooks and evaluations cost
-    python -m benchmarks.learning.tuning --parts trials      # needs rl_zoo3 (pip install rl_zoo3), in an environment of its own
-    python -m benchmarks.learning.tuning --parts quality     # settings found in --minutes against the zoo's tuned ones
+    python -m benchmarks.learning.tuning  # all parts: 40 minutes on 2 cores
+    python -m benchmarks.learning.tuning --parts hooks  # what hooks and evaluations cost
+    # needs rl_zoo3 (pip install rl_zoo3), in an environment of its own
+    python -m benchmarks.learning.tuning --parts trials
+    python -m benchmarks.learning.tuning --parts quality  # settings found in --minutes against the zoo's tuned ones
     python -m benchmarks.learning.tuning --parts population  # a learning rate that is a thousandth of a good one
 
 `trials`: Acrobot-v1 with PPO, 50,000 steps a trial, two at a time, both sides by turns. `quality`: both are trained by

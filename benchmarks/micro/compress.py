@@ -1,8 +1,8 @@
 """What compressing gradients costs and saves, against the work of the update they belong to; all in one run, in turn.
 
-    python -m benchmarks.micro.compress           10,000 and 1,700,000 weights, about 50 s
-    python -m benchmarks.micro.compress --quick   fewer and shorter repeats
-    python -m benchmarks.micro.compress --json    one JSON object
+    python -m benchmarks.micro.compress  # 10,000 and 1,700,000 weights, about 50 s
+    python -m benchmarks.micro.compress --quick  # fewer and shorter repeats
+    python -m benchmarks.micro.compress --json  # one JSON object
 
 The work of an update: forward and backward of an MLP with as many weights (two hidden layers, tanh) over 128 rows, a
 `torch.optim.Adam(fused=True).step()` on one flat parameter, and a copy of weights and optimizer state (a slot).

@@ -1,6 +1,6 @@
 """EnvPool's environments beside Gymnasium's of the same name: stepped alone, and in training; in turn, in one run.
 
-    python -m benchmarks.micro.envpool_copies                            # HalfCheetah-v5 and CartPole-v1, 5 turns: 2 minutes
+    python -m benchmarks.micro.envpool_copies  # HalfCheetah-v5 and CartPole-v1, 5 turns: 2 minutes
     python -m benchmarks.micro.envpool_copies --envs Hopper-v5 --turns 9
 
 Alone: one process, 8 copies, random actions. In training: the preset, 2 workers.

@@ -1,6 +1,6 @@
 """Learning and acting with an LSTM as Slipstream computes it, beside torch's own.
 
-    python -m benchmarks.micro.lstm                 # a minute
+    python -m benchmarks.micro.lstm  # a minute
 
 Rollouts of 16 steps with 4 columns, forward and backward. An episode begins at one step in 30, as where a lost life
 ends one, in 1,000, or never. Both sides take turns.

@@ -1,10 +1,10 @@
 """What networks cost on CPUs, acting and learning, and what layout, arithmetic and compiling gain; all in one run.
 
-    python -m benchmarks.micro.networks                   everything, about 25 minutes
-    python -m benchmarks.micro.networks --quick           acting at batch 16 and learning from 160 rows only, 6 minutes
-    python -m benchmarks.micro.networks --threads 1       one thread only (default: one, then two)
-    python -m benchmarks.micro.networks --torsos nature   some torsos only
-    python -m benchmarks.micro.networks --json            one JSON object
+    python -m benchmarks.micro.networks  # everything, about 25 minutes
+    python -m benchmarks.micro.networks --quick  # acting at batch 16 and learning from 160 rows only, 6 minutes
+    python -m benchmarks.micro.networks --threads 1  # one thread only (default: one, then two)
+    python -m benchmarks.micro.networks --torsos nature  # some torsos only
+    python -m benchmarks.micro.networks --json  # one JSON object
 
 Images are 84x84x4 bytes, actions 6, cores of 256 units. Acting: one step of a batch. Learning: forward, backward and
 the gradient gathered, of rollouts with 8 columns and an episode's start in every hundredth row. Sides of one row of the

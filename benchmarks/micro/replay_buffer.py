@@ -1,8 +1,8 @@
 """Replay while it is written: two processes insert, one draws and updates priorities; beside a bare copy and others.
 
-    python -m benchmarks.micro.replay_buffer                  the whole table
-    python -m benchmarks.micro.replay_buffer --seconds 1      shorter repeats
-    python -m benchmarks.micro.replay_buffer --json           one JSON object
+    python -m benchmarks.micro.replay_buffer  # the whole table
+    python -m benchmarks.micro.replay_buffer --seconds 1  # shorter repeats
+    python -m benchmarks.micro.replay_buffer --json  # one JSON object
 
 - together: two writers append rollouts of CartPole's size as fast as they can, or at a pace, while a reader draws
   prioritized batches, gives them errors and updates their priorities. Targets: 100,000 inserts/s and 200,000 samples/s.
@@ -18,7 +18,6 @@ import argparse
 import json
 import multiprocessing
 import os
-import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
@@ -339,7 +338,7 @@ def cpprb_together(batch: int, repeats: int, seconds: float) -> dict[str, Any]:
 
 def apart(function: Callable[..., dict[str, Any]], *args: Any) -> dict[str, Any]:
     """What a function finds in a process of its own, which imports what it likes."""
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), _without_this_folder) as pool:
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         return pool.submit(function, *args).result()
 
 

@@ -1,9 +1,9 @@
 """What the parameter store costs, against the same work done bare; both sides in one run, in turn.
 
-    python -m benchmarks.micro.store              the whole table
-    python -m benchmarks.micro.store --quick      fewer and shorter repeats
-    python -m benchmarks.micro.store --reads 10_000_000   the torn-read proof at full length
-    python -m benchmarks.micro.store --json       one JSON object
+    python -m benchmarks.micro.store  # the whole table
+    python -m benchmarks.micro.store --quick  # fewer and shorter repeats
+    python -m benchmarks.micro.store --reads 10_000_000  # the torn-read proof at full length
+    python -m benchmarks.micro.store --json  # one JSON object
 
 - update: a push of rule `lock` with Adam, against `torch.optim.Adam(fused=True).step()` on a flat parameter
   plus a copy of as many bytes as a slot has. Target: 1.5 times at most.
@@ -53,9 +53,9 @@ def make(size: int, workers: int, state: tuple[tuple[str, int], ...], slots: int
 def adam(store: Store) -> Callable[[], None]:
     """One pull-and-push of rule `lock` with Adam, as a worker makes it."""
     from slipstream.rules.lock import Rule
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
-    rule = Rule(store, Stepper(store, "adam", 1e-5, 0.99), lambda _: 1e-3)
+    rule = Rule(store, SharedOptimizer(store, "adam", 1e-5, 0.99), lambda _: 1e-3)
     size = store.layout.weights
     gradient = aligned(size)
     gradient[:] = np.random.default_rng(0).normal(size=size)

@@ -1,7 +1,7 @@
 """Does the model behind `slipstream tune-workers --cluster` hold? Its predictions beside runs on local nodes.
 
     pip install 'slipstream-rl[cluster]'
-    python -m benchmarks.scaling.cluster_model                # one node measured, two and three predicted and run: 3 minutes
+    python -m benchmarks.scaling.cluster_model  # one node measured, two and three predicted and run: 3 minutes
 
 The environment waits for a simulator elsewhere instead of computing, so that a few cores carry as many workers as
 several machines would.

@@ -52,7 +52,7 @@ class Costs:
     pull: float = 0.0
     other: float = 0.0  # everything else in a turn of the loop (packing included)
     contribution: float = 0.0  # each further gradient in an update
-    look: float = 0.0  # the server: a look at its rings, per worker
+    poll: float = 0.0  # the server: a look at its rings, per worker
     wake: float = 0.0  # seconds from an event to the process that waited for it
     ring: float = 0.0  # waking one process
     bytes_up: float = 0.0
@@ -206,7 +206,7 @@ class World:
                 yield self.bell
                 yield self.env.timeout(c.wake)
             begun = self.env.now
-            yield self.cpu.work(c.look * self.workers, self.workers)
+            yield self.cpu.work(c.poll * self.workers, self.workers)
             taken, self.mail = self.mail[: self.quorum], self.mail[self.quorum :]
             yield self.cpu.work(c.apply + (len(taken) - 1) * c.contribution, self.workers)
             self.held += self.env.now - max(begun, self.since)

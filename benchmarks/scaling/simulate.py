@@ -1,9 +1,9 @@
 """A model of what cannot be run here: steps/s, waiting and staleness of each update rule for 1 to 1,024 workers.
 
-    python -m benchmarks.scaling.simulate                     measure, validate, predict: about 6 minutes
-    python -m benchmarks.scaling.simulate --quick             one short repeat: does everything run?
-    python -m benchmarks.scaling.simulate --times times.json  service times from there, or kept there
-    python -m benchmarks.scaling.simulate --out page.md       the tables as a page (.json: everything as JSON)
+    python -m benchmarks.scaling.simulate  # measure, validate, predict: about 6 minutes
+    python -m benchmarks.scaling.simulate --quick  # one short repeat: does everything run?
+    python -m benchmarks.scaling.simulate --times times.json  # service times from there, or kept there
+    python -m benchmarks.scaling.simulate --out page.md  # the tables as a page (.json: everything as JSON)
 
 A discrete-event simulation (simpy) of workers, cores, lock and server. Every service time is measured first
 (scaling_times.py): means in real runs of ONE worker of each rule; the spread of rollouts, and what a run of one

@@ -26,7 +26,7 @@ import numpy as np
 
 from slipstream.commands.tune.tuning import Trial, trial
 from slipstream.config.machine import SINGLE_THREADED, usable_cores
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.rules import compression
 from slipstream.store import parameters as stores
 from slipstream.store.contribution import Contribution
@@ -155,18 +155,18 @@ def cpu_seconds(work: Callable[[], Any], seconds: float = 0.25) -> float:
 def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
     """Single steps of a rule on a store of this run's size."""
     from slipstream.store.messages import Rings
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
     from slipstream.training.assembly import store_contents
     from slipstream.training.workers.parameter_server import Server
 
     workers = RINGS if update == "server" else 5
     plain = dataclasses.replace(run, workers=workers, update=update)  # what is sent does not matter for a look
-    layout, weights, described = store_contents.layout(plain, Given())
+    layout, weights, described = store_contents.layout(plain, UserObjects())
     segment = Segment.create(layout.regions()[1], ["/dev/shm", tempfile.gettempdir()])
     stores.initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     a, size = run.algo, len(weights)
-    stepper = Stepper(store, a.optimizer, a.epsilon, a.rmsprop_decay, described["moment_sizes"], run.rule)
+    stepper = SharedOptimizer(store, a.optimizer, a.epsilon, a.rmsprop_decay, described["moment_sizes"], run.rule)
     gradients = np.random.default_rng(0).normal(size=(5, size)).astype(np.float32) * np.float32(1e-3)
     offers = [Contribution(g, True, 8, 0, 0, i, 0, 0, np.zeros(layout.moments)) for i, g in enumerate(gradients)]
 
@@ -187,7 +187,7 @@ def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
         "bytes_down": 4.0 * size,
     }
     if update == "server":
-        found["look"] = cpu_seconds(Server(store, stepper, lambda _: 1e-3, None, Rings(store)).look) / RINGS
+        found["look"] = cpu_seconds(Server(store, stepper, lambda _: 1e-3, None, Rings(store)).poll) / RINGS
     if spec != "none":
         packing = compression.make(spec, size, np.random.SeedSequence(0))
         turns = iter(range(10**9))
@@ -208,7 +208,7 @@ class Alone:
 
         self.row = np.zeros(ROW)
         place = Path(tempfile.gettempdir())
-        self.worker = Worker(WorkerContext(run, Given(), 0, 0, self.row, lambda *a, **k: None, place))
+        self.worker = Worker(WorkerContext(run, UserObjects(), 0, 0, self.row, lambda *a, **k: None, place))
 
     def rollouts(self, seconds: float, rest: float = 0.0) -> list[float]:
         """CPU seconds of each rollout with its gradient; the process sleeps `rest` times as long after each."""
@@ -261,7 +261,7 @@ def of_size(run: Run, parameters: int) -> Run:
     width = max(1, int((parameters / 2) ** 0.5))
     for _ in range(6):
         run = dataclasses.replace(run, net=dataclasses.replace(run.net, hidden=(width, width)))
-        width = max(1, round(width * (parameters / store_contents.layout(run, Given())[2]["parameters"]) ** 0.5))
+        width = max(1, round(width * (parameters / store_contents.layout(run, UserObjects())[2]["parameters"]) ** 0.5))
     return run
 
 

@@ -1,7 +1,7 @@
 """A run on two nodes of a Ray cluster beside the same run without Ray: what does the way over the network cost?
 
     pip install 'slipstream-rl[cluster]'
-    python -m benchmarks.system.cluster                      # Acrobot-v1 by IMPALA, 5 turns of 20 s each
+    python -m benchmarks.system.cluster  # Acrobot-v1 by IMPALA, 5 turns of 20 s each
     python -m benchmarks.system.cluster --env HalfCheetah-v5
 
 Both nodes are on this machine, and the second has all actors but one: as many processes step environments on the same

@@ -1,9 +1,9 @@
 """Twenty recorded runs, executed again: every algorithm and rule, with workers killed at random on the way.
 
-    python -m benchmarks.system.deterministic_replay                      all twenty, and the table
-    python -m benchmarks.system.deterministic_replay --only impala,dqn    those whose name holds one of these words
-    python -m benchmarks.system.deterministic_replay --steps 40000        longer runs
-    python -m benchmarks.system.deterministic_replay --json               one JSON object
+    python -m benchmarks.system.deterministic_replay  # all twenty, and the table
+    python -m benchmarks.system.deterministic_replay --only impala,dqn  # those whose name holds one of these words
+    python -m benchmarks.system.deterministic_replay --steps 40000  # longer runs
+    python -m benchmarks.system.deterministic_replay --json  # one JSON object
 
 A run counts as identical if its replay found every rollout, loss, gradient norm and checksum the same, and the weights
 of the final checkpoint bit for bit. `speed` is environment steps for each second of CPU time, the replay's divided by

@@ -1,8 +1,8 @@
 """Actors that compute their own network against actors that ask the inference server; the learner on a GPU or not.
 
-    python -m benchmarks.system.gpu                            # ALE/Pong-v5 by impala, on a GPU if torch finds one: 2 minutes
-    python -m benchmarks.system.gpu --device cpu --workers 8   # the processor alone
-    python -m benchmarks.system.gpu --env CartPole-v1 --json   # one JSON object
+    python -m benchmarks.system.gpu  # ALE/Pong-v5 by impala, on a GPU if torch finds one: 2 minutes
+    python -m benchmarks.system.gpu --device cpu --workers 8  # the processor alone
+    python -m benchmarks.system.gpu --env CartPole-v1 --json  # one JSON object
 
 Every turn trains each way for the same time, so a slow minute of the machine hits all of them. Figures are medians
 over the turns (least to greatest): environment steps a second; processor time of all processes for each, which other

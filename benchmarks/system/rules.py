@@ -1,8 +1,8 @@
 """Steps a second of each update rule beside `lock`, in turn, in one run: what a rule itself costs.
 
-    python -m benchmarks.system.rules                         # CartPole-v1, 2 workers, 9 turns of 3 s: about 3 minutes
+    python -m benchmarks.system.rules  # CartPole-v1, 2 workers, 9 turns of 3 s: about 3 minutes
     python -m benchmarks.system.rules --workers 4 --turns 5
-    python -m benchmarks.system.rules --json                  # one JSON object
+    python -m benchmarks.system.rules --json  # one JSON object
 
 Every turn trains with each rule for the same time, so a slow minute of the machine hits all of them; a ratio is that of
 one turn. Target: `server` within 5 % of `lock` at 2 workers.

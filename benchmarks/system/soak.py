@@ -1,8 +1,8 @@
 """Whether a long run keeps to its memory and its speed: trains for half an hour, or reads a run there is already.
 
-    python -m benchmarks.system.soak                                  # Pong by IMPALA, 30 minutes
+    python -m benchmarks.system.soak  # Pong by IMPALA, 30 minutes
     python -m benchmarks.system.soak --minutes 5 CartPole-v1 --algorithm a3c
-    python -m benchmarks.system.soak --run runs/pong                  # its longest stretch between two resumes
+    python -m benchmarks.system.soak --run runs/pong  # its longest stretch between two resumes
 
 Memory is the proportional set size of all the run's processes, looked at every few seconds, without mapped files: other
 programs share those, so that what a run has of them changes when they begin and end. What it grows by is the

@@ -31,7 +31,7 @@ def speed(checkout: Path, options: list[str], seed: int) -> float:
         if done.returncode:
             sys.exit(f"{checkout}: {done.stderr}")
         looks = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
-    learning = [look for look in looks if look["updates"]]
+    learning = [poll for poll in looks if poll["updates"]]
     if len(learning) < 2:
         sys.exit("too short a run to be timed: give it more --total-steps")
     return float((learning[-1]["steps"] - learning[0]["steps"]) / (learning[-1]["wall"] - learning[0]["wall"]))

@@ -1,9 +1,9 @@
 """What watching a run costs, and whether healthy runs are left in peace.
 
-    python -m benchmarks.system.watching                 spans (--trace) and the schedule (--record), each with and without
-    python -m benchmarks.system.watching --seconds 60    longer; the default is 30 for each of the two
-    python -m benchmarks.system.watching --health        seven presets for half a minute each: no alarm is expected
-    python -m benchmarks.system.watching --json          one JSON object
+    python -m benchmarks.system.watching  # spans (--trace) and the schedule (--record), each with and without
+    python -m benchmarks.system.watching --seconds 60  # longer; the default is 30 for each of the two
+    python -m benchmarks.system.watching --health  # seven presets for half a minute each: no alarm is expected
+    python -m benchmarks.system.watching --json  # one JSON object
 
 One worker trains by the loop, the rule and the store that runs have, on CartPole: of all presets the fastest, so with
 the most spans a second. After every second update the option is switched, in the order on off off on, so that what
@@ -32,7 +32,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import single_threaded
 from slipstream.config.presets import preset_for
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word
 from slipstream.store.named_numbers import NamedNumbers
@@ -113,14 +113,16 @@ def measure(what: str, seconds: float) -> tuple[np.ndarray, float]:
     """What a step costs with the option over what it costs without, of each pair, and the share it takes by itself."""
     base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
     run = check_run(run_from_dict({"workers": 1, "total_steps": 10**12}, base))
-    layout, weights, _ = store_contents.layout(run, Given())
+    layout, weights, _ = store_contents.layout(run, UserObjects())
     with tempfile.TemporaryDirectory() as room:
         place = Path(room)
         segment = Segment.create(layout.regions()[1], ["/dev/shm", room])
         initialize(segment.path, layout, weights)
         store = Store(segment.path, 0)
         worker = Worker(
-            WorkerContext(run, Given(), 0, 0, store.row, lambda *a, **k: None, place, store.spans, NamedNumbers(store))
+            WorkerContext(
+                run, UserObjects(), 0, 0, store.row, lambda *a, **k: None, place, store.spans, NamedNumbers(store)
+            )
         )
         (place / "workers").mkdir()
         rule = Switched(make_rule(run, store, worker.actor.env), store, place, what, seconds)

@@ -1,8 +1,8 @@
 """Connect four by self-play, with learning: moves a second, beside OpenSpiel's own DQN in PyTorch and beside a bound.
 
-    python -m benchmarks.versus.boards                  the table
-    python -m benchmarks.versus.boards --seconds 5      shorter turns
-    python -m benchmarks.versus.boards --json           one JSON object
+    python -m benchmarks.versus.boards  # the table
+    python -m benchmarks.versus.boards --seconds 5  # shorter turns
+    python -m benchmarks.versus.boards --json  # one JSON object
 
 The same work on every side: an MLP of 64 and 64 units, batches of 32, one update for 10 moves, Adam.
 
@@ -39,7 +39,7 @@ import torch
 
 import slipstream as ss
 from benchmarks.common.figures import about, spread
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
@@ -104,8 +104,8 @@ def theirs(seconds: float) -> float:
 def acting(seconds: float) -> float:
     """Moves a second of games and network alone."""
     run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
-    env: Any = make_environment(run, Given(), COPIES, np.random.SeedSequence(0))
-    policy = make_network(run, Given(), env)
+    env: Any = make_environment(run, UserObjects(), COPIES, np.random.SeedSequence(0))
+    policy = make_network(run, UserObjects(), env)
     act, _ = forward_for(policy)
     choose = EpsilonGreedy(env.head, COPIES)
     choose.epsilon[:] = 0.1
@@ -122,8 +122,8 @@ def acting(seconds: float) -> float:
 def gradients(seconds: float) -> float:
     """Gradients a second of the same network and batches alone."""
     run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
-    env = make_environment(run, Given(), 1, np.random.SeedSequence(0))
-    policy, target = (make_network(run, Given(), env) for _ in range(2))
+    env = make_environment(run, UserObjects(), 1, np.random.SeedSequence(0))
+    policy, target = (make_network(run, UserObjects(), env) for _ in range(2))
     (_, gradient), _ = flatten(policy), flatten(target)
     learning, rng = Backward(run, policy, target, lambda *_, **__: None), np.random.default_rng(0)
     seen, following = rng.integers(0, 2, (2, BATCH, *env.shape)).astype(np.float32)

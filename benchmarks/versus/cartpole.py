@@ -7,9 +7,9 @@ Steps a second are counted with learning on, from the first step to the last. Ru
 with the steps and time they used and named; none is left out.
 
     pip install 'slipstream-rl[bench]'
-    python -m benchmarks.versus.cartpole                   # 5 seeds of each, about 10 minutes on two quiet cores
-    python -m benchmarks.versus.cartpole --quick           # 1 seed of each: does everything run?
-    python -m benchmarks.versus.cartpole --install-size    # what the core install adds to torch + gymnasium
+    python -m benchmarks.versus.cartpole  # 5 seeds of each, about 10 minutes on two quiet cores
+    python -m benchmarks.versus.cartpole --quick  # 1 seed of each: does everything run?
+    python -m benchmarks.versus.cartpole --install-size  # what the core install adds to torch + gymnasium
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ within their cap are counted with the steps and time they used and named. Proces
 command: on a machine that does other things it says more than wall time.
 
     pip install 'slipstream-rl[bench]'
-    python -m benchmarks.versus.dqn                  # 5 seeds of each
-    python -m benchmarks.versus.dqn --quick          # 1 seed of each
+    python -m benchmarks.versus.dqn  # 5 seeds of each
+    python -m benchmarks.versus.dqn --quick  # 1 seed of each
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ for value, observations and rewards normalized. Slipstream's two workers make ha
 `sync`). The bound and its share are those of atari.py.
 
     pip install 'slipstream-rl[mujoco,bench]'
-    python -m benchmarks.versus.halfcheetah                  # three turns, about 5 minutes on two quiet cores
-    python -m benchmarks.versus.halfcheetah --quick          # one turn
+    python -m benchmarks.versus.halfcheetah  # three turns, about 5 minutes on two quiet cores
+    python -m benchmarks.versus.halfcheetah --quick  # one turn
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ Every contestant is a fresh process with all cores to itself.
 
     pip install 'slipstream-rl[bench]'
     pip install sbx-rl                                               # if its JAX version is to take part, too
-    python -m benchmarks.versus.off_policy                                  # Pendulum-v1, SAC
+    python -m benchmarks.versus.off_policy  # Pendulum-v1, SAC
     python -m benchmarks.versus.off_policy --algos sac td3 --env HalfCheetah-v5 --turns 3
 """
 

@@ -11,8 +11,8 @@ run's rate over the bound; the rest went to cores that were idle, and to time of
 The last table says on what, by the run's own clocks.
 
     pip install 'slipstream-rl[atari,bench]'
-    python -m benchmarks.versus.pong                   # three turns, about 12 minutes on two quiet cores
-    python -m benchmarks.versus.pong --quick           # one turn
+    python -m benchmarks.versus.pong  # three turns, about 12 minutes on two quiet cores
+    python -m benchmarks.versus.pong --quick  # one turn
     python -m benchmarks.versus.pong --only impala sb3-a2c-1
     python -m benchmarks.versus.pong --sample-factory sf/bin/python --only impala appo sample-factory-1 sample-factory-4
 

@@ -1,7 +1,7 @@
 """Score over wall time: Slipstream's preset beside Stable-Baselines3 with its published settings, in turn.
 
     pip install 'slipstream-rl[mujoco,atari,bench,plot]'
-    python -m benchmarks.versus.race                                      # HalfCheetah-v5, three seeds of five minutes a side
+    python -m benchmarks.versus.race  # HalfCheetah-v5, three seeds of five minutes a side
     python -m benchmarks.versus.race --env PongNoFrameskip-v4 --seeds 1 --minutes 30 --times 10
     pip install 'slipstream-rl[robotics]'                          # needs an older MuJoCo
     python -m benchmarks.versus.race --env FetchPush-v4 --seeds 1 --minutes 40 --times 3

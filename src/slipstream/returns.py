@@ -50,11 +50,11 @@ def gae(
     for other in (terminated, truncated, valid, bootstrap, has_bootstrap):
         if other.shape != reward.shape:  # would be broadcast without a word
             raise ValueError(f"an array {other.shape} does not fit rewards {reward.shape}")
-    following = np.where(has_bootstrap, bootstrap, value[1:]) if has_bootstrap.any() else value[1:]
+    next_value = np.where(has_bootstrap, bootstrap, value[1:]) if has_bootstrap.any() else value[1:]
     if waits is not None:
-        reward, following, terminated, truncated = by_turns(reward, following, terminated, truncated, waits)
+        reward, next_value, terminated, truncated = by_turns(reward, next_value, terminated, truncated, waits)
     factor = onward(gamma, flip)
-    delta = reward + factor * following * ~terminated - value[:-1]
+    delta = reward + factor * next_value * ~terminated - value[:-1]
     delta *= valid
     carry = (factor * lam * valid * ~(terminated | truncated)).astype(np.float32)
     advantage = np.empty_like(delta, dtype=np.float32)
@@ -66,21 +66,21 @@ def gae(
 
 
 def by_turns(
-    reward: Array, following: Array, terminated: Array, truncated: Array, waits: Array
+    reward: Array, next_value: Array, terminated: Array, truncated: Array, waits: Array
 ) -> tuple[Array, Array, Array, Array]:
     """The same `[T, B]` as if each step lasted until the next turn of who acted, as long as episode and rows go on.
 
     A row gets all that comes of those after it in which who acted `waits`: their rewards, what follows the last of
     them, and whether it ended.
     """
-    reward, following, terminated, truncated = (a.copy() for a in (reward, following, terminated, truncated))
+    reward, next_value, terminated, truncated = (a.copy() for a in (reward, next_value, terminated, truncated))
     for t in range(len(reward) - 2, -1, -1):
         on = waits[t + 1] & ~(terminated[t] | truncated[t])
         reward[t] += on * reward[t + 1]
-        following[t] = np.where(on, following[t + 1], following[t])
+        next_value[t] = np.where(on, next_value[t + 1], next_value[t])
         terminated[t] |= on & terminated[t + 1]
         truncated[t] |= on & truncated[t + 1]
-    return reward, following, terminated, truncated
+    return reward, next_value, terminated, truncated
 
 
 def normalized(advantage: Any, valid: Any, columns: Sequence[Any], deviation: Callable[[Any], Any]) -> Any:
@@ -90,10 +90,10 @@ def normalized(advantage: Any, valid: Any, columns: Sequence[Any], deviation: Ca
     """
     out = advantage * 1  # a copy
     for mine in columns:
-        given = advantage[:, mine]
-        seen = given[valid[:, mine]]
+        provided = advantage[:, mine]
+        seen = provided[valid[:, mine]]
         if len(seen) > 1:
-            out[:, mine] = (given - seen.mean()) / (deviation(seen) + 1e-8)
+            out[:, mine] = (provided - seen.mean()) / (deviation(seen) + 1e-8)
     return out
 
 
@@ -173,12 +173,12 @@ def vtrace(
     # rows that are not valid hold anything: 0 there; beyond 20 every bound has been reached
     ratio = np.exp(np.clip(np.where(r.valid, log_prob - r.log_prob, 0), -20, 20)).astype(np.float32)
     rho, c = np.minimum(rho_bar, ratio), lam * np.minimum(c_bar, ratio)
-    following, waits = np.where(r.has_bootstrap, r.bootstrap, value[1:]), r.waits
+    next_value, waits = np.where(r.has_bootstrap, r.bootstrap, value[1:]), r.waits
     reward, terminated, truncated = r.reward, r.terminated, r.truncated
     if waits is not None:
-        reward, following, terminated, truncated = by_turns(reward, following, terminated, truncated, waits)
+        reward, next_value, terminated, truncated = by_turns(reward, next_value, terminated, truncated, waits)
     factor = onward(gamma, r.flip)
-    delta = (reward + factor * following * ~terminated - value[:-1]) * r.valid
+    delta = (reward + factor * next_value * ~terminated - value[:-1]) * r.valid
     through = (factor * r.valid * ~(terminated | truncated)).astype(np.float32)
     change, carried = np.empty_like(delta, np.float32), np.empty_like(delta, np.float32)
     last = np.zeros(r.reward.shape[1:], np.float32)  # v_{t+1} - V(x_{t+1})

@@ -289,6 +289,11 @@ class Batch:
         return np.random.Generator(np.random.PCG64(np.random.SeedSequence(entropy, spawn_key=key)))
 
     @property
+    def next_obs(self) -> Array:
+        """The field `following`, by its usual name."""
+        return self.following
+
+    @property
     def samples(self) -> int:
         """Transitions in it."""
         return len(self.obs)
@@ -315,9 +320,15 @@ class Batch:
     def cut(self, part: slice) -> Batch:
         """Some of them, in the same memory."""
         return Batch(
-            self.obs[part], self.action[part], self.reward[part], self.discount[part], self.following[part],
-            self.mask[part], self.weight[part], self.error[part],
-        )  # fmt: skip
+            obs=self.obs[part],
+            action=self.action[part],
+            reward=self.reward[part],
+            discount=self.discount[part],
+            following=self.following[part],
+            mask=self.mask[part],
+            weight=self.weight[part],
+            error=self.error[part],
+        )
 
 
 MOST = 0.9  # share of the largest error in a sequence's priority; the rest is that of their mean (sec. 2.3)

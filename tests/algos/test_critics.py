@@ -238,8 +238,8 @@ def test_tqc_leaves_the_greatest_quantiles_out() -> None:
         with torch.no_grad():
             params = policy.parameters_of(torch.from_numpy(b.following))
             action, log_prob = draw(params, sac.normal(again.rng, b.action.shape))
-            later = target.judge(torch.from_numpy(b.following), action).numpy()
-            now = policy.judge(torch.from_numpy(b.obs), torch.from_numpy(b.action)).numpy().mean(-1)
+            later = target.q_values(torch.from_numpy(b.following), action).numpy()
+            now = policy.q_values(torch.from_numpy(b.obs), torch.from_numpy(b.action)).numpy().mean(-1)
         least = np.sort(later.transpose(1, 0, 2).reshape(N, -1))[:, : 10 - 2 * dropped].mean(-1)
         y = b.reward + b.discount * (least - 0.1 * log_prob.numpy())
         np.testing.assert_allclose(b.error, np.abs(now - y).mean(0), rtol=1e-4, atol=1e-5)

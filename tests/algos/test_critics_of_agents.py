@@ -11,7 +11,7 @@ import store_tools as tools
 from gymnasium import spaces
 
 import slipstream as ss
-from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.parameters import Store
 
 
@@ -94,7 +94,7 @@ def test_spans_at_rest_stay_as_they_are(kind: Any) -> None:
     for resting in (spans, ()):
         segment = tools.make(size, 1, 0, state=state_layout(kind, size), resting=resting)
         store = Store(segment.path, 0)
-        slot, stepper = store.slots[0], Stepper(store, kind, 1e-8, 0.9)
+        slot, stepper = store.slots[0], SharedOptimizer(store, kind, 1e-8, 0.9)
         slot.weights[:] = np.arange(size)
         gradient = np.random.default_rng(1).standard_normal(size).astype(np.float32)
         stepper.step(slot, gradient, 0.1)

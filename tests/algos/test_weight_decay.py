@@ -13,9 +13,9 @@ import torch
 from slipstream.algos import sac, td3, tqc
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
-from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.parameters import Store
 from slipstream.training.assembly import store_contents
 
@@ -30,7 +30,7 @@ def test_steps_are_those_of_adamw_and_what_rests_does_not_shrink() -> None:
         closing(tools.make(12, 1, 0, state=state_layout("adam", 12), **spans)) as segment,
         closing(Store(segment.path, 0)) as store,
     ):
-        slot, stepper = store.slots[0], Stepper(store, "adam", 1e-8, 0.9, weight_decay=0.3)
+        slot, stepper = store.slots[0], SharedOptimizer(store, "adam", 1e-8, 0.9, weight_decay=0.3)
         slot.weights[:] = first.ravel()
         for gradient in rng.standard_normal((10, 3, 4)).astype(np.float32):
             gradient[0] = 0
@@ -43,7 +43,7 @@ def test_steps_are_those_of_adamw_and_what_rests_does_not_shrink() -> None:
 @pytest.mark.parametrize("algorithm", ["sac", "td3", "tqc"])
 def test_biases_temperature_and_novelty_are_left_alone(algorithm: str) -> None:
     options = {"algorithm": algorithm, "explore": "rnd", "net": {"hidden": (8,)}, "algo": {"weight_decay": 0.1}}
-    layout, _, parts = store_contents.layout(check_run(run_from_dict({"env": "Pendulum-v1", **options})), Given())
+    layout, _, parts = store_contents.layout(check_run(run_from_dict({"env": "Pendulum-v1", **options})), UserObjects())
     named = {(at, at + np.prod(shape)): name for name, shape, at in parts["pieces"]}
     assert any(name.startswith("novelty") for name in named.values())
     assert [named[span] for span in layout.decaying] == ["torso.layers.0.weight", "pi.weight", "weights.0", "weights.1"]

@@ -144,19 +144,19 @@ def test_looking_ahead_to_the_end_is_perfect_play(game: boards.Game) -> None:
     """Whatever a policy thinks: nine moves ahead every line of tic-tac-toe has ended."""
     graph = game_tree.explore(game)
     values = graph.minimax()
-    look = lookahead.ahead(game, 9, lambda positions: pytest.fail("no line is open"), "x")
+    poll = lookahead.ahead(game, 9, lambda positions: pytest.fail("no line is open"), "x")
     rng = np.random.default_rng(0)
     late = [i for i, h in enumerate(graph.histories) if len(h) >= 3 and graph.movers[i] >= 0]
     asked = [int(i) for i in rng.choice(late, 200)]
-    for i, move in zip(asked, look([game.new(graph.histories[i]) for i in asked]), strict=True):
+    for i, move in zip(asked, poll([game.new(graph.histories[i]) for i in asked]), strict=True):
         assert values[graph.children[i][graph.actions[i].index(move)]] == values[i]
 
 
 @pytest.mark.parametrize("opinion", [-9.0, 0.0, 9.0])
 def test_what_is_certain_counts_more_than_what_a_policy_thinks(game: boards.Game, opinion: float) -> None:
-    look = {n: lookahead.ahead(game, n, lambda positions: np.full(len(positions), opinion), "x") for n in (1, 2)}
-    assert look[1]([game.new([0, 3, 1, 4]), game.new([0, 3, 1, 4, 8])]) == [2, 5]  # either player wins at once
-    assert look[2]([game.new([0, 4, 1])]) == [2]  # or is kept from losing
+    poll = {n: lookahead.ahead(game, n, lambda positions: np.full(len(positions), opinion), "x") for n in (1, 2)}
+    assert poll[1]([game.new([0, 3, 1, 4]), game.new([0, 3, 1, 4, 8])]) == [2, 5]  # either player wins at once
+    assert poll[2]([game.new([0, 4, 1])]) == [2]  # or is kept from losing
 
 
 def test_what_a_policy_thinks_decides_where_nothing_is_certain(game: boards.Game) -> None:

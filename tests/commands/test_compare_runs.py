@@ -19,14 +19,14 @@ GRID = ("CartPole-v1", "--algos", "a3c", "--updates", "lock,hogwild", "--seeds",
 def training(process: subprocess.Popen[str]) -> int:
     """The `slipstream train` that a comparison is carrying out."""
 
-    def look() -> int | None:
+    def poll() -> int | None:
         with suppress(psutil.Error):
             for child in psutil.Process(process.pid).children():
                 if "train" in child.cmdline():
                     return int(child.pid)
         return None
 
-    return int(until(look, what="a training"))
+    return int(until(poll, what="a training"))
 
 
 def measured(directory: Path) -> bool:

@@ -21,7 +21,7 @@ from slipstream.commands.export.export import KINDS
 from slipstream.commands.export.verify import differences
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.store.checkpoint import save_checkpoint
@@ -79,7 +79,7 @@ class Arm(Parts):
 def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Path:
     """A run with a checkpoint of random weights and statistics: nothing was trained."""
     run = check_run(run_from_dict({"env": env, "workers": 1, **settings}))
-    layout, weights, parts = store_contents.layout(run, Given(maker))
+    layout, weights, parts = store_contents.layout(run, UserObjects(maker))
     directory.mkdir()
     rng, spread = np.random.default_rng(0), 0.2 if len(weights) < 100_000 else 0.02
     with open_store(directory, layout, weights) as store:

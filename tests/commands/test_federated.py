@@ -18,7 +18,7 @@ import slipstream as ss
 from slipstream.commands.federate.local_learner import averageable, learn, local, mergeable, opened
 from slipstream.commands.federate.settings import from_flower
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.store.running_stats import merge_each, stats_of
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "federated"
@@ -42,15 +42,15 @@ def run_of(**options: Any) -> Run:
 @pytest.mark.parametrize("options", [{}, {"algorithm": "ppo", "normalize_observations": True}])
 def test_a_round_on_one_device(options: dict[str, Any]) -> None:
     run = run_of(**options)
-    with opened(run, Given()) as (_, first, parts):
+    with opened(run, UserObjects()) as (_, first, parts):
         assert sum(parts["moment_sizes"]) == len(first["moments"])
-    rounds = [learn(run, Given(), first, {}, 500, device=0, turn=0, proximal=mu) for mu in (0.0, 0.0, 100.0)]
+    rounds = [learn(run, UserObjects(), first, {}, 500, device=0, turn=0, proximal=mu) for mu in (0.0, 0.0, 100.0)]
     assert 500 <= rounds[0].steps < 800
     assert rounds[0].returns
     far, same, near = (np.linalg.norm(r.arrays["weights"] - first["weights"]) for r in rounds)
     assert 0 < near < 0.7 * far  # drawn back to everybody's
     assert far == same
-    again = learn(run, Given(), rounds[0].arrays, rounds[0].optimizer, 500, device=0, turn=1)
+    again = learn(run, UserObjects(), rounds[0].arrays, rounds[0].optimizer, 500, device=0, turn=1)
     assert again.optimizer["step"][0] > rounds[0].optimizer["step"][0]  # it goes on where it was
 
 

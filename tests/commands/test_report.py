@@ -23,7 +23,7 @@ from slipstream.commands.report import charts, control, server
 from slipstream.commands.report.listing import find
 from slipstream.commands.report.metrics_file import Metrics, sample
 from slipstream.commands.report.page import content, document, duration, number
-from slipstream.commands.report.run_files import commands, groups, look
+from slipstream.commands.report.run_files import commands, groups, read_run
 from slipstream.commands.report.write import report
 from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
@@ -181,15 +181,15 @@ def test_numbers_as_people_read_them() -> None:
     ],
 )
 def test_states(tmp_path: Path, log: tuple[dict[str, Any], ...], state: str) -> None:
-    assert look(make(tmp_path / "run", log=log)).state == state
+    assert read_run(make(tmp_path / "run", log=log)).state == state
 
 
 def test_a_killed_run_is_no_finished_one(tmp_path: Path) -> None:
     run = make(tmp_path / "run")
     (run / "summary.json").write_text('{"steps": 10}')  # of the stretch before
-    assert look(run).state == "interrupted"
+    assert read_run(run).state == "interrupted"
     (run / "summary.json").unlink()
-    assert look(run).state == "interrupted"
+    assert read_run(run).state == "interrupted"
 
 
 @pytest.mark.parametrize(
@@ -203,24 +203,24 @@ def test_a_killed_run_is_no_finished_one(tmp_path: Path) -> None:
 )
 def test_the_command_trains_the_same(tmp_path: Path, options: dict[str, Any]) -> None:
     run = make(tmp_path / "run", options)
-    words = shlex.split(dict(commands(look(run)))["Train the same again"])
+    words = shlex.split(dict(commands(read_run(run)))["Train the same again"])
     assert words[:2] == ["slipstream", "train"]
     assert check_run(train_options(words[2:])[0]) == load_config(run / "config.yaml")
 
 
 def test_what_every_new_run_has_was_not_chosen_for_it(tmp_path: Path) -> None:
     run = make(tmp_path / "run", {"net": {"parts": True, "background": True, "sparse": True, "fast_lstm": False}})
-    words = shlex.split(dict(commands(look(run)))["Train the same again"])
+    words = shlex.split(dict(commands(read_run(run)))["Train the same again"])
     assert [word for word in words if word.startswith("--net")] == ["--net.fast-lstm"]
 
 
 def test_runs_are_grouped_by_configuration(tmp_path: Path) -> None:
     runs = [make(tmp_path / f"{u}{s}", {"update": u, "seed": s}) for u in ("lock", "sync") for s in range(2)]
-    found = groups([look(r) for r in runs])
+    found = groups([read_run(r) for r in runs])
     assert {name: [r.name for r in g] for name, g in found.items()} == {
         "lock": ["lock0", "lock1"], "sync": ["sync0", "sync1"],
     }  # fmt: skip
-    page = content([look(r) for r in runs])
+    page = content([read_run(r) for r in runs])
     (one, two) = page.charts["return-steps"]["series"]
     assert one["low"][5] <= one["y"][5] <= one["high"][5]
     assert (one["name"], one["hue"], two["hue"]) == ("lock", 0, 1)
@@ -275,16 +275,16 @@ def test_whatever_is_there_makes_a_page(tmp_path: Path, name: str, what: bytes |
     (run / name).unlink(missing_ok=True)
     if what is not None:
         (run / name).write_bytes(what)
-    Page(document(content([look(run)])))
+    Page(document(content([read_run(run)])))
 
 
 def test_a_run_of_another_version(tmp_path: Path) -> None:
     run = make(tmp_path / "run")
     (run / "config.yaml").write_text("env: Gone-v9\nalgorithm: forgotten\nquantum: {flux: 3}\n")
-    page = Page(document(content([look(run)])))
+    page = Page(document(content([read_run(run)])))
     assert "quantum.flux" in page.text
     (run / "config.yaml").write_text("env: [")
-    Page(document(content([look(run)])))
+    Page(document(content([read_run(run)])))
 
 
 def test_what_is_no_run_is_refused(tmp_path: Path) -> None:

@@ -59,10 +59,10 @@ def test_the_preset_is_never_given_up(tmp_path: Path, monkeypatch: pytest.Monkey
     work = Search(open_study(tmp_path, {}, metric), base, ranges_of(base, {}), metric, tmp_path, print)
     others, said = threading.Event(), {}
 
-    def trained(options: Any, name: str, judge: Any) -> Any:
+    def trained(options: Any, name: str, should_stop: Any) -> Any:
         if name == "0000":
             others.wait(30)
-        said[name] = [judge(steps, 0.0 if name in ("0000", "0002") else 100.0) for steps in (10, 20, 40)]
+        said[name] = [should_stop(steps, 0.0 if name in ("0000", "0002") else 100.0) for steps in (10, 20, 40)]
         others.set()
         return SimpleNamespace(mean_return=0.0, seconds=1.0, steps=40)
 
@@ -78,7 +78,7 @@ def instant(directory: Path, trained: Any = None) -> Search:
     base, metric = run_from_dict({"total_steps": 100}), Metric()
     work = Search(open_study(directory, {}, metric), base, ranges_of(base, {}), metric, directory, lambda line: None)
     result = SimpleNamespace(mean_return=1.0, seconds=1.0, steps=100)
-    vars(work)["_train"] = lambda options, name, judge: (trained and trained(work, name, judge), result)[1]
+    vars(work)["_train"] = lambda options, name, should_stop: (trained and trained(work, name, should_stop), result)[1]
     return work
 
 

@@ -17,7 +17,7 @@ from test_actor_learner import LEARNER, SPLIT, assert_every_rollout_counts_once
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.nets import device
 from slipstream.store.counters import Counter
 from slipstream.training.assembly.environment import make_environment
@@ -130,8 +130,8 @@ def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.Mo
     monkeypatch.setattr(torch.cuda, "set_device", lambda chosen: calls.append(str(chosen)))
     monkeypatch.setattr(torch, "zeros", recorded)
     run = run_from_dict({"algorithm": "dqn", "device": "cuda:1"})
-    with closing(make_environment(run, Given(), 1, np.random.SeedSequence(0))) as env:
-        PolicyCopy(run, Given(), env, learns=True)
+    with closing(make_environment(run, UserObjects(), 1, np.random.SeedSequence(0))) as env:
+        PolicyCopy(run, UserObjects(), env, learns=True)
     assert calls == ["cuda:1", *["pin"] * 4]  # weights and gradients of the online and the target network
 
 

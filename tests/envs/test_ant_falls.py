@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from slipstream.envs.gym import Maker
+from slipstream.envs.gym import EnvFactory
 
 pytest.importorskip("gymnasium_robotics")
 ASKED = {"terminate_when_unhealthy": True, "healthy_z_range": (0.3, 1.0)}
@@ -15,7 +15,7 @@ ASKED = {"terminate_when_unhealthy": True, "healthy_z_range": (0.3, 1.0)}
 
 @pytest.mark.parametrize("asked", [{}, ASKED])
 def test_a_fall_ends_an_episode_where_that_is_asked_for(asked: dict[str, Any]) -> None:
-    env: Any = Maker("AntMaze_UMaze-v5")(continuing_task=False, **asked)
+    env: Any = EnvFactory("AntMaze_UMaze-v5")(continuing_task=False, **asked)
     env.reset(seed=0)
     ant = env.unwrapped.ant_env
     ended = env.step(np.zeros(8))[2]

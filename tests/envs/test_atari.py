@@ -10,7 +10,7 @@ from helpers import collector
 
 from slipstream.commands import catalogue, cli, doctor
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs import atari
 from slipstream.envs.atari import Atari, Stack, Wrapped
 from slipstream.envs.gym import find
@@ -412,7 +412,7 @@ def test_what_only_one_form_can_do():
 def test_names_that_are_ours(name):
     assert atari.owns(name)
     run = run_from_dict({"env": name, "env_kwargs": {"noop_max": 2}})
-    env = make_environment(run, Given(), 2, np.random.SeedSequence(0))
+    env = make_environment(run, UserObjects(), 2, np.random.SeedSequence(0))
     assert isinstance(env, Atari)
     assert env.options.noop_max == 2
     env.close()

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
@@ -579,5 +579,5 @@ def test_a_collector_plays(name):
 def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
     """Its board is as large as a small picture, whose convolutions take several times as long."""
     run = check_run(run_from_dict({"env": FOUR, **preset_for(FOUR, algorithm)}).as_new())
-    policy = make_network(run, Given(), make_environment(run, Given(), 1, np.random.SeedSequence(0)))
+    policy = make_network(run, UserObjects(), make_environment(run, UserObjects(), 1, np.random.SeedSequence(0)))
     assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)

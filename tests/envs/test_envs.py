@@ -16,11 +16,11 @@ from gymnasium.vector import AutoresetMode
 from helpers import KINDS, CounterEnv, NoiseEnv, collect, collector, each, never, rows, transitions
 
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.gym import Maker, make
+from slipstream.envs.gym import EnvFactory, make
 from slipstream.returns import gae
 from slipstream.store.counters import ROW
 from slipstream.training.assembly.environment import make_environment
@@ -308,7 +308,7 @@ def test_a_vector_form_that_reuses_its_arrays():
 
 def experience(run, worker, incarnation=0):
     """First observations and actions of a worker's collector."""
-    given = Given(env=NoiseEnv)
+    given = UserObjects(env=NoiseEnv)
     env = make_environment(run, given, 8, seeds(run, Role.ENVIRONMENT, worker, incarnation))
     context = WorkerContext(run, given, worker, incarnation, np.zeros(ROW), print, Path())
     c = make_collector(context, PolicyCopy(run, given, env, learns=False), env)
@@ -415,5 +415,5 @@ def test_environments_of_gymnasium_are_understood(name, kind):
 
 def test_arms_of_panda_gym_say_nothing(capfd: pytest.CaptureFixture[str]) -> None:
     pytest.importorskip("panda_gym")
-    Maker("PandaReach-v3")().close()
+    EnvFactory("PandaReach-v3")().close()
     assert capfd.readouterr().out == ""

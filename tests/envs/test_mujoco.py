@@ -11,7 +11,7 @@ import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.network import make_network
 
@@ -24,8 +24,8 @@ ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6
 def test_presets_make_gaussian_policies_of_normalized_observations(env: str, algorithm: str) -> None:
     run = check_run(run_from_dict({"env": env, **preset_for(env, algorithm), "workers": 2}))
     assert run.algorithm == algorithm
-    made = make_environment(run, Given(), 2, np.random.SeedSequence(0))
-    policy = make_network(run, Given(), made)
+    made = make_environment(run, UserObjects(), 2, np.random.SeedSequence(0))
+    policy = make_network(run, UserObjects(), made)
     observations, actions = ROBOTS[env]
     assert made.shape == (observations,)
     assert policy.head.kind == "gaussian"

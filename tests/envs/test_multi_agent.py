@@ -13,7 +13,7 @@ from helpers import collector
 
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.errors import ConfigError, RunFailed
@@ -260,7 +260,7 @@ def test_options_of_many_agents_are_refused_for_one():
     ):  # fmt: skip
         run = check_run(run_from_dict({"env": "CartPole-v1", **options}))
         with pytest.raises(ConfigError, match=said):
-            make_environment(run, Given(), 1, SEEDS)
+            make_environment(run, UserObjects(), 1, SEEDS)
 
 
 @pytest.mark.parametrize("way", ["parallel_env", "env"])

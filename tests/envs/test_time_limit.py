@@ -14,7 +14,7 @@ from goal_envs import Reach
 import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.training.assembly import store_contents
 
@@ -54,4 +54,4 @@ def test_training_has_short_episodes_and_evaluation_whole(env: Any, options: dic
 )
 def test_refusals(env: str, limit: int, words: str) -> None:
     with pytest.raises(ss.ConfigError, match=f"time_limit: {limit} {words}"):
-        store_contents.layout(check_run(run_from_dict({"env": env, "time_limit": limit})), Given())
+        store_contents.layout(check_run(run_from_dict({"env": env, "time_limit": limit})), UserObjects())

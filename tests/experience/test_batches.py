@@ -134,7 +134,7 @@ def test_all_that_is_whole_is_drawn_and_nothing_else(table, seed, kind, stack):
     for _ in range(60):
         for _ in range(chance.choice([1, 1, 1, 3, 30])):
             t.write(chance.choice([0, 0, 1]))
-        t.recall.look()
+        t.recall.poll()
         heads = m.heads
         wanted = {
             int(m.cell(a, row, b))
@@ -175,7 +175,7 @@ def test_errors_of_what_has_been_overwritten_change_nothing(table, kind):
     before = {n: a.copy() for n, a in r.sampler.save().items()}
     for _ in range(10):  # every cell holds another one now, and all these are there to stay
         t.write()
-    r.look()
+    r.poll()
     weights = r.sampler.save()
     r.release()
     for name in before:
@@ -226,7 +226,7 @@ def test_what_does_not_fit_is_not_restored(table):
     larger, empty, full = table(rows=60), table(), table(save_mib=0)
     assert refill(larger.store, describe(larger.memory.row, 1), arrays)
     larger.recall.restore(values, arrays)  # other cells: all is new to the sampler, and nothing is lost
-    larger.recall.look()
+    larger.recall.poll()
     assert larger.recall.sampler.size == one.recall.sampler.size > 0
     assert set(larger.recall.sampler.tree.flat[0]) == {0.0, 1.0}
     for _ in range(6):  # not filled by the parent: what an actor wrote since is something else
@@ -271,7 +271,7 @@ def test_statistics_of_each_rollout_are_counted_once_however_often_it_looked(tab
             actor = chance.randrange(2)
             for t in (eager, late):
                 t.write(actor)
-            eager.recall.look()
+            eager.recall.poll()
         batches = [t.learn() for t in (eager, late)]
         assert batches[0].moments.tobytes() == batches[1].moments.tobytes()
         merge_each(found[0], batches[0].moments, (3, 3))
@@ -439,12 +439,12 @@ def test_nothing_torn_is_drawn_while_two_write(pool, width, rows, wanted):
     with at_work(pool, t, *((write, t.path, 4, 2, width, a) for a in range(2))):
         end = time.monotonic() + 60
         while (made < wanted or not torn_unchecked) and time.monotonic() < end:
-            t.recall.look()
+            t.recall.poll()
             cells, weight = t.recall.sampler.sample(32, t.recall.rng, 1.0)
             time.sleep(1e-3)  # as a busy machine would
             torn_unchecked += torn(t.memory.gather(cells, t.recall.heads, 3, GAMMA, weight))
             for _ in range(20):
-                t.recall.look()
+                t.recall.poll()
                 if not t.recall.draw(0):
                     again += 1
                     continue
@@ -524,7 +524,7 @@ def test_a_writer_killed_as_it_writes_leaves_nothing_torn(pool, width, T, rows, 
     t = Table(Coder(T, 2, width).row, rows, T=T)
     work, drawn = pool.submit(kill_writers, t.path, T, 2, width, kills, 2e-3), 0
     while not work.done():  # and a learner draws all the time
-        t.recall.look()
+        t.recall.poll()
         if t.recall.sampler.size and t.recall.draw(0):
             drawn += t.recall.rollout.samples
             assert torn(t.recall.rollout) == 0

@@ -73,7 +73,7 @@ class Table:
 
     def learn(self, count: int | None = None) -> list[int]:
         """One batch, made an update; returns the patterns it held."""
-        self.learner.look()
+        self.learner.poll()
         count = self.learner.ready(self.version) if count is None else count
         batch = self.learner.take(self.version, count)
         found = [self.pattern(batch, i) for i in range(count)]
@@ -139,7 +139,7 @@ def test_a_full_ring_holds_the_actor_back_and_what_is_read_is_not_overwritten(ta
         assert not ring.tally.full
         t.send(0, value)
     assert ring.tally.full
-    t.learner.look()
+    t.learner.poll()
     t.learner.take(0, 1)
     assert ring.tally.full  # learned from, but not yet in the weights
     t.publish()
@@ -164,7 +164,7 @@ def test_a_learner_that_dies_loses_and_doubles_nothing(moment, table):
     t.send(0, 1)
     t.send(1, 2)
     assert t.learn() == [1]
-    t.learner.look()
+    t.learner.poll()
     if moment != "before taking":
         t.learner.take(t.version, 1)
     if moment == "after publishing":
@@ -172,7 +172,7 @@ def test_a_learner_that_dies_loses_and_doubles_nothing(moment, table):
     t.store.close()
     t.start()
     t.send(0, 3)
-    t.learner.look()
+    t.learner.poll()
     left = [3] if moment == "after publishing" else [2, 3]
     assert [t.learn(1)[0] for _ in left] == left
     assert t.learner.left() == 0
@@ -204,7 +204,7 @@ def test_columns_frames_masks_and_moments_of_a_batch(table):
     expected = [r.observations().copy() for r in (first, second)]
     t.rings[0].send(first)
     t.rings[1].send(second)
-    t.learner.look()
+    t.learner.poll()
     batch = t.learner.take(0, 2)
     np.testing.assert_array_equal(batch.obs, np.concatenate(expected, 1))
     assert batch.stack == 1
@@ -214,14 +214,14 @@ def test_columns_frames_masks_and_moments_of_a_batch(table):
     assert batch.samples == 2 * T * B
     np.testing.assert_allclose(batch.moments, [4.0, 2.0, 4.0])  # of 1, 1, 3, 3
     t.send(0, 5)
-    t.learner.look()
+    t.learner.poll()
     assert t.learner.take(0, 1).reward.shape == (T, B)  # a smaller batch, in the first columns
 
 
 def test_a_partial_batch_is_taken_when_nobody_will_send_more(table):
     t = table(workers=2, queue=2, batch=2)
     t.send(0, 1)
-    t.learner.look()
+    t.learner.poll()
     assert t.learner.ready(0) == 0
     t.store.control[Word.PAUSE] = 1
     t.stores[0].row[Counter.PAUSED] = 1
@@ -344,10 +344,10 @@ def test_options_that_make_no_sense_are_refused(options, said):
 
 def test_what_was_learned_from_is_part_of_the_weights(table):
     """Written in the transaction of the update itself (store/optimizer.py)."""
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
     t = table(workers=2)
-    stepper = Stepper(t.store, "sgd", 1e-5, 0.99, ())
+    stepper = SharedOptimizer(t.store, "sgd", 1e-5, 0.99, ())
     c = Contribution(np.ones(16, np.float32), True, 8, 0, 0, 2, 0, 0, np.zeros(0), taken=((1, 3), (0, 2)))
     with t.store.update() as slot:
         stepper.apply(slot, [c], lambda _: 0.1)

@@ -103,7 +103,7 @@ def test_all_sequences_that_are_whole_are_drawn_and_nothing_else(kind, actors):
         for _ in range(80):
             for _ in range(rng.choice([1, 1, 2, 9])):
                 table.write(int(rng.integers(actors)))
-            table.recall.look()
+            table.recall.poll()
             heads = m.heads
             wanted = {
                 int(m.cell(a, row, b))

@@ -13,7 +13,7 @@ import slipstream as ss
 from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.training.session.configure import configure
 
 CONTINUOUS = ["", "a3c", "appo", "impala", "sac", "td3", "tqc"]
@@ -44,7 +44,7 @@ def test_learning_does_not_depend_on_units(algorithm: str, discrete: bool, tmp_p
 
 
 def derived(facts: Facts, **settings: Any) -> Run:
-    return check_run(configure("mine", Given(Corridor), settings, examine=lambda run, given: facts).run)
+    return check_run(configure("mine", UserObjects(Corridor), settings, examine=lambda run, given: facts).run)
 
 
 @pytest.mark.parametrize(

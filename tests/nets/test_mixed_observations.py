@@ -14,7 +14,7 @@ from gymnasium import spaces
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import observations
 from slipstream.nets.images import Parts
 from slipstream.nets.torsos import Joined
@@ -95,7 +95,7 @@ def test_rows_of_bytes_hold_numbers_and_pictures() -> None:
 )
 def test_runs_begun_without_the_option_see_numbers(stored: dict[str, Any], kind: Any) -> None:
     run = run_from_dict({"env": "Arm", "net": stored})
-    env = make_environment(run, Given(env=Arm), 1, np.random.SeedSequence(0))
+    env = make_environment(run, UserObjects(env=Arm), 1, np.random.SeedSequence(0))
     assert env.dtype == kind
     assert env.shape == ((4 * 22 + 4800,) if kind is np.uint8 else (22 + 4800,))
 

@@ -77,10 +77,10 @@ def test_a_column_is_computed_by_its_network_alone(form, core):
         torch.testing.assert_close(params[:, mine][..., policy.places(one, own.shape[-1])], own)
         torch.testing.assert_close(value[:, mine], v)
         torch.testing.assert_close(after[mine, : one.state_size], state)
-    act, judge = forward_for(policy)  # type: ignore[arg-type]
+    act, q_values = forward_for(policy)  # type: ignore[arg-type]
     said, kept = act(r.obs[0], r.state, r.starts[0])
     np.testing.assert_allclose(said, params[0].detach(), atol=1e-5)
-    np.testing.assert_allclose(judge(r.obs[0], r.state, r.starts[0])[0], value[0].detach(), atol=1e-5)
+    np.testing.assert_allclose(q_values(r.obs[0], r.state, r.starts[0])[0], value[0].detach(), atol=1e-5)
     assert kept.shape == r.state.shape
 
 
@@ -136,12 +136,12 @@ def test_a_central_critic_sees_all_and_what_acts_its_own():
     (same, other), _ = policy(changed, state, starts)
     torch.testing.assert_close(params, same)
     assert (value != other).all()
-    act, judge = numpy_forward(policy)
+    act, q_values = numpy_forward(policy)
     np.testing.assert_allclose(
         act(changed[0].numpy(), state.numpy(), starts[0].numpy())[0], params[0].detach(), atol=1e-5
     )
     np.testing.assert_allclose(
-        judge(changed[0].numpy(), state.numpy(), starts[0].numpy())[0], other[0].detach(), atol=1e-5
+        q_values(changed[0].numpy(), state.numpy(), starts[0].numpy())[0], other[0].detach(), atol=1e-5
     )
 
 

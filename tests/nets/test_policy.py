@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from torch import nn
 
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given, Net
+from slipstream.config.run import Net, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.errors import ConfigError
 from slipstream.nets import blas
@@ -124,9 +124,9 @@ def test_a_seed_gives_the_same_weights_and_leaves_torch_alone(torso):
     made, drawn = [], []
     for seed in (3, 3, 4):
         run = run_from_dict({"env": "CartPole-v1", "seed": seed, "net": {"torso": torso}})
-        env = make_environment(run, Given(), 1, seeds(run, Role.EVALUATION))
+        env = make_environment(run, UserObjects(), 1, seeds(run, Role.EVALUATION))
         torch.manual_seed(99)
-        made.append(flatten(make_network(run, Given(), env))[0])
+        made.append(flatten(make_network(run, UserObjects(), env))[0])
         drawn.append(torch.rand(1).item())
     np.testing.assert_array_equal(made[0], made[1])
     assert (made[0] != made[2]).mean() > 0.5

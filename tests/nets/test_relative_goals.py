@@ -13,7 +13,7 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.nets import critics_backprop, numpy_backprop
 from slipstream.nets.acting import numpy_forward, torch_forward
 from slipstream.nets.policy import flatten
@@ -29,7 +29,7 @@ NO_MEMORY = np.zeros((2, 0), np.float32), np.zeros(2, bool)
 def made(algorithm: str, relative: bool) -> tuple[Any, Any]:
     """Network and normalizer; the first weights are the same whatever it sees."""
     options = {"algorithm": algorithm, "normalize_observations": True, "net": {"relative_goals": relative}}
-    run, given = run_from_dict({"env": "Reach", **options}), Given(Reach)
+    run, given = run_from_dict({"env": "Reach", **options}), UserObjects(Reach)
     with closing(make_environment(run, given, 1, np.random.SeedSequence(0))) as env:
         policy = make_network(run, given, env)
         flatten(policy)
@@ -51,7 +51,7 @@ def test_so_they_are_in_learning_without_autograd() -> None:
     relative, plain = (critics_backprop.derivative_of(made("td3", r)[0]) for r in (True, False))
     action = np.ones((2, 1), np.float32)
     np.testing.assert_array_equal(relative.act(SEEN), plain.act(AS_WAYS))
-    np.testing.assert_array_equal(relative.judge(SEEN, action), plain.judge(AS_WAYS, action))
+    np.testing.assert_array_equal(relative.q_values(SEEN, action), plain.q_values(AS_WAYS, action))
 
 
 def test_the_normalized_way_is_zero_at_the_goal_also_without_hindsight() -> None:

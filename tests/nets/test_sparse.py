@@ -14,7 +14,7 @@ import pytest
 from slipstream.commands import doctor
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.nets import sparse_backprop
 from slipstream.training.assembly.environment import make_environment
@@ -122,7 +122,9 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
     net = {"activation": "relu", **options.get("net", {})}
     run = run_from_dict({"env": "Pendulum-v1", "algorithm": "sac", "workers": 1, **options, "net": net})
     run, said = check_run(run.as_new() if new else run), []
-    policy = PolicyCopy(run, Given(), make_environment(run, Given(), 1, seeds(run, Role.EVALUATION, 0)), True)
+    policy = PolicyCopy(
+        run, UserObjects(), make_environment(run, UserObjects(), 1, seeds(run, Role.EVALUATION, 0)), True
+    )
     (own,) = Backward(run, policy.network, policy.target, lambda _, text: said.append(text)).derivatives
     (sparse,) = {
         isinstance(layers, sparse_backprop.SparseLayers) for net in own for layers in (net.actor, *net.critics)

@@ -24,7 +24,7 @@ from slipstream.config import options
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers
@@ -250,12 +250,14 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     place = tmp_path_factory.mktemp("path")
     base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
     run = check_run(run_from_dict({"workers": 1, "total_steps": 10_000}, base))
-    layout, weights, _ = store_contents.layout(run, Given())
+    layout, weights, _ = store_contents.layout(run, UserObjects())
     segment = Segment.create(layout.regions()[1], [str(place)])
     initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     worker = Worker(
-        WorkerContext(run, Given(), 0, 0, store.row, lambda *a, **k: None, place, store.spans, NamedNumbers(store))
+        WorkerContext(
+            run, UserObjects(), 0, 0, store.row, lambda *a, **k: None, place, store.spans, NamedNumbers(store)
+        )
     )
     rule = make_rule(run, store, worker.actor.env)
     files: list[str] = []

@@ -328,15 +328,15 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     meter = Meter(store, 100)
     store.rows[0, [Counter.LEARNED, Counter.READS, Counter.EPISODE_HEAD]] = 1
     assert RING > 1
-    meter.episodes.look(store, None)
-    written = set(meter.look()) | set(
+    meter.episodes.poll(store, None)
+    written = set(meter.poll()) | set(
         re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/session.py").read_text())
     )
     usage, processes = Usage(1), {os.getppid(): 0}
     usage.memory(processes)
-    usage.look(processes)
+    usage.poll(processes)
     written |= {"success_rate", "policy_loss", "value_loss", "entropy", "explained_variance"}  # of environments, A3C
-    written |= set(usage.look(processes)) - {"gpu_busy_share", "gpu_memory_mib"}
+    written |= set(usage.poll(processes)) - {"gpu_busy_share", "gpu_memory_mib"}
     store.close()
     segment.close()
     assert set(described) == written

@@ -20,7 +20,7 @@ import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.presets import preset_for
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.store import recording
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Segment, Store, initialize
@@ -176,12 +176,14 @@ def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: 
     updates, model = oracle
     base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
     run = check_run(run_from_dict(same_run(), base))
-    layout, weights, _ = store_contents.layout(run, Given())
+    layout, weights, _ = store_contents.layout(run, UserObjects())
     segment = Segment.create(layout.regions()[1], [str(tmp_path)])
     initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     worker = Worker(
-        WorkerContext(run, Given(), 0, 0, store.row, lambda *a, **k: None, tmp_path, store.spans, NamedNumbers(store))
+        WorkerContext(
+            run, UserObjects(), 0, 0, store.row, lambda *a, **k: None, tmp_path, store.spans, NamedNumbers(store)
+        )
     )
     rule = make_rule(run, store, worker.actor.env)
     truncated = 0

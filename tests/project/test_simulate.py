@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import importlib.util
 import json
-import sys
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -115,7 +112,7 @@ def test_hogwild_is_linear_up_to_the_cores(cores: int) -> None:
 @pytest.mark.parametrize("name", RULES)
 @pytest.mark.parametrize("workers", [3, 16])
 def test_no_more_work_is_done_than_there_are_cores_for(name: str, workers: int) -> None:
-    costs = replace(COSTS, look=0.01 * MS, spread=SPREAD)
+    costs = replace(COSTS, poll=0.01 * MS, spread=SPREAD)
     o = run(name, workers, 2, costs)
     each = 4.5 * MS if name in ("sync", "server, quorum N/2") else 5 * MS  # of several, one pays for the update
     assert o.steps_per_second <= 1.02 * 2 * 100 / each
@@ -171,7 +168,7 @@ def test_a_free_core_takes_over_late(settle: float) -> None:
 
 
 def test_server_is_bound_by_its_own_work_and_by_its_link() -> None:
-    costs = replace(COSTS, look=0.01 * MS)
+    costs = replace(COSTS, poll=0.01 * MS)
     o = run("server", 100, costs=costs)
     assert o.updates_per_second == pytest.approx(1 / (0.5 * MS + 100 * 0.01 * MS), rel=0.01)
     link = {"bandwidth": 1e6, "latency": 1e-4}

@@ -15,7 +15,7 @@ from slipstream.commands.replay.execute import replay
 from slipstream.config.run import Rule
 from slipstream.store.checkpoint import each_its_own, newest
 from slipstream.store.contribution import Contribution
-from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.parameters import Store
 
 SIZE, WORKERS, RATE = 6, 3, 0.5
@@ -31,7 +31,7 @@ def test_a_step_averages_with_one_neighbour_and_moves_own_weights(rule: Rule) ->
     state = state_layout("sgd", SIZE, rule, replicas=WORKERS)
     with closing(tools.make(SIZE, WORKERS, 0, state=state, replicas=WORKERS)) as segment:
         store = Store(segment.path)
-        stepper = Stepper(store, "sgd", 0.0, 0.0, options=rule)
+        stepper = SharedOptimizer(store, "sgd", 0.0, 0.0, options=rule)
         expected = np.zeros(WORKERS)
         met = set()
         for turn in range(12):

@@ -20,7 +20,7 @@ from slipstream.store import recording, running_stats
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import STALENESS_BINS, Counter
 from slipstream.store.layout import Slot, Snapshot, Word
-from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.parameters import Store
 
 RULES = [r for r in names("update") if not find_rule(r).replicated]  # those with common weights; see test_gossip.py
@@ -424,7 +424,7 @@ def test_workers_killed_in_their_push(name, kills, alone, shared, family):
         assert slot.steps == SAMPLES * slot.version
     segment = make(size, 1, 0, state=state_layout("adam", size))
     reference = Store(segment.path)
-    stepper = Stepper(reference, "adam", 1e-5, 0.99)
+    stepper = SharedOptimizer(reference, "adam", 1e-5, 0.99)
     ones = np.ones(size, np.float32)
     for _ in range(slot.version):
         stepper.step(reference.slots[0], ones, RATE)

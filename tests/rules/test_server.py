@@ -16,7 +16,7 @@ from slipstream.rules import compression
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot, Word
 from slipstream.store.messages import Ring, Rings
-from slipstream.store.optimizer import Stepper
+from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.training.workers.parameter_server import Server
 
@@ -35,7 +35,7 @@ class Bench:
     def start(self) -> Server:
         """A new server over what there is, as after a restart."""
         self.store = Store(self.segment.path, len(self.seats))
-        stepper = Stepper(self.store, self.kind, 1e-5, 0.99, (), self.options)
+        stepper = SharedOptimizer(self.store, self.kind, 1e-5, 0.99, (), self.options)
         self.server = Server(self.store, stepper, lambda _: RATE, None, Rings(self.store))
         return self.server
 
@@ -47,7 +47,7 @@ class Bench:
 
     def drain(self) -> None:
         """Look until there is nothing to do."""
-        while self.server.look():
+        while self.server.poll():
             pass
 
     @property
@@ -76,7 +76,7 @@ def test_a_quorum_is_averaged_into_one_version(bench):
     """Gradients 1 and 5 of 10 and 30 samples: 4, once."""
     b = bench(3, quorum=2)
     b.send(0, 1.0, samples=10)
-    assert not b.server.look()  # two more may come
+    assert not b.server.poll()  # two more may come
     b.send(1, 5.0, samples=30)
     b.drain()
     assert b.store.progress() == (1, 40)
@@ -87,7 +87,7 @@ def test_a_quorum_is_averaged_into_one_version(bench):
 def test_the_quorum_shrinks_to_those_who_can_still_send(bench):
     b = bench(3, quorum=3)
     b.send(0), b.send(1)
-    assert not b.server.look()
+    assert not b.server.poll()
     b.store.rows[2, Counter.ACTIVE] = 0  # left, or found dead by the supervisor
     b.drain()
     assert b.store.progress()[0] == 1
@@ -207,7 +207,7 @@ def test_an_empty_ring_is_waited_for_without_turning_round(bench):
     b = bench(1)
     begun, cpu, looks = time.perf_counter(), time.thread_time(), 0
     while time.perf_counter() - begun < 0.3:
-        b.server.look()
+        b.server.poll()
         b.server.transport.wait()
         looks += 1
     assert looks < 150

@@ -11,7 +11,7 @@ import torch
 
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Header, Layout, Snapshot
-from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.running_stats import stats_of, stats_size
 
 N = 40
@@ -29,7 +29,7 @@ def steppers(folder, kind, weights, handles=1, moments=(), epsilon=EPSILON):
     layout = Layout(len(weights), state_layout(kind, len(weights)), sum(moments), workers=handles)
     with helpers.open_store(folder, layout, weights, handles) as opened:
         opened = opened if handles > 1 else [opened]
-        yield [(s, Stepper(s, kind, epsilon, DECAY, moments)) for s in opened]
+        yield [(s, SharedOptimizer(s, kind, epsilon, DECAY, moments)) for s in opened]
 
 
 def contribution(gradient, samples=1, finite=True, moments=None, worker=0):

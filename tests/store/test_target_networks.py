@@ -29,9 +29,9 @@ TARGET = {"hard": lambda k: k // 3 * 3, "soft": lambda k: k - 1 + 0.5**k}  # whe
 def push(store, target_update):
     """A function that makes one update after which version k has k in every weight."""
     from slipstream.rules.lock import Rule
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
-    rule = Rule(store, Stepper(store, "sgd", 1e-5, 0.99, target_update=target_update), lambda _: 1.0)
+    rule = Rule(store, SharedOptimizer(store, "sgd", 1e-5, 0.99, target_update=target_update), lambda _: 1.0)
     gradient = np.full(store.layout.weights, -1, np.float32)
 
     def once(finite: bool = True) -> None:

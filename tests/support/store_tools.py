@@ -377,10 +377,10 @@ def leave_segment(place):
 def rule_for(name: str, store: Store, rate, kind: str = "sgd", moment_sizes: tuple[int, ...] = (), **options):
     """An update rule over a handle, with a constant learning rate or a function of steps."""
     from slipstream.config.run import Rule
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
     options = {"pipeline": 1, **options} if name == "server" else options  # a push returns once it is applied
-    stepper = Stepper(store, kind, 1e-5, 0.99, moment_sizes, Rule(**options))
+    stepper = SharedOptimizer(store, kind, 1e-5, 0.99, moment_sizes, Rule(**options))
     return find_rule(name).Rule(store, stepper, rate if callable(rate) else lambda _: rate)
 
 
@@ -403,11 +403,11 @@ class Host:
         if name == "server":
             from slipstream.config.run import Rule
             from slipstream.store.messages import Rings
-            from slipstream.store.optimizer import Stepper
+            from slipstream.store.optimizer import SharedOptimizer
             from slipstream.training.workers.parameter_server import Server
 
             self.store = Store(path, Store(path).layout.actors)
-            stepper = Stepper(self.store, kind, 1e-5, 0.99, moment_sizes, Rule(**options))
+            stepper = SharedOptimizer(self.store, kind, 1e-5, 0.99, moment_sizes, Rule(**options))
             self.server = Server(
                 self.store, stepper, rate if callable(rate) else lambda _: rate, None, Rings(self.store)
             )
@@ -418,7 +418,7 @@ class Host:
     def _run(self) -> None:
         try:
             while not self.stopping:
-                if not self.server.look():
+                if not self.server.poll():
                     self.server.transport.wait()
         except BaseException as e:
             self.error = e

@@ -30,7 +30,7 @@ from slipstream.store.checkpoint import newest
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
 from slipstream.store.layout import LINE, Word
-from slipstream.store.optimizer import Stepper, state_layout
+from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each, stats_of, stats_size
 from slipstream.training.cluster import connection
@@ -136,7 +136,7 @@ def test_own_weights_of_workers_on_two_machines() -> None:
             for worker in (1, 3):
                 copy.join(worker, *source.join(worker))
                 copy.join(worker, *source.join(worker))  # it was killed, and starts again
-            steppers = [Stepper(store, "adam", 1e-8, 0.0, sizes, Rule()) for store in stores]
+            steppers = [SharedOptimizer(store, "adam", 1e-8, 0.0, sizes, Rule()) for store in stores]
             steps, everything = 0, np.zeros(sum(sizes))
             expected = stores[0].current.optimizer["replicas"].astype(float).sum()
             for _ in range(200):
@@ -264,7 +264,7 @@ def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_
         assert connection.gpus_of_workers(ss.Run(algorithm=algorithm, device=device)) == gpus
     free: list[float] = []
 
-    def look(progress: Any) -> None:
+    def poll(progress: Any) -> None:
         free.append(ray.available_resources().get("GPU", 0))
         if not free[-1]:
             progress.stop()
@@ -272,7 +272,7 @@ def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_
     with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
         monkeypatch.setattr(connection, "gpus_of_workers", lambda run: 1)
         options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
-        ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=look, **options)
+        ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=poll, **options)
     assert free[-1] == 0
 
 

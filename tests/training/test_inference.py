@@ -19,7 +19,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
 from slipstream.config.registry import find_algorithm
-from slipstream.config.run import Given, Net, Run
+from slipstream.config.run import Net, Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.experience.inference_client import Mailbox
 from slipstream.nets import device
@@ -55,7 +55,7 @@ class Place:
 
     def __init__(self, folder: Any, run: Run) -> None:
         self.run, self.folder = run, folder
-        layout, weights, _ = store_contents.layout(run, Given())
+        layout, weights, _ = store_contents.layout(run, UserObjects())
         weights += np.random.default_rng(0).normal(0, 0.3, weights.shape).astype(np.float32)  # sure of what it does
         self.segment = Segment.create(layout.regions()[1], [str(folder)])
         initialize(self.segment.path, layout, weights)
@@ -86,7 +86,7 @@ def place(folder: Any, run: Run) -> Iterator[Place]:
 def serving(p: Place) -> Iterator[None]:
     """Its inference server, in a thread."""
     p.stores[3].close()
-    server = threading.Thread(target=infer, args=(p.run, Given(), 3, 0, p.segment.path, p.folder))
+    server = threading.Thread(target=infer, args=(p.run, UserObjects(), 3, 0, p.segment.path, p.folder))
     server.start()
     try:
         while p.stores[0].rows[3, Counter.PHASE] == Phase.STARTING:
@@ -101,7 +101,7 @@ def serving(p: Place) -> Iterator[None]:
 def collected(p: Place, actor: int, rollouts: int) -> list[dict[str, Any]]:
     """What an actor collects, one rollout after the other."""
     store = p.stores[actor]
-    worker = Actor(WorkerContext(p.run, Given(), actor, 0, store.row, silent, p.folder))
+    worker = Actor(WorkerContext(p.run, UserObjects(), actor, 0, store.row, silent, p.folder))
     outbox = make_sink(p.run, store, worker.env, worker.policy.network, actor)
     asking = ask(worker, store) if p.run.split.inference == "server" else []
     found = []
@@ -159,7 +159,7 @@ def question(p: Place, actor: int, answers: Desk, least: int = 0, seconds_ago: f
 
 def test_weights_are_renewed_when_a_question_asks_for_later_ones(tmp_path: Any) -> None:
     with place(tmp_path, asked()) as p:
-        answers, said = desk(p.run, Given(), p.stores[3]), []
+        answers, said = desk(p.run, UserObjects(), p.stores[3]), []
         for least in (0, 0, 1, 0):
             box, number = question(p, 0, answers, least)
             assert not box.answered(number)
@@ -178,7 +178,7 @@ def test_weights_are_renewed_when_a_question_asks_for_later_ones(tmp_path: Any) 
 def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: Any) -> None:
     """The other actor begins a rollout meanwhile, and so brings the server new weights."""
     with place(tmp_path, asked(wait=0.0)) as p:
-        worker = Actor(WorkerContext(p.run, Given(), 0, 0, p.stores[0].row, silent, p.folder))
+        worker = Actor(WorkerContext(p.run, UserObjects(), 0, 0, p.stores[0].row, silent, p.folder))
         (asking,) = ask(worker, p.stores[0])
         given = np.ones((3, 2), np.float32), np.zeros((3, 0), np.float32), np.zeros(3, bool)
         rollout = make_sink(p.run, p.stores[0], worker.env, worker.policy.network, 0).free()
@@ -200,7 +200,7 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
 
 def test_nobody_waits_longer_than_allowed_or_for_those_who_do_not_act(tmp_path: Any) -> None:
     with place(tmp_path, asked(wait=5.0)) as p:
-        answers = desk(p.run, Given(), p.stores[3])
+        answers = desk(p.run, UserObjects(), p.stores[3])
         assert answers.due()[0] == []
         first = question(p, 0, answers)
         assert [q for q, _ in [answers.due()]] == [[first]]  # the other actor does nothing
@@ -216,7 +216,7 @@ def test_nobody_waits_longer_than_allowed_or_for_those_who_do_not_act(tmp_path: 
 
 def test_a_pass_is_no_larger_than_allowed(tmp_path: Any) -> None:
     with place(tmp_path, asked(batch=5)) as p:  # rows; an actor has three
-        answers = desk(p.run, Given(), p.stores[3])
+        answers = desk(p.run, UserObjects(), p.stores[3])
         second, first = question(p, 0, answers), question(p, 1, answers, seconds_ago=1.0)
         for expected in ([first], [second], []):
             questions, _ = answers.due()
@@ -228,14 +228,14 @@ def test_a_pass_is_no_larger_than_allowed(tmp_path: Any) -> None:
 def test_a_question_of_a_killed_actor_or_server_is_not_taken_for_another(tmp_path: Any) -> None:
     """Its successor asks anew; the old answer, or half of one, must not count."""
     with place(tmp_path, asked()) as p:
-        answers = desk(p.run, Given(), p.stores[3])
+        answers = desk(p.run, UserObjects(), p.stores[3])
         _, number = question(p, 0, answers)
         taken, _ = answers.due()
         box, following = question(p, 0, answers)  # the actor has been replaced while the server computes
         assert following == number + 1
         answers.answer(taken)
         assert not box.answered(following)
-        successor = desk(p.run, Given(), p.stores[3])
+        successor = desk(p.run, UserObjects(), p.stores[3])
         successor.answer(successor.due()[0])
         assert box.answered(following)
 
@@ -262,7 +262,7 @@ def test_a_device_that_is_not_there_is_named_with_what_is() -> None:
         pytest.skip("there is a GPU")
     run = check_run(run_from_dict({"workers": 1, "device": "cuda:3"}))
     with pytest.raises(ConfigError, match=r"device: 'cuda:3' is not here.*; here is: cpu$"):
-        store_contents.layout(run, Given())
+        store_contents.layout(run, UserObjects())
 
 
 def transitions(n: int = 16) -> Batch:

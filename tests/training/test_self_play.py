@@ -13,7 +13,7 @@ from helpers import collector
 
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.envs.board_games.rows import Boards, make
 from slipstream.errors import ConfigError
 from slipstream.exploration.action_noise import EpsilonGreedy
@@ -129,8 +129,8 @@ def a_run(**options: Any) -> Run:
 
 def member(run: Run, room: Path, number: int, seed: int) -> None:
     """Write a version with weights of its own."""
-    env = make_environment(run, Given(), 1, np.random.SeedSequence(0))
-    weights, _ = flatten(make_network(dataclasses.replace(run, seed=seed), Given(), env))
+    env = make_environment(run, UserObjects(), 1, np.random.SeedSequence(0))
+    weights, _ = flatten(make_network(dataclasses.replace(run, seed=seed), UserObjects(), env))
     room.mkdir(exist_ok=True)
     values = {"steps": number, "version": number, "rating": 0.0}
     checkpoint.write_part(
@@ -141,9 +141,9 @@ def member(run: Run, room: Path, number: int, seed: int) -> None:
 def opponents(room: Path, run: Run, members: Sequence[int] = (0,)) -> tuple[Boards, Opponents]:
     for number in members:
         member(run, room, number, number)
-    env = make_environment(run, Given(), run.copies, np.random.SeedSequence(3))
+    env = make_environment(run, UserObjects(), run.copies, np.random.SeedSequence(3))
     assert isinstance(env, Boards)
-    rival = selfplay.join(run, Given(), env, room, 0, 0)
+    rival = selfplay.join(run, UserObjects(), env, room, 0, 0)
     assert rival is not None
     return env, rival
 
@@ -284,8 +284,8 @@ def test_saved_and_restored_games_go_on_alike(tmp_path, kind):
         mask = random_step(env, mask, rng).mask
     values, arrays = env.save()
     arrays = {k: np.array(v) for k, v in arrays.items()}
-    again = make_environment(run, Given(), run.copies, np.random.SeedSequence(9))
-    other = selfplay.join(run, Given(), again, tmp_path / "pool", 5, 5)
+    again = make_environment(run, UserObjects(), run.copies, np.random.SeedSequence(9))
+    other = selfplay.join(run, UserObjects(), again, tmp_path / "pool", 5, 5)
     again.reset()
     again.restore(values, arrays)
     assert other is not None
@@ -299,7 +299,7 @@ def test_saved_and_restored_games_go_on_alike(tmp_path, kind):
         np.testing.assert_array_equal(rival.number, other.number)
     (tmp_path / "pool" / f"{100:012d}.safetensors").unlink()
     with pytest.raises(ValueError, match="the pool was random, greedy, 0, 100 and is random, greedy, 0"):
-        selfplay.join(run, Given(), again, tmp_path / "pool", 0, 0).restore(  # type: ignore[union-attr]
+        selfplay.join(run, UserObjects(), again, tmp_path / "pool", 0, 0).restore(  # type: ignore[union-attr]
             values["rival"], {k[6:]: v for k, v in arrays.items() if k.startswith("rival.")}
         )
 
@@ -327,8 +327,8 @@ def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tm
     pool = Pool(run, tmp_path, store, lambda *a, **k: said.append(a))
     for steps in (50, 99, 100, 130, 250, 420):
         at(store, steps)
-        pool.look()
-        pool.look()
+        pool.poll()
+        pool.poll()
     assert [n for n, _ in files(tmp_path / "pool")] == [0, 100, 200, 400]  # nobody looked between 250 and 420
     values, arrays = checkpoint.read_part(files(tmp_path / "pool")[2][1])
     assert values["steps"] == 250
@@ -350,12 +350,12 @@ def test_a_full_disk_is_said_once_and_tried_again(tmp_path, monkeypatch):
 
     whole = checkpoint.write_part
     monkeypatch.setattr(checkpoint, "write_part", full)
-    pool.look()
-    pool.look()
+    pool.poll()
+    pool.poll()
     assert len(said) == 1
     assert "No space left" in said[0][1]
     monkeypatch.setattr(checkpoint, "write_part", whole)
-    pool.look()
+    pool.poll()
     assert [n for n, _ in files(tmp_path / "pool")] == [0, 10]
 
 
@@ -416,7 +416,7 @@ def test_options_of_the_pool_are_checked(options, said):
 )
 def test_a_pool_where_there_is_no_opponent_is_refused_before_the_run(options, said):
     with pytest.raises(ConfigError, match="^" + said):
-        store_contents.layout(a_run(**options), Given())
+        store_contents.layout(a_run(**options), UserObjects())
 
 
 # -- masks -----------------------------------------------------------------------------------------

@@ -26,7 +26,7 @@ def said(change: Change, seconds: int = 400, actions: Any = DISCRETE, **options:
     """(second, name, sentence) of the alarms of a run with a line a second, which `change` makes of an ordinary one."""
     run = check_run(run_from_dict({"workers": 2, **options}))
     ill = Health(run, actions)
-    return [(t, *alarm) for t in range(seconds) for alarm in ill.look({"wall": float(t), **LINE, **change(t)})]
+    return [(t, *alarm) for t in range(seconds) for alarm in ill.poll({"wall": float(t), **LINE, **change(t)})]
 
 
 def noise(t: int, size: float = 1.0) -> float:
@@ -153,7 +153,7 @@ def test_long_runs_keep_few_lines() -> None:
     ill = Health(check_run(run_from_dict({"workers": 2})), DISCRETE)
     ill.alarms.clear()
     for t in range(20_000):
-        ill.look({"wall": float(t), **LINE})
+        ill.poll({"wall": float(t), **LINE})
     assert health.KEPT / 2 <= len(ill.past) <= health.KEPT
     assert ill.past[0]["wall"] == 0
     assert len(ill.recent) <= health.WINDOW + 1

@@ -12,7 +12,7 @@ import pytest
 from slipstream.watch.terminal import Live, Plain
 
 
-def look(steps: Callable[[int], int], second: int) -> dict[str, Any]:
+def poll(steps: Callable[[int], int], second: int) -> dict[str, Any]:
     """The metrics after so many seconds, of a run that is looked at once in each."""
     return {
         "wall": float(second), "steps": steps(second), "steps_per_second": steps(second) - steps(second - 1),
@@ -26,7 +26,7 @@ def speeds(steps: Callable[[int], int]) -> list[int]:
     stream = io.StringIO()
     view = Plain(stream, 10**6, every=0)
     for second in range(60):
-        view.show(look(steps, second))
+        view.show(poll(steps, second))
     return [int(n.replace(",", "")) for n in re.findall(r"([\d,]+)/s", stream.getvalue())]
 
 
@@ -48,6 +48,6 @@ def test_the_time_left_is_said_once_there_is_a_speed(speed: int, left: str) -> N
     """Before the first rollout it would be millions of years."""
     stream = io.StringIO()
     view = Live(stream, "", 6_100)
-    view.show(look(lambda t: speed * t, 1))
+    view.show(poll(lambda t: speed * t, 1))
     view.close()
     assert left in stream.getvalue()

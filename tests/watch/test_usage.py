@@ -28,7 +28,7 @@ def test_each_process_is_told_apart(tmp_path: Path) -> None:
     ]
     try:
         usage, pids = Usage(2, ("learner",)), {p.pid: seat for seat, p in enumerate(started)}
-        assert "cores_busy" not in usage.look(pids)  # nothing to compare with
+        assert "cores_busy" not in usage.poll(pids)  # nothing to compare with
         deadline, cores = time.monotonic() + 60, [0.0, 0.0]
         # all have begun, and what only sleeps has done so for a while
         while not (
@@ -38,7 +38,7 @@ def test_each_process_is_told_apart(tmp_path: Path) -> None:
             assert time.monotonic() < deadline, (cores, usage.groups)
             time.sleep(0.2)
             total = usage.memory(pids)
-            found = usage.look(pids)
+            found = usage.poll(pids)
             cores = found["worker_cores"]
     finally:
         for p in started:
@@ -70,7 +70,7 @@ def test_gpus_are_there_or_not(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def seen(library: Any) -> dict[str, float]:
         monkeypatch.setitem(sys.modules, "pynvml", library)
-        return Gpus().look()
+        return Gpus().poll()
 
     assert seen(nvml()) == {"gpu_busy_share": 0.7, "gpu_memory_mib": 3072.0}
     assert seen(nvml(nvmlDeviceGetUtilizationRates=refuse)) == {"gpu_memory_mib": 3072.0}
@@ -87,9 +87,9 @@ def test_returns_and_losses_of_each_worker(tmp_path: Path) -> None:
             s.rows[worker, Counter.EPISODE_HEAD] = len(totals)
         s.rows[1, [Counter.LEARNED, Counter.LOSS]] = 4, 2.0
         s.rows[:, Counter.T_ENVIRONMENT] = 1e9
-        meter.episodes.look(s, None)
-        found = meter.look()
+        meter.episodes.poll(s, None)
+        found = meter.poll()
         assert found["worker_returns"] == [2.0, None, 8.0]
         assert found["worker_losses"] == [None, 0.5, None]
         assert found["environment_share"] > 1
-        assert meter.look()["worker_returns"] == [None, None, None]  # since the last look
+        assert meter.poll()["worker_returns"] == [None, None, None]  # since the last look

@@ -11,14 +11,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.algos import impala
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, gae, normalized
-from slipstream.rollout import Rollout
+from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
 
 if TYPE_CHECKING:
@@ -27,7 +26,6 @@ if TYPE_CHECKING:
     from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
-Array = NDArray[Any]
 BONUS = TURNS = True  # see `advantages`
 SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
     "learning_rate": (1e-4, 1e-2), "rollout_steps": [8, 16, 32, 64], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
@@ -144,9 +142,18 @@ def advantages(
     """A and R, both `[T, B]`, from the values `[T+1, B]` of what was seen; `networks` are the columns of each."""
     r = rollout
     advantage = gae(
-        r.reward, predicted, r.terminated, r.truncated, r.valid, r.bootstrap, r.has_bootstrap,
-        hyper.gamma, hyper.gae_lambda, r.flip, r.waits,
-    )  # fmt: skip
+        r.reward,
+        predicted,
+        r.terminated,
+        truncated=r.truncated,
+        valid=r.valid,
+        bootstrap=r.bootstrap,
+        has_bootstrap=r.has_bootstrap,
+        gamma=hyper.gamma,
+        lam=hyper.gae_lambda,
+        flip=r.flip,
+        waits=r.waits,
+    )
     target = advantage + predicted[:-1]
     if r.bonus is not None:
         advantage = advantage + r.bonus
@@ -168,11 +175,11 @@ def differentiate(
     params, value = net.forward(r.observations())
     advantage, target = advantages(hyper, r, value)
     weight = r.valid.astype(np.float32) / max(1, r.samples)
-    log_prob, entropy, slope = differentiable(net.head, params[:T], r.action, r.mask)
+    log_prob, entropy, grad = differentiable(net.head, params[:T], r.action, r.mask)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
     error = value[:T] - target
     by_log_prob, by_value = -advantage * weight, error * weight
-    net.backward(slope(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
+    net.backward(grad(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
     policy_loss, mean_entropy = float(np.vdot(by_log_prob, log_prob)), float(np.vdot(entropy, weight))
     value_loss = 0.5 * float(np.vdot(error, by_value))
     return {

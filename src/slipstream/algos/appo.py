@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from slipstream.algos import ppo
-from slipstream.algos.ppo import BONUS, Array, differentiate, evaluated, loss, minibatch, too_far
+from slipstream.algos.ppo import BONUS, differentiate, evaluated, loss, minibatch, too_far
 from slipstream.config.ranges import check_ranges
 from slipstream.returns import vtrace
-from slipstream.rollout import Rollout
+from slipstream.rollout import Array, Rollout
 
 if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
@@ -57,7 +57,9 @@ def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.ra
     in the surrogate.
     """
     log_prob, predicted = evaluated(policy, rollout)
-    trace = vtrace(rollout, predicted, log_prob, hyper.gamma, hyper.gae_lambda, hyper.rho_bar, hyper.c_bar)
+    trace = vtrace(
+        rollout, predicted, log_prob, gamma=hyper.gamma, lam=hyper.gae_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
+    )
     assert rollout.log_prob is not None
     found = {
         "log_prob": rollout.log_prob, "value": predicted[:-1],

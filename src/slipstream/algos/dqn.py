@@ -7,7 +7,7 @@ target network is part of the parameter store: it changes together with the weig
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,7 +16,7 @@ from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import by_action, q_values
 from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
+from slipstream.rollout import Array, Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
@@ -31,7 +31,6 @@ REPLAY = True  # of what it draws from replay
 ENSEMBLE = True  # it learns what each member says, where the policy has several
 BONUS = True  # what was seldom tried is hoped to be worth more
 NEVER = np.float32(-np.inf)  # the value of what is not allowed
-Array = NDArray[Any]
 SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
     "learning_rate": (1e-5, 3e-3), "n_step": [1, 3, 5], "gamma": [0.95, 0.98, 0.99, 0.995],
     "target_every": [100, 300, 1000, 3000], "explore_end": (0.01, 0.1), "explore_steps": (1_000, 50_000),
@@ -194,10 +193,10 @@ def _single(hyper: Hyperparameters, policy: Policy, batch: Batch, target: Policy
     """Values `[N, A, ...]` of what was seen, and of what followed: by the network that chooses, and by the target."""
     import torch
 
-    following = torch.from_numpy(batch.following)
+    next_obs = torch.from_numpy(batch.next_obs)
     with torch.no_grad():
-        later = values(hyper, target, following)
-        chooser = values(hyper, policy, following) if hyper.double else later
+        later = values(hyper, target, next_obs)
+        chooser = values(hyper, policy, next_obs) if hyper.double else later
     return values(hyper, policy, torch.from_numpy(batch.obs)), chooser, later
 
 
@@ -237,8 +236,8 @@ def differentiate(
     def q_of(network: Derivative, obs: Array) -> Array:
         return q_values(*network.forward(obs), dueling=True) if hyper.dueling else network.parameters(obs)
 
-    later = q_of(target, batch.following)
-    seen = np.concatenate([batch.obs, batch.following]) if hyper.double else batch.obs  # at once: most is overhead
+    later = q_of(target, batch.next_obs)
+    seen = np.concatenate([batch.obs, batch.next_obs]) if hyper.double else batch.obs  # at once: most is overhead
     found = q_of(net, seen)
     chooser = found[n:] if hyper.double else later
     if batch.bonus is not None:
@@ -247,10 +246,10 @@ def differentiate(
     y = batch.reward + np.where(batch.discount == 0, np.float32(0), batch.discount * value)
     q = found[rows, batch.action]
     error = q - y
-    slope = np.minimum(np.maximum(error, -1), 1) if hyper.huber else error  # `np.clip` takes three times as long
-    net.backward(*by_action(slope * batch.weight / n, batch.action, net.head.outputs, hyper.dueling))
+    grad = np.minimum(np.maximum(error, -1), 1) if hyper.huber else error  # `np.clip` takes three times as long
+    net.backward(*by_action(grad * batch.weight / n, batch.action, net.head.outputs, hyper.dueling))
     batch.error[:] = error
-    total = float(np.vdot(slope * (error - 0.5 * slope), batch.weight)) / n  # Huber's, or half the square
+    total = float(np.vdot(grad * (error - 0.5 * grad), batch.weight)) / n  # Huber's, or half the square
     return {
         "loss": total,
         "value_loss": total,

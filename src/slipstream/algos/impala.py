@@ -111,7 +111,9 @@ def loss(
     mask = torch.from_numpy(r.mask) if r.mask is not None else None
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], torch.from_numpy(r.action), mask)
     predicted, now = value.detach().numpy(), log_prob.detach().numpy()
-    trace = vtrace(r, predicted, now, hyper.gamma, hyper.trace_lambda, hyper.rho_bar, hyper.c_bar)
+    trace = vtrace(
+        r, predicted, now, gamma=hyper.gamma, lam=hyper.trace_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
+    )
     target = predicted[:-1] + trace.change
 
     weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples))
@@ -147,13 +149,15 @@ def differentiate(
     """
     r, T = rollout, len(rollout.action)
     params, value = net.forward(r.observations())
-    log_prob, entropy, slope = differentiable(net.head, params[:T], r.action, r.mask)
-    trace = vtrace(r, value, log_prob, hyper.gamma, hyper.trace_lambda, hyper.rho_bar, hyper.c_bar)
+    log_prob, entropy, grad = differentiable(net.head, params[:T], r.action, r.mask)
+    trace = vtrace(
+        r, value, log_prob, gamma=hyper.gamma, lam=hyper.trace_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
+    )
     weight = r.valid.astype(np.float32) / max(1, r.samples)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
     advantage = trace.advantage if r.bonus is None else trace.advantage + r.bonus
     by_log_prob, by_value = -trace.rho * advantage * weight, -trace.change * weight
-    net.backward(slope(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
+    net.backward(grad(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
     policy_loss, mean_entropy = float(np.vdot(by_log_prob, log_prob)), float(np.vdot(entropy, weight))
     value_loss = -0.5 * float(np.vdot(trace.change, by_value))
     return {

@@ -7,7 +7,7 @@ it has just done; there is no replay. The target network is part of the paramete
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,7 +16,7 @@ from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import by_action, q_values
 from slipstream.returns import explained_variance, n_step_returns
-from slipstream.rollout import Rollout
+from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
-Array = NDArray[Any]
 FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # shares of random actions at the end, sec. 5.1
 OFTEN = np.array([0.4, 0.7, 1.0])  # the first for 4 copies in 10, the second for 3, the third for 3
 SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
@@ -125,8 +124,8 @@ def loss(
     with torch.no_grad():
         (params, value), _ = target(seen, state, starts, carry=False)
         later = heads.q_values(params, value, hyper.dueling).numpy()
-    following = tail_values(hyper, later, r)
-    returns = n_step_returns(r, following, hyper.gamma)
+    next_value = tail_values(hyper, later, r)
+    returns = n_step_returns(r, next_value, hyper.gamma)
     (params, value), _ = policy(seen, state, starts, carry=False)
     action = torch.from_numpy(r.action).unsqueeze(-1)
     q = heads.q_values(params, value, hyper.dueling)[:T].gather(-1, action).squeeze(-1)
@@ -147,14 +146,14 @@ def differentiate(
     """What `loss` and its backward pass do, for networks that are differentiated without autograd."""
     r, T = rollout, len(rollout.action)
     seen = r.observations()
-    following = tail_values(hyper, q_values(*target.forward(seen), hyper.dueling), r)
-    returns = n_step_returns(r, following, hyper.gamma)
+    next_value = tail_values(hyper, q_values(*target.forward(seen), hyper.dueling), r)
+    returns = n_step_returns(r, next_value, hyper.gamma)
     q = q_values(*net.forward(seen), hyper.dueling)[:T]
     taken = np.take_along_axis(q, r.action[..., None], -1)[..., 0]
     weight = r.valid.astype(np.float32) / max(1, r.samples)
-    slope = (taken - returns) * weight
-    net.backward(*by_action(slope, r.action, net.head.outputs, hyper.dueling))
-    total = 0.5 * float(np.vdot(taken - returns, slope))
+    grad = (taken - returns) * weight
+    net.backward(*by_action(grad, r.action, net.head.outputs, hyper.dueling))
+    total = 0.5 * float(np.vdot(taken - returns, grad))
     return {
         "loss": total,
         "value_loss": total,

@@ -11,15 +11,14 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.config.ranges import check_ranges
 from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, gae, normalized
-from slipstream.rollout import Rollout, stacked
+from slipstream.rollout import Array, Rollout, stacked
 from slipstream.schedule import Shape, scheduled
 
 if TYPE_CHECKING:
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
     from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
-Array = NDArray[Any]
 BONUS = True  # see `divided`
 TURNS = True  # see `prepare`
 SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
@@ -106,9 +104,18 @@ def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.ra
     r, T = rollout, len(rollout.action)
     log_prob, predicted = evaluated(policy, rollout)
     advantage = gae(
-        r.reward, predicted, r.terminated, r.truncated, r.valid, r.bootstrap, r.has_bootstrap,
-        hyper.gamma, hyper.gae_lambda, r.flip, r.waits,
-    )  # fmt: skip
+        r.reward,
+        predicted,
+        r.terminated,
+        truncated=r.truncated,
+        valid=r.valid,
+        bootstrap=r.bootstrap,
+        has_bootstrap=r.has_bootstrap,
+        gamma=hyper.gamma,
+        lam=hyper.gae_lambda,
+        flip=r.flip,
+        waits=r.waits,
+    )
     found = {
         "log_prob": log_prob, "value": predicted[:T], "advantage": advantage, "target": advantage + predicted[:T],
     }  # fmt: skip
@@ -257,7 +264,7 @@ def differentiate(
     weight = valid.astype(np.float32) / samples
     end = hyper.schedule_steps or horizon
     params, value = net.forward(batch["obs"])
-    log_prob, entropy, slope = differentiable(net.head, params, batch["action"], batch.get("mask"))
+    log_prob, entropy, grad = differentiable(net.head, params, batch["action"], batch.get("mask"))
     advantage = batch["advantage"]
     if hyper.normalize_advantages and hyper.normalize_over == "minibatch" and samples > 1:
         advantage = standardized(advantage, valid, samples)
@@ -277,7 +284,7 @@ def differentiate(
         by_value = np.where(farther & (np.abs(moved) > hyper.value_clip), np.float32(0), by_value)
         square = np.where(farther, near * near, square)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, end)
-    net.backward(slope(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
+    net.backward(grad(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
     policy_loss, value_loss = -float(np.vdot(np.minimum(free, held), weight)), 0.5 * float(np.vdot(square, weight))
     mean_entropy = float(np.vdot(entropy, weight))
     return {

@@ -19,7 +19,7 @@ from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import LOG_STD
 from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
+from slipstream.rollout import Array, Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from slipstream.nets.actor_critic import ActorCritic
     from slipstream.nets.critics_backprop import ActorCriticDerivative
 
-Array = NDArray[Any]
 SPLIT = True  # workers act only; a learner makes gradients
 REPLAY = True  # of what it draws from replay
 TURNS = True  # replay knows of who waits
@@ -176,13 +175,13 @@ def loss(
     from slipstream.nets.actor_critic import draw
 
     alpha = temperature(hyper, policy)
-    weight, following = torch.from_numpy(batch.weight), torch.from_numpy(batch.following)
+    weight, next_obs = torch.from_numpy(batch.weight), torch.from_numpy(batch.next_obs)
     later, now = normal(batch.rng, (2, *batch.action.shape))
     with torch.no_grad():
-        action, log_prob = draw(policy.parameters_of(following), later)
-        value = later_value(hyper, batch.rng, target.judge(following, action)[..., 0])
+        action, log_prob = draw(policy.parameters_of(next_obs), later)
+        value = later_value(hyper, batch.rng, target.q_values(next_obs, action)[..., 0])
         y = torch.from_numpy(batch.reward) + torch.from_numpy(batch.discount) * (value - alpha * log_prob)
-    q = policy.judge(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))[..., 0]
+    q = policy.q_values(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))[..., 0]
     error = q - y
     critic_loss = (error.square() * weight).mean(1).sum() / 2
     batch.set_errors(error.detach().abs().mean(0).numpy())
@@ -218,7 +217,7 @@ def differentiate(
 ) -> dict[str, float]:  # fmt: skip
     """What `loss` and its backward pass do, without autograd."""
 
-    def critics_slope(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
+    def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
         y = batch.reward + batch.discount * (later_value(hyper, batch.rng, later[..., 0]) - cost)
         error = q[..., 0] - y
         weighted = error * batch.weight
@@ -229,12 +228,12 @@ def differentiate(
             "explained_variance": explained_variance(q[0, :, 0], y),
         }
 
-    return differentiate_with(hyper, net, batch, target, critics_slope)
+    return differentiate_with(hyper, net, batch, target, critics_grad)
 
 
 def differentiate_with(
     hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, target: ActorCriticDerivative,
-    critics_slope: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]], average: bool = False,
+    critics_grad: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]], average: bool = False,
 ) -> dict[str, float]:  # fmt: skip
     """The same for critics that learn what `critics_slope` says.
 
@@ -242,29 +241,29 @@ def differentiate_with(
     `[N]` of these actions' entropy; it returns the derivative of the critics' loss by the first, and its terms.
     `average` is as in `improve`.
     """
-    alpha, n, obs, following = temperature(hyper, net), batch.samples, batch.obs, batch.following
-    params = net.act(np.concatenate([following, obs]))
+    alpha, n, obs, next_obs = temperature(hyper, net), batch.samples, batch.obs, batch.next_obs
+    params = net.act(np.concatenate([next_obs, obs]))
     noise = batch.rng.standard_normal((2 * n, *batch.action.shape[1:]), dtype=np.float32)
     drawn, log_prob, deviation = draw(params, noise)
-    later = target.judge(following, drawn[:n])
+    later = target.q_values(next_obs, drawn[:n])
     action, noise, deviation, cost, log_prob = drawn[n:], noise[n:], deviation[n:], log_prob[:n], log_prob[n:]
-    judged = net.judge(np.concatenate([obs, obs]), np.concatenate([batch.action, action]))
-    slopes = np.zeros_like(judged)
-    slopes[:, :n], terms = critics_slope(judged[:, :n], later, alpha * cost)
+    q_all = net.q_values(np.concatenate([obs, obs]), np.concatenate([batch.action, action]))
+    grads = np.zeros_like(q_all)
+    grads[:, :n], terms = critics_grad(q_all[:, :n], later, alpha * cost)
 
-    means, share = judged[:, n:].mean(-1), np.float32(-1 / (n * judged.shape[-1]))
+    means, share = q_all[:, n:].mean(-1), np.float32(-1 / (n * q_all.shape[-1]))
     if average or hyper.chosen:
         value = means.mean(0)
-        slopes[:, n:] = share / len(means)
+        grads[:, n:] = share / len(means)
     else:
         value, least = means.min(0), means.argmin(0)
-        slopes[least, np.arange(n, 2 * n)] = share
+        grads[least, np.arange(n, 2 * n)] = share
     # through the tanh; d log pi / d raw = 2 tanh(raw), d log pi / d log_std = -1 besides what goes through raw
-    slope = net.learn(slopes, n) * (1 - action * action) + np.float32(2 * alpha / n) * action
+    grad = net.learn(grads, n) * (1 - action * action) + np.float32(2 * alpha / n) * action
     log_std = params[n:, action.shape[1] :]
     inside = (log_std >= LOG_STD[0]) & (log_std <= LOG_STD[1])
-    spread = (slope * deviation * noise - np.float32(alpha / n)) * inside
-    net.improve(np.concatenate([slope, spread], -1), n)
+    spread = (grad * deviation * noise - np.float32(alpha / n)) * inside
+    net.improve(np.concatenate([grad, spread], -1), n)
     entropy = -float(log_prob.mean())
     if not hyper.temperature and net.log_temperature is not None and net.log_temperature.grad is not None:
         net.log_temperature.grad.fill_(entropy - wanted_entropy(hyper, action.shape[-1]))
@@ -302,8 +301,8 @@ def improve(
 
     obs = torch.from_numpy(batch.obs)
     action, log_prob = draw(policy.parameters_of(obs), noise)
-    judged = policy.judge(obs, action, frozen=True).mean(-1)
-    actor_loss = (alpha * log_prob - (judged.mean(0) if average or hyper.chosen else judged.amin(0))).mean()
+    q_all = policy.q_values(obs, action, frozen=True).mean(-1)
+    actor_loss = (alpha * log_prob - (q_all.mean(0) if average or hyper.chosen else q_all.amin(0))).mean()
     entropy = -log_prob.detach().mean()
     total = actor_loss
     if not hyper.temperature and policy.log_temperature is not None:

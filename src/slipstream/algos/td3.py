@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.algos.sac import PRESETS as SAC
 from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, explore, normal, possible
@@ -19,7 +18,7 @@ from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
+from slipstream.rollout import Array, Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
     from slipstream.nets.actor_critic import ActorCritic
     from slipstream.nets.critics_backprop import ActorCriticDerivative
 
-Array = NDArray[Any]
 PRESETS: dict[str, dict[str, Any]] = SAC
 __all__ = [
     "PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "differentiate", "explore", "loss",
@@ -121,18 +119,18 @@ def loss(
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount min_j Q'_j(s', a'), a' the target policy's
     action with clipped noise (algorithm 1). The policy's is - Q_1(s, pi(s)), at every second update; at others its
-    gradient is zero, and `Stepper` leaves it and what the optimizer remembers of it alone.
+    gradient is zero, and `SharedOptimizer` leaves it and what the optimizer remembers of it alone.
     """
     import torch
 
-    following, obs = torch.from_numpy(batch.following), torch.from_numpy(batch.obs)
+    next_obs, obs = torch.from_numpy(batch.next_obs), torch.from_numpy(batch.obs)
     reward, discount, weight = (torch.from_numpy(a) for a in (batch.reward, batch.discount, batch.weight))
     with torch.no_grad():
         most = hyper.target_noise_clip
         noise = (hyper.target_noise * normal(batch.rng, batch.action.shape)).clamp(-most, most)
-        action = (torch.tanh(target.parameters_of(following).chunk(2, -1)[0]) + noise).clamp(-1, 1)
-        y = reward + discount * possible(hyper, target.judge(following, action)[..., 0].amin(0))
-    q = policy.judge(obs, torch.from_numpy(batch.action))[..., 0]
+        action = (torch.tanh(target.parameters_of(next_obs).chunk(2, -1)[0]) + noise).clamp(-1, 1)
+        y = reward + discount * possible(hyper, target.q_values(next_obs, action)[..., 0].amin(0))
+    q = policy.q_values(obs, torch.from_numpy(batch.action))[..., 0]
     error = q - y
     total = critic_loss = (error.square() * weight).mean(1).sum() / 2
     batch.set_errors(error.detach().abs().mean(0).numpy())
@@ -144,7 +142,7 @@ def loss(
     }
     if batch.version % hyper.policy_every == 0:
         outputs = policy.parameters_of(obs).chunk(2, -1)[0]
-        actor_loss = -policy.judge(obs, torch.tanh(outputs), frozen=True)[0].mean()
+        actor_loss = -policy.q_values(obs, torch.tanh(outputs), frozen=True)[0].mean()
         if hyper.action_cost:  # Andrychowicz et al. 2017, appendix A
             actor_loss = actor_loss + hyper.action_cost * outputs.square().mean()
         total = total + actor_loss
@@ -164,16 +162,16 @@ def differentiate(
     """What `loss` and its backward pass do, without autograd."""
     n, obs, action, most = batch.samples, batch.obs, batch.action, hyper.target_noise_clip
     noise = np.clip(hyper.target_noise * batch.rng.standard_normal(action.shape, dtype=np.float32), -most, most)
-    later = np.clip(np.tanh(target.act(batch.following)) + noise, -1, 1)
-    value = target.judge(batch.following, later)[..., 0].min(0)
+    later = np.clip(np.tanh(target.act(batch.next_obs)) + noise, -1, 1)
+    value = target.q_values(batch.next_obs, later)[..., 0].min(0)
     y = batch.reward + batch.discount * possible(hyper, value)
     due = batch.version % hyper.policy_every == 0
     if due:
         outputs = net.act(obs)
         chosen = np.tanh(outputs)
         obs, action = np.concatenate([obs, obs]), np.concatenate([action, chosen])
-    judged = net.judge_each(obs, action, n)
-    q = np.stack([values[:n, 0] for values in judged])
+    q_all = net.judge_each(obs, action, n)
+    q = np.stack([values[:n, 0] for values in q_all])
     error = q - y
     weighted = error * batch.weight
     batch.set_errors(np.abs(error).mean(0))
@@ -183,14 +181,14 @@ def differentiate(
         "explained_variance": explained_variance(q[0], y),
     }
     terms["value_loss"] = terms["loss"]
-    slopes = [values[:, None] / np.float32(n) for values in weighted]
+    grads = [values[:, None] / np.float32(n) for values in weighted]
     if not due:
-        net.learn(slopes, n)
+        net.learn(grads, n)
         return terms
-    slopes[0] = np.concatenate([slopes[0], np.full((n, 1), -1 / n, np.float32)])
-    slope, policy_loss = net.learn(slopes, n) * (1 - chosen * chosen), -float(judged[0][n:].mean())
+    grads[0] = np.concatenate([grads[0], np.full((n, 1), -1 / n, np.float32)])
+    grad, policy_loss = net.learn(grads, n) * (1 - chosen * chosen), -float(q_all[0][n:].mean())
     if hyper.action_cost:
-        slope += np.float32(2 * hyper.action_cost / outputs.size) * outputs
+        grad += np.float32(2 * hyper.action_cost / outputs.size) * outputs
         policy_loss += hyper.action_cost * float(np.square(outputs).mean())
-    net.improve(slope, 0)
+    net.improve(grad, 0)
     return {**terms, "policy_loss": policy_loss, "saturation": saturation(outputs)}

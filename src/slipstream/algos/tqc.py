@@ -16,7 +16,6 @@ from slipstream.algos.sac import (
     REPLAY,
     SPLIT,
     TURNS,
-    Array,
     differentiate_with,
     explore,
     improve,
@@ -30,7 +29,7 @@ from slipstream.config.options import on_in_new_runs
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
+from slipstream.rollout import Array, Batch
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -85,15 +84,15 @@ def loss(
 
     alpha = temperature(hyper, policy)
     reward, discount, weight = (torch.from_numpy(a) for a in (batch.reward, batch.discount, batch.weight))
-    following = torch.from_numpy(batch.following)
+    next_obs = torch.from_numpy(batch.next_obs)
     later, now = normal(batch.rng, (2, *batch.action.shape))
     with torch.no_grad():
-        action, log_prob = draw(policy.parameters_of(following), later)
-        pooled = target.judge(following, action).transpose(0, 1).flatten(1).sort(-1).values
+        action, log_prob = draw(policy.parameters_of(next_obs), later)
+        pooled = target.q_values(next_obs, action).transpose(0, 1).flatten(1).sort(-1).values
         kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
         kept = kept - alpha * log_prob.unsqueeze(-1)
         y = reward.unsqueeze(-1) + discount.unsqueeze(-1) * kept
-    q = policy.judge(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))
+    q = policy.q_values(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))
     critic_loss = (heads.quantile_loss(q, y.expand(len(q), -1, -1)) * weight).mean(1).sum()
     expected, mean = q.detach().mean(-1), y.mean(-1)
     batch.set_errors((expected - mean).abs().mean(0).numpy())
@@ -113,20 +112,20 @@ def differentiate(
 ) -> dict[str, float]:  # fmt: skip
     """What `loss` and its backward pass do, without autograd."""
 
-    def critics_slope(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
+    def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
         pooled = np.sort(later.transpose(1, 0, 2).reshape(batch.samples, -1))
         kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics]) - cost[:, None]
         y = batch.reward[:, None] + batch.discount[:, None] * kept
-        size, slope = quantile_huber(q, y, batch.weight)
+        size, grad = quantile_huber(q, y, batch.weight)
         expected, mean = q.mean(-1), y.mean(-1)
         batch.set_errors(np.abs(expected - mean).mean(0))
-        return slope, {
+        return grad, {
             "loss": size,
             "q_value": float(expected.mean()),
             "explained_variance": explained_variance(expected[0], mean),
         }
 
-    return differentiate_with(hyper, net, batch, target, critics_slope, bool(hyper.mean_of_critics))
+    return differentiate_with(hyper, net, batch, target, critics_grad, bool(hyper.mean_of_critics))
 
 
 def quantile_huber(q: Array, y: Array, weight: Array) -> tuple[float, Array]:

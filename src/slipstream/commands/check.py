@@ -18,7 +18,7 @@ from slipstream.commands.json_output import put
 from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
 from slipstream.config.files import run_to_dict
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import random_play, registry
 from slipstream.envs.core.spaces import bounded, leaves
@@ -100,12 +100,12 @@ def check_env(env: Any, *, preset: bool = True, options: Run | None = None, **se
     Raises:
         ConfigError: there is no such environment or option. What is wrong with the environment is in the result.
     """
-    name, given = request_of(env, None, settings, options)
+    name, objects = request_of(env, None, settings, options)
     found, examined = EnvCheck(name), list[Facts]()
 
-    def examine(run: Run, given: Given) -> Facts:
+    def examine(run: Run, objects: UserObjects) -> Facts:
         try:
-            examined.append(_examine(run, given, found))
+            examined.append(_examine(run, objects, found))
         except SlipstreamError as e:
             found.problems.append(_unusable(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e))
             raise _Unusable from e
@@ -116,9 +116,9 @@ def check_env(env: Any, *, preset: bool = True, options: Run | None = None, **se
 
     try:
         with redirect_stdout(sys.stderr):
-            made = configure(name, given, settings, preset=preset, base=options, examine=examine)
+            made = configure(name, objects, settings, preset=preset, base=options, examine=examine)
             if not examined:
-                examine(made.run, given)
+                examine(made.run, objects)
     except _Unusable:
         pass
     else:
@@ -143,23 +143,23 @@ def _unusable(error: BaseException) -> Problem:
     return Problem("error", text, "correct it there; the other checks need an environment that runs")
 
 
-def _examine(run: Run, given: Given, found: EnvCheck) -> Facts:
+def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
     """Run every check, one environment at a time but for the comparison of two copies."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Gymnasium's passive checker says the same as its full one
-        run, env = probe.opened(run, given)
+        run, env = probe.opened(run, objects)
         with closing(env):
             relabels, played = probe.relabels(env), probe.play(run, env)
             rng = np.random.default_rng(seeds(run, Role.EVALUATION, 6))
             longer = _longer(env, played, rng)
         found.measured = _measured(longer)
         found.problems += _of_play(longer, relabels)
-        independence = probe.independence(run, given) if not longer.failures else None
+        independence = probe.independence(run, objects) if not longer.failures else None
         if independence is not None:
             found.problems += _of_independence(independence)
             found.measured["seed_repeats_episode"] = independence.repeats
-    if longer.description.team is None and registry.family_of(given.env or run.env).wraps:
-        found.problems += _of_gymnasium(run, given)
+    if longer.description.team is None and registry.family_of(objects.env or run.env).wraps:
+        found.problems += _of_gymnasium(run, objects)
     return probe.facts_of(run, played, relabels, independence.conflict if independence else "")
 
 
@@ -249,11 +249,11 @@ def _of_independence(found: random_play.Independence) -> Iterator[Problem]:
         yield Problem("warning", "it uses a global random generator, which all copies in a process share", seeding)
 
 
-def _of_gymnasium(run: Run, given: Given) -> Iterator[Problem]:
+def _of_gymnasium(run: Run, objects: UserObjects) -> Iterator[Problem]:
     """What `gymnasium.utils.env_checker.check_env` raises or warns of, without rendering or opening a second copy."""
     from gymnasium.utils.env_checker import check_env as gymnasium_check
 
-    asked = request(run, given, 1, seeds(run, Role.EVALUATION, 7))
+    asked = request(run, objects, 1, seeds(run, Role.EVALUATION, 7))
     rows = registry.make_single(asked)
     assert isinstance(rows, Copies)
     env = rows.envs[0]

@@ -115,7 +115,7 @@ def _store() -> dict[str, Any]:
     import numpy as np
 
     from slipstream.store.layout import Layout, Snapshot
-    from slipstream.store.optimizer import Stepper, state_layout
+    from slipstream.store.optimizer import SharedOptimizer, state_layout
     from slipstream.store.parameters import Segment, Store, initialize
 
     try:
@@ -123,9 +123,9 @@ def _store() -> dict[str, Any]:
         segment = Segment.create(layout.regions()[1], usual_places())
         initialize(segment.path, layout, np.zeros(1024, np.float32))
         handle = Store(segment.path, 0)
-        stepper = Stepper(handle, "adam", 1e-8, 0.99)
+        optimizer = SharedOptimizer(handle, "adam", 1e-8, 0.99)
         with handle.update() as slot:
-            stepper.step(slot, np.ones(1024, np.float32), 0.5)
+            optimizer.step(slot, np.ones(1024, np.float32), 0.5)
             slot.header[1] += 1
         snapshot = Snapshot(np.zeros(1024, np.float32), 0)
         got = handle.read(snapshot)

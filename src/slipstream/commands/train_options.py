@@ -230,8 +230,8 @@ def _shown(arguments: list[str], env: str | None, values: dict[str, Any], preset
         every = int(text) if text.isdecimal() else None  # what is no number is refused with the other options
         values = preset_for(env, algorithm, _value_of(arguments, "--explore"), every)
     else:
-        given = {**flat(values), **dict.fromkeys(option_names(arguments)), "algorithm": algorithm}
-        values = {**values, "algorithm": defaults.implied(given)[0] or ("ppo" if env else Run.algorithm)}
+        provided = {**flat(values), **dict.fromkeys(option_names(arguments)), "algorithm": algorithm}
+        values = {**values, "algorithm": defaults.implied(provided)[0] or ("ppo" if env else Run.algorithm)}
     return run_from_dict({**values, **({} if env is None else {"env": env})})
 
 
@@ -272,8 +272,8 @@ def train_options(arguments: list[str]) -> tuple[Run, Any]:
     from slipstream.training.session.configure import configure, request_of
 
     asked = asked_for(arguments)
-    name, given = request_of(asked.env, None, asked.settings, asked.base)
-    return configure(name, given, asked.settings, preset=asked.preset, base=asked.base).run, asked.parsed
+    name, objects = request_of(asked.env, None, asked.settings, asked.base)
+    return configure(name, objects, asked.settings, preset=asked.preset, base=asked.base).run, asked.parsed
 
 
 def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:

@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
 TYPE = "$type"
 FOLDER = "arguments"  # in a run's directory
@@ -28,7 +28,7 @@ INLINE = 2_000  # characters of JSON up to which an argument stays in the config
 INLINE_ELEMENTS = 200
 COLLECTIONS: dict[str, type] = {"tuple": tuple, "set": set, "frozenset": frozenset}
 TIMES: dict[str, Any] = {"date": datetime.date, "datetime": datetime.datetime, "time": datetime.time}
-Arrays = dict[str, NDArray[Any]]
+Arrays = dict[str, Array]
 
 
 class Unstorable(Exception):
@@ -41,7 +41,7 @@ class External:
 
     Attributes:
         kind: its type, for messages.
-        key: names its value in `Given.arguments`; where it is `stored`, also its file in the run's `arguments/`.
+        key: names its value in `UserObjects.arguments`; where it is `stored`, also its file in the run's `arguments/`.
     """
 
     kind: str
@@ -93,7 +93,7 @@ def _sorted(values: Any) -> list[Any]:
     return sorted(values, key=repr)
 
 
-def _array(value: NDArray[Any], arrays: Arrays | None) -> dict[str, Any]:
+def _array(value: Array, arrays: Arrays | None) -> dict[str, Any]:
     if value.dtype.hasobject:
         return {TYPE: "objects", "shape": list(value.shape), "items": encode(value.ravel().tolist(), arrays)}
     if arrays is not None:

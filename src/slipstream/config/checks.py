@@ -101,8 +101,12 @@ def _check_hierarchy(run: Run) -> None:
     if not find_algorithm(run.algorithm).TURNS:
         able = ", ".join(name for name in names("algorithm") if find_algorithm(name).TURNS)
         raise ConfigError(f"hierarchy.every: {h.every} is for {able}, not for {run.algorithm!r}")
-    given = {"policies": run.policies != "shared", "agent_id": run.agent_id, "net.critic": run.net.critic == "central"}
-    for option in (option for option, other in given.items() if other):
+    provided = {
+        "policies": run.policies != "shared",
+        "agent_id": run.agent_id,
+        "net.critic": run.net.critic == "central",
+    }
+    for option in (option for option, other in provided.items() if other):
         value = flat(run_to_dict(run))[option]
         raise ConfigError(f"{option}: {value} does not go with hierarchy.every, whose levels have a network each")
 
@@ -232,11 +236,11 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         linear = ("algo.explore_start", "algo.explore_end", "algo.explore_steps")
         reasons |= dict.fromkeys(linear, "algo.explore is ladder" if ladder else "")
     preset = run_from_dict({**preset_for(run.env, run.algorithm, run.explore), "env": run.env}).as_new()
-    given, standard = flat(run_to_dict(run)), flat(run_to_dict(preset))
+    provided, standard = flat(run_to_dict(run)), flat(run_to_dict(preset))
     return [
-        f"{name}: {given[name]} changes nothing, as {why}"
+        f"{name}: {provided[name]} changes nothing, as {why}"
         for name, why in reasons.items()
-        if why and given.get(name) is not None and given[name] != standard[name]
+        if why and provided.get(name) is not None and provided[name] != standard[name]
     ]
 
 

@@ -30,15 +30,15 @@ class Contract:
         Raises:
             ConfigError: something is missing; names it, with its form.
         """
-        given, missing = {}, []
+        provided, missing = {}, []
         for f in fields(cls):
             if f.name in vars(module) and f.name != "name":
-                given[f.name] = vars(module)[f.name]
+                provided[f.name] = vars(module)[f.name]
             elif f.default is MISSING and f.default_factory is MISSING and f.name != "name":
                 missing.append(cls.FORMS[f.name])
         if missing:
             raise ConfigError(f"{where} lacks {' and '.join(missing)}")
-        made = cls(name, **given)
+        made = cls(name, **provided)
         made.verify(where)
         return made
 

@@ -305,7 +305,7 @@ def _rebuilt(values: dict[str, Any]) -> Run:
 
 
 @dataclass
-class Given:
+class UserObjects:
     """Things that cannot be written in YAML, given in Python: they override the run's names.
 
     Attributes:

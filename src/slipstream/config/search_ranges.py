@@ -104,7 +104,7 @@ class Choice:
         return json.loads(str(trial.suggest_categorical(name, [json.dumps(v) for v in self.values])))
 
 
-def ranges_of(run: Run, given: dict[str, Any], widen: bool = True) -> dict[str, Range | Choice]:
+def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[str, Range | Choice]:
     """What is searched, by the dotted names of options: what users give, else what the algorithm states.
 
     With `widen` the algorithm's are made wide enough for what the run has now, which is the first to be tried.
@@ -112,7 +112,7 @@ def ranges_of(run: Run, given: dict[str, Any], widen: bool = True) -> dict[str, 
     Raises:
         ConfigError: a range is empty, or there is no such option.
     """
-    stated = given or find_algorithm(run.algorithm).SEARCH
+    stated = provided or find_algorithm(run.algorithm).SEARCH
     if not stated:
         raise ConfigError(f"ranges: {run.algorithm!r} states none (SEARCH); give some with --ranges, each {FORM}")
     options = flat(run_to_dict(run))
@@ -125,7 +125,7 @@ def ranges_of(run: Run, given: dict[str, Any], widen: bool = True) -> dict[str, 
         # as the option has them (0..1 of a float is no choice of two); says what is wrong with a name or a value
         ends = [flat(run_to_dict(run_from_dict(nested({whole: end}), run)))[whole] for end in ends]
         range_ = Range(*ends) if isinstance(range_, Range) else Choice(tuple(ends))
-        found[whole] = range_.with_value(options[whole]) if widen and not given else range_
+        found[whole] = range_.with_value(options[whole]) if widen and not provided else range_
     return found
 
 

@@ -18,16 +18,14 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 from gymnasium.vector import AutoresetMode
-from numpy.typing import NDArray
 
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.spaces import observations
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import find
 from slipstream.errors import ConfigError, nearest
-from slipstream.rollout import Step
+from slipstream.rollout import Array, Step
 
-Array = NDArray[Any]
 IDS = re.compile(r"(ale_py:)?(ALE/\w+-v5|\w+NoFrameskip-v4)")
 OTHER_NAMES = {  # what an option is called in ale-py and Gymnasium
     "repeat_action_probability": "sticky", "terminal_on_life_loss": "episodic_life", "screen_size": "size",

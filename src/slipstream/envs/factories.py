@@ -118,7 +118,7 @@ class Named:
 
     def target(self, shown: str = "") -> Any:
         """What is named; of an id its `gym.Maker`."""
-        from slipstream.envs.gym import Maker
+        from slipstream.envs.gym import EnvFactory
 
         module, name = module_of(shown or self.place, self.text), self.__name__
         with suppress(AttributeError):
@@ -127,7 +127,7 @@ class Named:
                 return found
             raise ConfigError(f"env: {name} of {self.place} is no class, function or environment")
         if name in gym.registry:
-            return Maker(name)
+            return EnvFactory(name)
         there = environments_in(module)
         hints = " or ".join(f"{shown or self.place}:{n}" for n in nearest(name, there, cutoff=0.0))
         problem = f"has no {name!r}" if name else "is a file; add the name of a class or function in it"

@@ -91,7 +91,7 @@ def today(name: str) -> list[str]:
     return sorted(same, key=lambda n: int(n.rpartition("-v")[2]))[-1:]
 
 
-class Maker:
+class EnvFactory:
     """Makes single copies of an environment, also where there is a vector form. Raises as `find`."""
 
     def __init__(self, env_id: str) -> None:
@@ -136,7 +136,7 @@ def make(
     try:
         if native and "Jax" not in str(spec.vector_entry_point):
             return Native(lambda: gym.make_vec(spec, num_envs=copies, **kwargs), copies, seeds, failures, parts)
-        return Copies(partial(env if callable(env) else Maker(env), **kwargs), copies, seeds, failures, parts)
+        return Copies(partial(env if callable(env) else EnvFactory(env), **kwargs), copies, seeds, failures, parts)
     except gym.error.DependencyNotInstalled as e:
         raise ConfigError(f"env: {name} needs something that is not installed.{missing(str(e))}") from None
     except ImportError as e:  # raised by environments whose package is missing

@@ -11,16 +11,14 @@ from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.core.fingerprint import layers
 from slipstream.envs.core.spaces import is_image, is_picture, paths, width
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment
 
-Array = NDArray[Any]
 COMPARED_STEPS = 24  # of the trajectories that are compared
 
 

@@ -156,7 +156,7 @@ def _owns_python(env: Any) -> bool:
 
 def factory_of(env: str | Factory) -> Factory:
     """What makes single environments of a Gymnasium id, or of a class, function or its name."""
-    return env if not isinstance(env, str) else Named(env) if is_python(env) else gym.Maker(env)
+    return env if not isinstance(env, str) else Named(env) if is_python(env) else gym.EnvFactory(env)
 
 
 def _gymnasium(r: Request) -> Environment:

@@ -10,12 +10,9 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.core.goals import Goals
 from slipstream.rollout import Rollout
-
-Array = NDArray[Any]
 
 
 class HindsightRollouts:

@@ -6,11 +6,9 @@ lives in a parameter slot beside the weights it belongs to.
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
-from numpy.typing import NDArray
 
+from slipstream.rollout import Array
 from slipstream.store.running_stats import (
     Vector,
     invariant_mean_and_scale,
@@ -20,7 +18,6 @@ from slipstream.store.running_stats import (
     stats_size,
 )
 
-Array = NDArray[Any]
 CLIP = 10.0  # bound of normalized observations and rewards
 
 

@@ -15,14 +15,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.run import Run
-from slipstream.rollout import Rollout, Shapes, Source, aligned
+from slipstream.rollout import Array, Rollout, Shapes, Source, aligned
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import LINE, Word, as_memoryview, padded
 from slipstream.store.messages import Tally, sending
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
-Array = NDArray[Any]
 NUMBERS = 8  # int64 of a slot's head: see `send`
 
 
@@ -162,7 +161,7 @@ class RolloutQueue:
             self.store.bell.wait()
             self.store.spans.add(Counter.T_IDLE, begun)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Note what has arrived."""
         for actor, ring in enumerate(self.rings):
             while ring.tally.arrived(self.seen[actor]):
@@ -181,7 +180,7 @@ class RolloutQueue:
         # who collects is looked up before what has arrived: a rollout sent in between would be in neither
         collecting = rows[rows[:, Counter.PHASE] == Phase.COLLECT, Counter.PULLED]
         self.store.fence()
-        self.look()
+        self.poll()
         count = min(len(self.queue), s.batch)
         if count < s.batch and sending(self.store).any():
             return 0
@@ -219,7 +218,7 @@ class RolloutQueue:
 
     def left(self) -> int:
         """Rollouts that have arrived and were not learned from."""
-        self.look()
+        self.poll()
         return len(self.queue)
 
 

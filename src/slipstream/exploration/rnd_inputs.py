@@ -6,15 +6,13 @@ The target network is never trained, so it cannot adapt to the scale of observat
 from __future__ import annotations
 
 import math
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.nets.images import Parts
+from slipstream.rollout import Array
 from slipstream.store.running_stats import Vector, merge, stats_of, stats_size
 
-Array = NDArray[Any]
 CLIP = 5.0
 ROWS = 256  # most observations of a batch that enter the statistics: float64 copies of images are slow
 

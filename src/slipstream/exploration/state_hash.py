@@ -15,8 +15,8 @@ from numpy.typing import NDArray
 
 from slipstream.envs.core.spaces import Observations, is_picture, leaves, width
 from slipstream.nets.images import image_like
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 BITS = 14
 BUCKETS = 1 << BITS  # that are told apart; states whose places are the same are taken for one
 BIT = (1 << np.arange(BITS)).astype(np.float32)  # a product of such numbers is quicker, and exact

@@ -12,7 +12,6 @@ from typing import Any, cast
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 
 from slipstream.nets import blas, device
 from slipstream.nets.activations import IN_NUMPY
@@ -21,8 +20,8 @@ from slipstream.nets.cores import LSTM
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy
 from slipstream.nets.torsos import MLP
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 Forward = Callable[[Array, Array, Array], tuple[Array, Array]]
 
 

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
-Array = NDArray[Any]
+from slipstream.rollout import Array
 
 
 def _silu(x: Array) -> Array:

@@ -73,7 +73,7 @@ class ActorCritic(Policy):
         T, B = obs.shape[:2]
         flat = obs.reshape(T * B, *self.shape)
         params = self.parameters_of(flat)
-        value = self.judge(flat, torch.tanh(params.chunk(2, -1)[0])).mean(-1).amin(0)
+        value = self.q_values(flat, torch.tanh(params.chunk(2, -1)[0])).mean(-1).amin(0)
         return (params.view(T, B, -1), value.view(T, B)), state
 
     def parameters_of(self, obs: Tensor) -> Tensor:
@@ -83,10 +83,12 @@ class ActorCritic(Policy):
         params: Tensor = self.pi(x.float())
         return params if self.noise is None else torch.cat([params, self.noise.expand_as(params)], -1)
 
-    def judge(self, obs: Tensor, action: Tensor, frozen: bool = False) -> Tensor:
+    def q_values(self, obs: Tensor, action: Tensor, frozen: bool = False) -> Tensor:
         """Values `[critics, N, quantiles]` of actions `[N, components]`; `frozen`: not to be learned from."""
         with self._half(obs):
             return self._judged(obs, action, frozen).float()
+
+    judge = q_values  # for algorithms that were copied from an earlier sac.py
 
     def _half(self, obs: Tensor) -> Any:
         """Where gradients are made: the precision that was asked for."""

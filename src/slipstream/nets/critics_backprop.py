@@ -12,13 +12,12 @@ from typing import Any, cast
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor
 
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.torsos import MLP
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 Room = dict[int, list[Array]]  # memory for what comes out of the layers but the last, by rows
 Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
 LARGE = 192 * 192  # weights of a layer from which on it pays to look at which of its units are on,
@@ -60,16 +59,16 @@ class Layers:
         w, b = self.steps[-1]
         return torch.addmm(b, x, w).numpy()
 
-    def backward(self, slope: Array, first: int, learned: int) -> Array:
+    def backward(self, grad: Array, first: int, learned: int) -> Array:
         """Fill the gradients; returns the derivative by the sums of the first layer, `[M, units]`.
 
         Args:
-            slope: `[M, outputs]`, the derivative by M of the rows that came out.
+            grad: `[M, outputs]`, the derivative by M of the rows that came out.
             first: the first of these.
             learned: of these, how many from the first on the layers learn from.
         """
-        seen = [torch.from_numpy(x[first : first + len(slope)]) for x in self.seen]
-        found, layer = torch.from_numpy(slope), len(seen) - 1
+        seen = [torch.from_numpy(x[first : first + len(grad)]) for x in self.seen]
+        found, layer = torch.from_numpy(grad), len(seen) - 1
         while True:
             self._fill(layer, seen[layer][:learned], found[:learned])
             if not layer:
@@ -81,43 +80,43 @@ class Layers:
             if self.relu:
                 THROUGH_RELU(found, seen[layer], 0, grad_input=found)
             elif self.silu:
-                THROUGH_SILU(found, self.sums[layer - 1][first : first + len(slope)], grad_input=found)
+                THROUGH_SILU(found, self.sums[layer - 1][first : first + len(grad)], grad_input=found)
             else:
                 THROUGH_TANH(found, seen[layer], grad_input=found)
             layer -= 1
 
-    def by_inputs(self, slope: Array, learned: int, first: int) -> Array:
+    def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
         """Learn from the first rows; returns for the others the derivative by what went in, from number `first` on.
 
         Rows without a slope are left out: of several critics only the least tells the policy anything.
         """
-        found = np.zeros((len(slope) - learned, self.widths[0] - first), np.float32)
-        telling = np.flatnonzero(slope[learned:].any(1))
+        found = np.zeros((len(grad) - learned, self.widths[0] - first), np.float32)
+        telling = np.flatnonzero(grad[learned:].any(1))
         if len(telling) < len(found):
             rows, end = telling + learned, learned + len(telling)
             for seen in [x.numpy() for x in self.sums] or self.seen[1:]:
                 seen[learned:end] = seen.take(rows, 0)
-            slope = np.concatenate([slope[:learned], slope[rows]])
-        sums = self.backward(slope, 0, learned)
+            grad = np.concatenate([grad[:learned], grad[rows]])
+        sums = self.backward(grad, 0, learned)
         found[telling] = sums[learned:] @ self.turned[0].numpy()[:, first:]
         return found
 
-    def _fill(self, layer: int, seen: Tensor, slope: Tensor) -> None:
+    def _fill(self, layer: int, seen: Tensor, grad: Tensor) -> None:
         w, b = self.gradients[layer]
         if layer or w.is_contiguous():
-            torch.mm(seen.t(), slope, out=w)
+            torch.mm(seen.t(), grad, out=w)
         else:  # straight into a turned view of a few rows takes five times as long
-            w.copy_(seen.t() @ slope)
-        torch.sum(slope, 0, out=b)
+            w.copy_(seen.t() @ grad)
+        torch.sum(grad, 0, out=b)
 
-    def _last_two(self, slope: Tensor, seen: list[Tensor], learned: int) -> Tensor | None:
+    def _last_two(self, grad: Tensor, seen: list[Tensor], learned: int) -> Tensor | None:
         """Fill the last hidden layer's gradients and return the derivative by its inputs; None if that saves nothing.
 
         With one output, a unit's slope is the output's times the unit's weight, in the rows where it is on. So units
         that are on in all rows share one column of the products, as do those that are on in none: often half of a
         critic's units, after a few hundred updates.
         """
-        rows = len(slope) + learned  # of both products
+        rows = len(grad) + learned  # of both products
         if rows < 2 * PICKING:
             return None
         *_, before, units = seen
@@ -132,7 +131,7 @@ class Layers:
         w, out = self.steps[-2][0], self.turned[-1][0]
         on = units.index_select(1, pick).sign_()
         on.numpy()[:, :2] = 0, 1
-        on *= slope
+        on *= grad
         dw, db = self.gradients[-2]
         torch.index_select(before[:learned].t() @ on[:learned], 1, spread, out=dw).mul_(out)
         np.multiply(on[:learned].sum(0).numpy()[column], out.numpy(), out=db.numpy())
@@ -171,27 +170,29 @@ class ActorCriticDerivative:
         """What the network puts out `[N, outputs]`."""
         return self.actor.forward(self.inputs(obs))
 
-    def improve(self, slope: Array, first: int) -> None:
+    def improve(self, grad: Array, first: int) -> None:
         """Fill the policy's gradients, given the derivative by what the network put out last, from row `first` on."""
-        self.actor.backward(slope, first, len(slope))
+        self.actor.backward(grad, first, len(grad))
 
-    def judge(self, obs: Array, action: Array) -> Array:
+    def q_values(self, obs: Array, action: Array) -> Array:
         """Values `[critics, N, quantiles]`."""
         return np.stack(self.judge_each(obs, action, len(obs)))
+
+    judge = q_values  # as in `ActorCritic`
 
     def judge_each(self, obs: Array, action: Array, others: int) -> list[Array]:
         """Values `[N, quantiles]` of the first critic, and `[others, quantiles]`, of the first rows, of the others."""
         x = np.concatenate([self.inputs(obs), action], -1)
         return [critic.forward(x if c == 0 else x[:others]) for c, critic in enumerate(self.critics)]
 
-    def learn(self, slopes: Sequence[Array] | Array, learned: int) -> Array:
+    def learn(self, grads: Sequence[Array] | Array, learned: int) -> Array:
         """Fill the critics' gradients, given the derivative by the values said last, from their first rows.
 
         Returns the derivative by the actions of the other rows, `[N - learned, components]`.
         """
         at = self.critics[0].widths[0] - self.policy.head.action_shape[0]
-        each = reversed(list(zip(self.critics, slopes, strict=True)))
-        found = [critic.by_inputs(slope, learned, at) for critic, slope in each]
+        each = reversed(list(zip(self.critics, grads, strict=True)))
+        found = [critic.by_inputs(grad, learned, at) for critic, grad in each]
         return np.asarray(sum(f for f in found if len(f)))
 
 

@@ -53,8 +53,8 @@ class DeviceCopy:
         self.network, self.version = deepcopy(home), -1
         self.weights, self.gradient = vectors(self.network, device)
 
-        def bring(module: nn.Module, given: tuple[Any, ...]) -> tuple[Any, ...]:
-            obs, state, *more = given  # where episodes start is looked at here
+        def bring(module: nn.Module, provided: tuple[Any, ...]) -> tuple[Any, ...]:
+            obs, state, *more = provided  # where episodes start is looked at here
             return obs.to(device, non_blocking=True), state.to(device, non_blocking=True), *more
 
         for one in self.network.each if isinstance(self.network, MultiPolicy) else [self.network]:
@@ -74,6 +74,6 @@ class DeviceCopy:
         self.home_gradient.copy_(self.gradient)
 
 
-def _fetch(module: nn.Module, given: Any, output: tuple[tuple[Tensor, Tensor], Tensor]) -> Any:
+def _fetch(module: nn.Module, provided: Any, output: tuple[tuple[Tensor, Tensor], Tensor]) -> Any:
     (params, value), state = output
     return (params.cpu(), value.cpu()), state.cpu()

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 import numpy as np
-from numpy.typing import NDArray
 
-Array = NDArray[Any]
+from slipstream.rollout import Array
+
 Slope = Callable[[Array, Array], Array]
 MASKED = -1e9  # finite, so that masked rows give no NaN
 LOG_STD = -20.0, 2.0  # bounds of the log standard deviations that a network gives (Haarnoja et al. 2018)
@@ -149,7 +149,7 @@ def differentiable(head: Head, params: Array, action: Array, mask: Array | None 
         other = differentiable(numbers, *rest)
 
         def both(by_log_prob: Array, by_entropy: Array) -> Array:
-            return np.concatenate([slope(by_log_prob, by_entropy) for slope in (one[2], other[2])], -1)
+            return np.concatenate([grad(by_log_prob, by_entropy) for grad in (one[2], other[2])], -1)
 
         return one[0] + other[0], one[1] + other[1], both
     cuts = np.cumsum(head.sizes)[:-1]
@@ -159,7 +159,7 @@ def differentiable(head: Head, params: Array, action: Array, mask: Array | None 
     ]
 
     def several(by_log_prob: Array, by_entropy: Array) -> Array:
-        return np.concatenate([slope(by_log_prob, by_entropy) for _, _, slope in found], -1)
+        return np.concatenate([grad(by_log_prob, by_entropy) for _, _, grad in found], -1)
 
     return np.add.reduce([f[0] for f in found]), np.add.reduce([f[1] for f in found]), several
 
@@ -175,7 +175,7 @@ def _choice(logits: Array, action: Array, mask: Array | None) -> tuple[Array, Ar
     rows, taken = np.arange(action.size), action.reshape(-1)
     entropy = -(p * logp).sum(-1)
 
-    def slope(by_log_prob: Array, by_entropy: Array) -> Array:
+    def grad(by_log_prob: Array, by_entropy: Array) -> Array:
         """d log p_a / d z_i = [i = a] - p_i; d H / d z_i = -p_i (log p_i + H)."""
         out: Array = logp + entropy[..., None]
         out *= by_entropy[..., None]
@@ -185,7 +185,7 @@ def _choice(logits: Array, action: Array, mask: Array | None) -> tuple[Array, Ar
         out.reshape(len(rows), -1)[rows, taken] += by_log_prob.reshape(-1)
         return out
 
-    return logp.reshape(len(rows), -1)[rows, taken].reshape(action.shape), entropy, slope
+    return logp.reshape(len(rows), -1)[rows, taken].reshape(action.shape), entropy, grad
 
 
 def q_values(params: Array, value: Array, dueling: bool) -> Array:
@@ -193,13 +193,13 @@ def q_values(params: Array, value: Array, dueling: bool) -> Array:
     return np.asarray(value[..., None] + params - params.mean(-1, keepdims=True)) if dueling else params
 
 
-def by_action(slope: Array, action: Array, choices: int, dueling: bool) -> tuple[Array, Array | None]:
+def by_action(grad: Array, action: Array, choices: int, dueling: bool) -> tuple[Array, Array | None]:
     """Derivatives by a network's outputs `([..., A], [...])`, given those by the values of `action`, `[...]`."""
-    out = np.zeros((slope.size, choices), np.float32)
-    out[np.arange(slope.size), action.reshape(-1)] = slope.reshape(-1)
+    out = np.zeros((grad.size, choices), np.float32)
+    out[np.arange(grad.size), action.reshape(-1)] = grad.reshape(-1)
     if dueling:
-        out -= slope.reshape(-1, 1) / choices
-    return out.reshape(*slope.shape, choices), slope if dueling else None
+        out -= grad.reshape(-1, 1) / choices
+    return out.reshape(*grad.shape, choices), grad if dueling else None
 
 
 def mode(head: Head, params: Array, mask: Array | None = None) -> Array:

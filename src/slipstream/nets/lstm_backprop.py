@@ -11,12 +11,10 @@ from typing import Any, NamedTuple, cast
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from slipstream.nets import blas
-
-Array = NDArray[Any]
+from slipstream.rollout import Array
 
 
 class Seen(NamedTuple):
@@ -74,9 +72,9 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
     return outputs, c, seen
 
 
-def slopes(slope: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
+def grads(grad: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
     """The derivative by the gates before they were squashed, `[4 H, T * B]`, given that by the outputs `[T, H, B]`."""
-    T, H, B = slope.shape
+    T, H, B = grad.shape
     i, f, new, out = seen.gates.reshape(T, 4, H, B).swapaxes(0, 1)
     through = out * (1 - seen.squashed**2)  # from an output to its cell
     by_cell = np.stack([new * i * (1 - i), seen.cell * f * (1 - f), i * (1 - new * new)], 1)
@@ -85,7 +83,7 @@ def slopes(slope: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
     begins, back = np.any(starts, 1).tolist(), w_rec.T
     hidden, cell = np.zeros((2, H, B), np.float32)
     for t in range(T - 1, -1, -1):
-        hidden += slope[t]
+        hidden += grad[t]
         cell += hidden * through[t]
         np.multiply(by_cell[t], cell, out=found[t, :3])
         np.multiply(by_output[t], hidden, out=found[t, 3])
@@ -109,10 +107,10 @@ class Recurrence(torch.autograd.Function):
 
     @staticmethod
     @torch.autograd.function.once_differentiable  # type: ignore[untyped-decorator]
-    def backward(ctx: Any, slope: Tensor) -> tuple[Tensor | None, ...]:
-        """See `slopes`."""
+    def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
+        """See `grads`."""
         seen, (w_in, w_rec, *_) = ctx.seen, ctx.weights
-        by_gates = slopes(np.ascontiguousarray(slope.numpy().swapaxes(1, 2)), seen, ctx.starts, w_rec)
+        by_gates = grads(np.ascontiguousarray(grad.numpy().swapaxes(1, 2)), seen, ctx.starts, w_rec)
         T, H, B = seen.hidden.shape
         x = torch.from_numpy((by_gates.T @ w_in).reshape(T, B, -1)) if ctx.needs_input_grad[0] else None
         before = seen.hidden.swapaxes(1, 2).reshape(T * B, H)

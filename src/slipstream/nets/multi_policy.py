@@ -8,15 +8,12 @@ from typing import Any
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, pieces
-from slipstream.rollout import Batch
-
-Array = NDArray[Any]
+from slipstream.rollout import Array, Batch
 
 
 class MultiPolicy(nn.Module):
@@ -46,15 +43,15 @@ class MultiPolicy(nn.Module):
         """What a network sees of rows `[..., features]`."""
         return rows[..., : math.prod(one.shape)].reshape(*rows.shape[:-1], *one.shape)
 
-    def places(self, one: Policy, given: int) -> Array:
-        """Which of a row's parameters the `given` ones of a network are.
+    def places(self, one: Policy, provided: int) -> Array:
+        """Which of a row's parameters the `provided` ones of a network are.
 
         What follows one for each action (log standard deviations, the spread of quantiles) begins a part of its own.
         """
         n, widest = one.head.outputs, self.head.outputs
         if one.head.kind == "squashed":  # whose outputs are means, then these
             n, widest = n // 2, widest // 2
-        return np.concatenate([np.arange(n), widest + np.arange(given - n)])
+        return np.concatenate([np.arange(n), widest + np.arange(provided - n)])
 
     def forward(
         self, obs: Tensor, state: Tensor, starts: Tensor, carry: bool = True, whole: bool = False
@@ -83,11 +80,23 @@ class MultiPolicy(nn.Module):
         made = []
         for g, (one, mine) in enumerate(zip(self.each, self.networks(batch.obs[None]), strict=True)):
             width = one.head.action_shape[0]
-            made.append((mine, Batch(
-                self.seen(one, batch.obs[mine]), batch.action[mine, :width], batch.reward[mine], batch.discount[mine],
-                self.seen(one, batch.following[mine]), batch.mask[mine], batch.weight[mine], batch.error[mine],
-                batch.version, seeds=(*batch.seeds, g),
-            )))  # fmt: skip
+            made.append(
+                (
+                    mine,
+                    Batch(
+                        obs=self.seen(one, batch.obs[mine]),
+                        action=batch.action[mine, :width],
+                        reward=batch.reward[mine],
+                        discount=batch.discount[mine],
+                        following=self.seen(one, batch.next_obs[mine]),
+                        mask=batch.mask[mine],
+                        weight=batch.weight[mine],
+                        error=batch.error[mine],
+                        version=batch.version,
+                        seeds=(*batch.seeds, g),
+                    ),
+                )
+            )
         return made
 
     @property

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from typing import Any
 
 import torch
-from numpy.typing import NDArray
 from torch import Tensor, nn
 
-Array = NDArray[Any]
+from slipstream.rollout import Array
+
 OUTPUTS = 64  # numbers that are to be foretold of an observation
 MEMBERS = 10  # of an ensemble
 

@@ -6,9 +6,10 @@ from typing import cast
 
 import numpy as np
 
-from slipstream.nets.novelty import Array, Novelty
+from slipstream.nets.novelty import Novelty
 from slipstream.nets.numpy_backprop import Torso, linear
 from slipstream.nets.torsos import MLP
+from slipstream.rollout import Array
 
 
 class NoveltyDerivative:

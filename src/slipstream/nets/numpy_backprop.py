@@ -10,14 +10,13 @@ import math
 from typing import Any, NamedTuple, cast
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.nets import blas
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import Policy
 from slipstream.nets.torsos import MLP
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 MOST = 300_000
 """Weights up to which this is faster than autograd."""
 
@@ -36,10 +35,10 @@ class Linear(NamedTuple):
         y += self.b
         return y
 
-    def backward(self, x: Array, slope: Array) -> None:
+    def backward(self, x: Array, grad: Array) -> None:
         """Fill the gradients, given what went in and the derivative by what came out."""
-        np.matmul(slope.T, x, out=self.dw)
-        np.add.reduce(slope, 0, out=self.db)  # half the time of `np.sum`
+        np.matmul(grad.T, x, out=self.dw)
+        np.add.reduce(grad, 0, out=self.db)  # half the time of `np.sum`
 
 
 def linear(layer: Any) -> Linear:
@@ -69,15 +68,15 @@ class Torso:
             self.seen.append(x)
         return x
 
-    def backward(self, slope: Array) -> None:
+    def backward(self, grad: Array) -> None:
         """Fill the gradients, given the derivative by the features of the first rows."""
-        n = len(slope)
+        n = len(grad)
         for i in range(len(self.layers) - 1, -1, -1):
             y = self.seen[i + 1][:n]
-            slope *= y > 0 if self.relu else 1 - y * y
-            self.layers[i].backward(self.seen[i][:n], slope)
+            grad *= y > 0 if self.relu else 1 - y * y
+            self.layers[i].backward(self.seen[i][:n], grad)
             if i:
-                slope = slope @ self.layers[i].w
+                grad = grad @ self.layers[i].w
 
 
 class Derivative:
@@ -118,23 +117,23 @@ class Derivative:
         Both may be of the first rows only. `value` is None where the loss does not depend on it: the gradients of what
         only the value depends on are left as they are.
         """
-        slope = params.reshape(-1, params.shape[-1])
+        grad = params.reshape(-1, params.shape[-1])
         outputs = len(self.pi.b)
         if self.log_std_gradient is not None:
-            np.add.reduce(slope[:, outputs:], 0, out=self.log_std_gradient)
-            slope = slope[:, :outputs]
-        n = len(slope)
-        self.pi.backward(self.torso.seen[-1][:n], slope)
-        slope = slope @ self.pi.w
+            np.add.reduce(grad[:, outputs:], 0, out=self.log_std_gradient)
+            grad = grad[:, :outputs]
+        n = len(grad)
+        self.pi.backward(self.torso.seen[-1][:n], grad)
+        grad = grad @ self.pi.w
         if value is not None:
             column = value.reshape(-1, 1)
             self.v.backward((self.critic or self.torso).seen[-1][:n], column)
             judged = column * self.v.w
             if self.critic is None:
-                slope += judged
+                grad += judged
             else:
                 self.critic.backward(judged)
-        self.torso.backward(slope)
+        self.torso.backward(grad)
 
 
 def derivative_of(policy: Network) -> Derivative | None:

@@ -196,7 +196,7 @@ def make_core(features: int, net: Net) -> LSTM | Attention | None:
 
 
 def make_torso(
-    shape: tuple[int, ...], net: Net, given: Callable[..., Any] | None = None, parts: Parts | None = None
+    shape: tuple[int, ...], net: Net, provided: Callable[..., Any] | None = None, parts: Parts | None = None
 ) -> Any:
     """The torso named by `net.torso`, or what `given(shape)` returns.
 
@@ -208,7 +208,7 @@ def make_torso(
         for picture, seen in zip(joined.pictures, parts.pictures, strict=True):
             _prepare_images(picture, seen, net)
         return joined
-    if given is None:
+    if provided is None:
         name = net.torso if net.torso != "auto" else "nature" if image_like(shape) else "mlp"
         if name == "mlp":
             return MLP(shape, net.hidden, net.activation)
@@ -218,8 +218,8 @@ def make_torso(
             return torso
         path, _, attribute = net.torso.replace(":", ".").rpartition(".")
         try:
-            given = getattr(importlib.import_module(path), attribute)
-            if not callable(given):
+            provided = getattr(importlib.import_module(path), attribute)
+            if not callable(provided):
                 raise ValueError("not callable")
         except (ImportError, ValueError, AttributeError) as e:
             near = nearest(net.torso, NAMES)
@@ -228,7 +228,7 @@ def make_torso(
                 f"net.torso: {net.torso!r} is neither one of {', '.join(NAMES)} nor an importable "
                 f"'package.module.Torso' ({e}).{hint}"
             ) from None
-    torso = given(shape)
+    torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
         raise ConfigError(f"net.torso: {net.torso} must return an nn.Module with an attribute out_features")
     return torso

@@ -10,8 +10,9 @@ from typing import Any
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor
+
+from slipstream.rollout import Array
 
 GAIN = 2.0  # with hindsight most ways are shorter than goals lie apart
 
@@ -27,7 +28,7 @@ class RelativeGoals:
         """Inputs for observations `[N, width]`."""
         return torch.cat(self._columns(x), 1)
 
-    def of_array(self, x: NDArray[Any]) -> NDArray[Any]:
+    def of_array(self, x: Array) -> Array:
         """The same in NumPy."""
         return np.concatenate(self._columns(x), 1)
 

@@ -6,7 +6,8 @@ import numpy as np
 from torch import Tensor
 
 from slipstream.nets import blas
-from slipstream.nets.critics_backprop import Array, Gradients, Layers
+from slipstream.nets.critics_backprop import Gradients, Layers
+from slipstream.rollout import Array
 
 MISSING = ""  # why these layers cannot be used here
 try:
@@ -38,41 +39,41 @@ class SparseLayers(Layers):
         w, b = self.arrays[-1]
         return np.asarray(self.seen[-1] @ w + b)
 
-    def backward(self, slope: Array, first: int, learned: int) -> Array:
+    def backward(self, grad: Array, first: int, learned: int) -> Array:
         """See `Layers.backward`."""
-        seen, ones = [x[first : first + len(slope)] for x in self.seen], np.ones(learned, np.float32)
+        seen, ones = [x[first : first + len(grad)] for x in self.seen], np.ones(learned, np.float32)
         layer = last = len(seen) - 1
         while True:
             dw, db = self.slopes[layer]
             if 0 < layer < last:
-                product(slope[:learned].T, seen[layer][:learned], dw.T)
+                product(grad[:learned].T, seen[layer][:learned], dw.T)
             else:
-                np.matmul(seen[layer][:learned].T, slope[:learned], out=dw)
-            np.matmul(ones, slope[:learned], out=db)
+                np.matmul(seen[layer][:learned].T, grad[:learned], out=dw)
+            np.matmul(ones, grad[:learned], out=db)
             if not layer:
-                return slope
-            if layer == last > 1 and slope.shape[1] == 1:
-                slope, layer = self._from_one_output(slope, seen[-2], seen[-1], ones), layer - 2
+                return grad
+            if layer == last > 1 and grad.shape[1] == 1:
+                grad, layer = self._from_one_output(grad, seen[-2], seen[-1], ones), layer - 2
             else:
                 x = seen[layer]
-                slope, layer = product(slope, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
+                grad, layer = product(grad, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
 
-    def by_inputs(self, slope: Array, learned: int, first: int) -> Array:
+    def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
         """See `Layers.by_inputs`; rows without a slope are zeros, and so cost little."""
-        return np.asarray(self.backward(slope, 0, learned)[learned:] @ self.arrays[0][0][first:].T)
+        return np.asarray(self.backward(grad, 0, learned)[learned:] @ self.arrays[0][0][first:].T)
 
-    def _from_one_output(self, slope: Array, before: Array, units: Array, ones: Array) -> Array:
+    def _from_one_output(self, grad: Array, before: Array, units: Array, ones: Array) -> Array:
         """Fill the last hidden layer's gradients and return the derivative by the sums of the layer before it.
 
         A unit's slope is the output's times the unit's weight, where the unit is on. In a critic most are nearly always
         on or nearly always off, so what is usual is computed once for all rows, and the products are of what differs.
         """
         (w, _), (out, _), (dw, db) = self.arrays[-2], self.arrays[-1], self.slopes[-2]
-        scale, weight, learned = slope[:, 0], out[:, 0], len(ones)
+        scale, weight, learned = grad[:, 0], out[:, 0], len(ones)
         mostly_on = np.rint(MEAN[: len(units)] @ np.sign(units[:SAMPLE]))
         usual = weight * mostly_on
         # minus its weight where a unit that is mostly on is off, its weight where another is on
-        differs = product(slope, (weight - 2 * usual)[None], np.empty_like(units), gate=units, flip=mostly_on)
+        differs = product(grad, (weight - 2 * usual)[None], np.empty_like(units), gate=units, flip=mostly_on)
         product(differs[:learned].T, before[:learned], dw.T, bias=scale[:learned] @ before[:learned], times=usual)
         np.matmul(ones, differs[:learned], out=db)
         db += scale[:learned].sum() * usual

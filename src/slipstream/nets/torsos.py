@@ -17,7 +17,6 @@ from typing import Any, cast
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.nn import functional as F
 
@@ -25,6 +24,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.images import LEAST, MOST_CHANNELS, SMALLEST, Parts, image_like, layout, small_layout
 from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.rollout import Array
 
 
 class MLP(nn.Module):
@@ -52,7 +52,7 @@ class MLP(nn.Module):
         x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
         return x if self.relative is None else self.relative.of_tensor(x)
 
-    def numpy_inputs(self, x: NDArray[Any]) -> NDArray[Any]:
+    def numpy_inputs(self, x: Array) -> Array:
         """The same in NumPy."""
         if x.ndim != 2:
             x = x.reshape(len(x), -1)

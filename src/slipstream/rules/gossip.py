@@ -18,7 +18,7 @@ from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Store
 
 if TYPE_CHECKING:
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
 EVERY = 20  # pushes from one look at the disagreement to the next
 
@@ -28,14 +28,14 @@ class Rule(lock.Rule):
 
     replicated = True
 
-    def __init__(self, store: Store, stepper: Stepper, learning_rate: Callable[[int], float]) -> None:
-        super().__init__(store, stepper, learning_rate)
+    def __init__(self, store: Store, optimizer: SharedOptimizer, learning_rate: Callable[[int], float]) -> None:
+        super().__init__(store, optimizer, learning_rate)
         self.numbers, self.pushes = NamedNumbers(store), 0
 
     def push(self, contribution: Contribution) -> None:
         """Apply a gradient to this worker's own weights, after an average with a neighbour's if that is due."""
         with self.store.update() as slot:
-            self.stepper.apply(slot, [contribution], self.learning_rate)
+            self.optimizer.apply(slot, [contribution], self.learning_rate)
             self.store.note(slot, [contribution])
             self.store.show(contribution.gradient)
             apart = None

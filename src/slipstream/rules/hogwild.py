@@ -18,7 +18,7 @@ from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
 if TYPE_CHECKING:
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
 
 class Rule:
@@ -27,8 +27,8 @@ class Rule:
     in_place = True
     consistent = False
 
-    def __init__(self, store: Store, stepper: Stepper, learning_rate: Callable[[int], float]) -> None:
-        self.store, self.stepper, self.learning_rate = store, stepper, learning_rate
+    def __init__(self, store: Store, optimizer: SharedOptimizer, learning_rate: Callable[[int], float]) -> None:
+        self.store, self.optimizer, self.learning_rate = store, optimizer, learning_rate
         # a worker killed while writing left its own count open
         store.row[Counter.WRITES_DONE] = store.row[Counter.WRITES_BEGUN]
 
@@ -63,9 +63,9 @@ class Rule:
             begun, staleness = perf_counter(), version - contribution.version
             row[Counter.WRITES_BEGUN] += 1
             if contribution.rows:
-                gradient = self.stepper.compensated(slot, contribution) if staleness else contribution.gradient
-                self.stepper.step(slot, gradient, self.stepper.slower(self.learning_rate(steps), staleness))
-                self.stepper.target(slot, version + 1)
+                gradient = self.optimizer.compensated(slot, contribution) if staleness else contribution.gradient
+                self.optimizer.step(slot, gradient, self.optimizer.slower(self.learning_rate(steps), staleness))
+                self.optimizer.target(slot, version + 1)
             row[Counter.WRITES_DONE] += 1
             store.spans.add(Counter.T_APPLY, begun, version + 1, staleness)
             row[Counter.BYTES] += 2 * slot.bytes.nbytes
@@ -78,7 +78,7 @@ class Rule:
             return
         self.store.lock.acquire()
         try:
-            merge_each(self.store.slots[0].moments, contribution.moments, self.stepper.moment_sizes)
+            merge_each(self.store.slots[0].moments, contribution.moments, self.optimizer.moment_sizes)
         finally:
             self.store.lock.release()
 

@@ -11,7 +11,7 @@ from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
 
 if TYPE_CHECKING:
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
 
 class Rule:
@@ -19,8 +19,8 @@ class Rule:
 
     consistent = True
 
-    def __init__(self, store: Store, stepper: Stepper, learning_rate: Callable[[int], float]) -> None:
-        self.store, self.stepper, self.learning_rate = store, stepper, learning_rate
+    def __init__(self, store: Store, optimizer: SharedOptimizer, learning_rate: Callable[[int], float]) -> None:
+        self.store, self.optimizer, self.learning_rate = store, optimizer, learning_rate
 
     def pull(self, into: Snapshot) -> int:
         """Copy the newest version into `into`; returns its number."""
@@ -32,7 +32,7 @@ class Rule:
         """Apply a gradient to the newest version, which may be later than the one it came from."""
         with self.store.update() as slot:
             staleness = slot.version - contribution.version
-            self.stepper.apply(slot, [contribution], self.learning_rate)
+            self.optimizer.apply(slot, [contribution], self.learning_rate)
             self.store.note(slot, [contribution])
             self.store.show(contribution.gradient)
         count(self.store.row, contribution, staleness)

@@ -21,7 +21,7 @@ from slipstream.store.messages import Ring, attach
 from slipstream.store.parameters import Store
 
 if TYPE_CHECKING:
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
 
 class Rule:
@@ -30,8 +30,8 @@ class Rule:
     served = True
     consistent = True
 
-    def __init__(self, store: Store, stepper: Stepper, learning_rate: Callable[[int], float]) -> None:
-        self.store, self.options, self.uplink = store, stepper.options, Ring(store, store.worker or 0)
+    def __init__(self, store: Store, optimizer: SharedOptimizer, learning_rate: Callable[[int], float]) -> None:
+        self.store, self.options, self.uplink = store, optimizer.options, Ring(store, store.worker or 0)
         self.under_way = self.options.under_way(store.layout.actors)
         row = store.row
         clocks = [r[Counter.CLOCK] for r in store.rows[: store.layout.actors] if r[Counter.ACTIVE]]

@@ -17,7 +17,7 @@ from slipstream.store.parameters import Store
 from slipstream.store.wakeup import Spinner
 
 if TYPE_CHECKING:
-    from slipstream.store.optimizer import Stepper
+    from slipstream.store.optimizer import SharedOptimizer
 
 
 class Rule:
@@ -26,8 +26,8 @@ class Rule:
     meets = True
     consistent = True
 
-    def __init__(self, store: Store, stepper: Stepper, learning_rate: Callable[[int], float]) -> None:
-        self.store, self.stepper, self.learning_rate, self.bell = store, stepper, learning_rate, store.bell
+    def __init__(self, store: Store, optimizer: SharedOptimizer, learning_rate: Callable[[int], float]) -> None:
+        self.store, self.optimizer, self.learning_rate, self.bell = store, optimizer, learning_rate, store.bell
         self.places = [store.offer(worker) for worker in range(store.layout.workers)]
         self.active, self.offered = (as_memoryview(store.rows[:, c]) for c in (Counter.ACTIVE, Counter.OFFERED))
         self.spinner = Spinner()
@@ -87,7 +87,7 @@ class Rule:
                 if self.active[w]
             ]
             with store.transaction() as slot:
-                self.stepper.apply(slot, offered, self.learning_rate)
+                self.optimizer.apply(slot, offered, self.learning_rate)
                 store.note(slot, offered)
                 store.show(offered[0].gradient)
             done = store.spans.add(Counter.T_APPLY, begun, slot.version)

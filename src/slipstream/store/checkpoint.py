@@ -16,17 +16,17 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 from safetensors import SafetensorError
 from safetensors.numpy import load, save
 
 from slipstream.config.files import FORMAT, check_format, run_from_dict
 from slipstream.config.files import write_file as write_file
 from slipstream.errors import ConfigError, shell_word
+from slipstream.rollout import Array
 from slipstream.store.layout import Header, Slot, Word, checksum
 from slipstream.store.parameters import Store
 
-Arrays = dict[str, NDArray[Any]]
+Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
 WISH = ".save"  # a file whose being there asks for a checkpoint
@@ -244,7 +244,7 @@ class Loaded:
                 slot.header[h] = self.state.get(h.name.lower(), 0)
 
 
-def each_its_own(source: NDArray[Any], target: NDArray[Any], size: int) -> NDArray[Any]:
+def each_its_own(source: Array, target: Array, size: int) -> Array:
     """State of workers that each had their own, for another number of them, or for one: the mean of all."""
     if source.shape == target.shape or len(source) % size or len(target) % size:
         return source
@@ -258,7 +258,7 @@ def is_policy(path: Path) -> bool:
 
 
 @dataclass
-class KeptPolicy:
+class SavedPolicy:
     """What a file with a policy alone holds: to act with, not to train on from."""
 
     path: Path
@@ -270,7 +270,7 @@ class KeptPolicy:
         write_part(path, self.state, self.arrays)
 
 
-def read_policy(path: Path) -> KeptPolicy:
+def read_policy(path: Path) -> SavedPolicy:
     """A policy that is kept alone; a version in a pool has its run's configuration.
 
     Raises:
@@ -278,12 +278,12 @@ def read_policy(path: Path) -> KeptPolicy:
     """
     state, arrays = read_part(path)
     if "config" not in state:
-        return KeptPolicy(path, newest(home(path)).state | state, arrays)
+        return SavedPolicy(path, newest(home(path)).state | state, arrays)
     check_format(state["format"], path)
-    return KeptPolicy(path, state, arrays)
+    return SavedPolicy(path, state, arrays)
 
 
-def policy_of(path: Path) -> Loaded | KeptPolicy:
+def policy_of(path: Path) -> Loaded | SavedPolicy:
     """What a run, a checkpoint of it, or a file with a policy alone has to act with.
 
     Raises:

@@ -75,9 +75,21 @@ class Contribution:
             cls.HEAD.unpack_from(memory, at)
         )
         return cls(
-            gradient, bool(finite & 1), samples, tick, version, worker, incarnation, rollout,
-            moments if finite & 2 else moments[:0], loss, norm, rows, read, fingerprint=fingerprint,
-        )  # fmt: skip
+            gradient=gradient,
+            finite=bool(finite & 1),
+            samples=samples,
+            tick=tick,
+            version=version,
+            worker=worker,
+            incarnation=incarnation,
+            rollout=rollout,
+            moments=moments if finite & 2 else moments[:0],
+            loss=loss,
+            norm=norm,
+            weight=rows,
+            read=read,
+            fingerprint=fingerprint,
+        )
 
     @property
     def rows(self) -> int:

@@ -46,7 +46,7 @@ def state_layout(
     return (*((name, size) for name in names), ("step", 1))
 
 
-class Stepper:
+class SharedOptimizer:
     """Applies gradients to slots, in place. One a handle.
 
     All state is in the slot, the step count of Adam included, so which worker makes a step does not
@@ -64,7 +64,11 @@ class Stepper:
         """
         self.target_update = target_update
         self.scratch = np.empty(BLOCK, np.float32)
-        self.given: tuple[Any, Any, list[Tensor]] = None, None, []  # the last gradient, its parts, and these as tensors
+        self.objects: tuple[Any, Any, list[Tensor]] = (
+            None,
+            None,
+            [],
+        )  # the last gradient, its parts, and these as tensors
         self.kind, self.epsilon, self.decay, self.moment_sizes = kind, epsilon, decay, moment_sizes
         self.options = options or Rule()
         self.resting, self.decaying, self.weight_decay = store.layout.resting, store.layout.decaying, weight_decay
@@ -107,9 +111,9 @@ class Stepper:
         if self.weight_decay:
             self._shrink(slot.replica(replica) if self.replicas else slot.weights, parts, learning_rate)
         weights, *state, count = views
-        if gradient is not self.given[0] or parts is not self.given[1]:  # a worker's is always the same array
-            self.given = gradient, parts, [torch.from_numpy(gradient[part]) for part in parts]
-        g = self.given[2]
+        if gradient is not self.objects[0] or parts is not self.objects[1]:  # a worker's is always the same array
+            self.objects = gradient, parts, [torch.from_numpy(gradient[part]) for part in parts]
+        g = self.objects[2]
         if self.kind == "rmsprop":
             rmsprop(
                 weights, g, state[0], [], [], [*count[:1], *map(torch.clone, count[1:])], foreach=False,
@@ -127,8 +131,8 @@ class Stepper:
             if self.resting:
                 torch.set_flush_denormal(False)
         else:
-            for own, slope in zip(weights, g, strict=True):
-                own.sub_(slope, alpha=learning_rate)
+            for own, grad in zip(weights, g, strict=True):
+                own.sub_(grad, alpha=learning_rate)
 
     def _shrink(self, weights: NDArray[np.float32], awake: list[slice], learning_rate: float) -> None:
         """Weight decay apart from the gradient, as AdamW's (Loshchilov & Hutter 2019, arXiv 1711.05101)."""

@@ -91,9 +91,11 @@ class Progress:
         """A copy of the current policy. Its first use in a process imports torch."""
         from slipstream.training.trained.policy import Policy
 
-        run, given = self.context.run, self.context.given
-        given = replace(given, first_index=given.first_index + indices(run)["end"])  # the run's environments are open
-        return Policy(run, given, self.context.current_policy())
+        run, objects = self.context.run, self.context.objects
+        objects = replace(
+            objects, first_index=objects.first_index + indices(run)["end"]
+        )  # the run's environments are open
+        return Policy(run, objects, self.context.current_policy())
 
     def stop(self, why: str = "a callback asked for it") -> None:
         """End the run normally, with a checkpoint and a result."""

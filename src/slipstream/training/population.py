@@ -26,14 +26,14 @@ import numpy as np
 
 from slipstream.config.files import run_from_dict, run_to_dict, save_config
 from slipstream.config.machine import usable_cores
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.search_ranges import changeable
 from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import claim, note_sigterm_handler
 from slipstream.training.assembly.environment import indices
-from slipstream.training.assembly.user_objects import write_given
+from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.callbacks import Callbacks, Progress
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result, from_summary
@@ -59,9 +59,9 @@ class Population:
     """Its members by turns, as many at a time as there are cores for."""
 
     def __init__(
-        self, run: Run, given: Given, directory: Path, show: str, callbacks: Callbacks, resumed: bool = False
+        self, run: Run, objects: UserObjects, directory: Path, show: str, callbacks: Callbacks, resumed: bool = False
     ) -> None:
-        self.base, self.given, self.directory, self.callbacks = run, given, directory, callbacks
+        self.base, self.objects, self.directory, self.callbacks = run, objects, directory, callbacks
         title = f"{run.env}  a population of {run.population}"
         place = terminal.notebook() if show == "auto" else None
         self.view = terminal.view("plain" if show == "auto" else show, title, run.total_steps, place)
@@ -166,12 +166,12 @@ class Population:
         for event, functions in self.callbacks.of.items():
             callbacks.of[event] += functions
         first = life["member"] * indices(self.options(life))["end"]  # members train at the same time
-        given = dataclasses.replace(self.given, first_index=first)
+        objects = dataclasses.replace(self.objects, first_index=first)
         if checkpoint.found(place):
             if checkpoint.newest(place).state["steps"] >= bound:  # done before the population was interrupted
-                self.results[life["member"]], life["new"] = _left(place, self.given)
+                self.results[life["member"]], life["new"] = _left(place, self.objects)
                 return
-            segments = Segments("none", None, callbacks).resume(place, given, {"total_steps": self.base.total_steps})
+            segments = Segments("none", None, callbacks).resume(place, objects, {"total_steps": self.base.total_steps})
             context = segments.session.context
             new = not (place / "metrics.jsonl").exists()
             if new and context.loaded is not None:  # with its parent's episodes and generators it would act alike
@@ -181,8 +181,8 @@ class Population:
             shutil.rmtree(place, ignore_errors=True)  # cut off before its first checkpoint
             place.mkdir(parents=True)
             save_config(self.options(life), place / "config.yaml")
-            write_given(place, self.given, self.base)
-            segments = Segments("none", None, callbacks).start(self.options(life), given, place)
+            write_user_objects(place, self.objects, self.base)
+            segments = Segments("none", None, callbacks).start(self.options(life), objects, place)
         warnings = Warnings(place / "log.jsonl", self.warned)
         try:
             result = segments.run()
@@ -231,7 +231,7 @@ class Population:
             for name in ("summary.json", SLICE):  # all there is of it, should it have gone beyond the next comparison
                 shutil.copy(self.place(strong) / name, place / name)
             save_config(self.options(life), place / "config.yaml")
-            write_given(place, self.given, self.base)
+            write_user_objects(place, self.objects, self.base)
             self.lives.append(life)
             changed = ", ".join(
                 f"{n.rpartition('.')[2]} {v:.3g}" if isinstance(v, float) else f"{n.rpartition('.')[2]} {v}"
@@ -277,10 +277,10 @@ class Population:
         )
 
 
-def _left(place: Path, given: Given) -> tuple[Result, list[Any]]:
+def _left(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
     """What came of a slice that is over: its result, its steps and score."""
     s = json.loads((place / "summary.json").read_text(encoding="utf-8"))
-    result = from_summary(s | {"run": str(place)}, given)
+    result = from_summary(s | {"run": str(place)}, objects)
     file = place / SLICE
     found = json.loads(file.read_text(encoding="utf-8")) if file.exists() else [0, None]
     return result, found if found[0] == s["steps"] else [s["steps"], s["mean_return"]]  # if killed before that

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import differences, load_config, run_from_dict
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json, nested
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
@@ -35,26 +35,30 @@ class Segments:
         """The run directory."""
         return self.session.context.directory
 
-    def start(self, run: Run, given: Given, directory: Path, configuration: Configuration | None = None) -> Segments:
+    def start(
+        self, run: Run, objects: UserObjects, directory: Path, configuration: Configuration | None = None
+    ) -> Segments:
         """Open a new run."""
-        context = Context(run, given, directory, random_returns=configuration.random_returns if configuration else ())
+        context = Context(run, objects, directory, random_returns=configuration.random_returns if configuration else ())
         self.session = Session(context, self.show, self.launcher, [self.callbacks], configuration=configuration)
         self.callbacks.bind(context)
         return self
 
-    def resume(self, directory: Path, given: Given, settings: Json, previous: Context | None = None) -> Segments:
+    def resume(
+        self, directory: Path, objects: UserObjects, settings: Json, previous: Context | None = None
+    ) -> Segments:
         """Open a run at its newest checkpoint, with `settings` over its options."""
         loaded, old = checkpoint.newest(directory), load_config(directory / "config.yaml")
-        new = changed(old, settings, given, directory)
+        new = changed(old, settings, objects, directory)
         if new.workers == "auto":
-            new = with_best_workers(new, given)
+            new = with_best_workers(new, objects)
         check_resumed(old, new)
         if loaded.state["steps"] >= new.total_steps:
             raise ConfigError(
                 f"total_steps: the run has {loaded.state['steps']:,} of its {new.total_steps:,} steps; "
                 "give a larger --total-steps to continue"
             )
-        context = Context(new, given, directory, loaded, previous, first_step=loaded.state["steps"])
+        context = Context(new, objects, directory, loaded, previous, first_step=loaded.state["steps"])
         if previous is not None:
             context.seconds_before, context.first_step, previous.previous = previous.seconds, previous.first_step, None
         self.session = Session(context, self.show, self.launcher, [self.callbacks], changes=differences(old, new))
@@ -68,17 +72,17 @@ class Segments:
             result, context = session.run(), session.context
             if context.next_options is None or self.callbacks.progress.ending:
                 return result
-            self.resume(context.directory, context.given, context.next_options, context)
+            self.resume(context.directory, context.objects, context.next_options, context)
             self.session.notebook = session.notebook
 
 
-def changed(old: Run, settings: Json, given: Given, directory: Path) -> Run:
+def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:
     """A run's options with `settings` over them, checked."""
-    new = with_arguments(separated(run_from_dict(nested(settings), old), given), given, directory)
-    if isinstance(given.env, instances.Instance) and differences(
+    new = with_arguments(separated(run_from_dict(nested(settings), old), objects), objects, directory)
+    if isinstance(objects.env, instances.Instance) and differences(
         old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
     ):
-        given.env(**new.env_kwargs)
+        objects.env(**new.env_kwargs)
     return check_run(on_cluster(new))
 
 
@@ -91,7 +95,7 @@ def on_cluster(run: Run) -> Run:
     return run if run.workers else dataclasses.replace(run, workers=cores)
 
 
-def with_best_workers(run: Run, given: Given) -> Run:
+def with_best_workers(run: Run, objects: UserObjects) -> Run:
     """The run with as many workers as are fastest here; each count is tried for a moment."""
 
     def measure(workers: int, seconds: float) -> float:
@@ -101,6 +105,6 @@ def with_best_workers(run: Run, given: Given) -> Run:
                 limits=dataclasses.replace(run.limits, max_seconds=seconds),
                 watch=dataclasses.replace(run.watch, tensorboard=False, wandb="", mlflow=""),
             )  # fmt: skip
-            return Session(Context(trial, given, Path(place)), "none", None).run().steps_per_second
+            return Session(Context(trial, objects, Path(place)), "none", None).run().steps_per_second
 
     return dataclasses.replace(run, workers=best_workers(measure))

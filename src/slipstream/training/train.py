@@ -15,7 +15,7 @@ from slipstream.config.values import KWARGS
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import given_again, write_given
+from slipstream.training.assembly.user_objects import stored_user_objects, write_user_objects
 from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
@@ -123,18 +123,18 @@ def begin(
     preset: bool = True,
 ) -> Pending:
     """The session of a new run, as `train` is asked for it; nothing is trained yet."""
-    name, given = request_of(env, torso, settings, options)
-    made = configure(name, given, settings, preset=preset, base=options, launcher=launcher)
+    name, objects = request_of(env, torso, settings, options)
+    made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
     ready = check_run(on_cluster(made.run))
     if ready.workers == "auto":
-        ready = with_best_workers(ready, given)
+        ready = with_best_workers(ready, objects)
     new = not (run and Path(run).exists())
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
-    write_given(directory, given, ready)
+    write_user_objects(directory, objects, ready)
     if ready.population > 1:
-        return Pending(Population(ready, given, directory, show, callbacks))
-    return Pending(Segments(show, reclaim(launcher), callbacks).start(ready, given, directory, made), new)
+        return Pending(Population(ready, objects, directory, show, callbacks))
+    return Pending(Segments(show, reclaim(launcher), callbacks).start(ready, objects, directory, made), new)
 
 
 def resume(
@@ -172,8 +172,8 @@ def resume(
     if (settings.get("workers", 1), settings.get("copies", 1)) != (1, 1) and old.exclusive:
         settings.setdefault("exclusive", False)
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
-    given = given_again(run, env, torso, once)
-    if isinstance(given.env, instances.Instance) and given.env.borrowed:
+    objects = stored_user_objects(run, env, torso, once)
+    if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         settings |= {"workers": 1, "copies": 1, "backend": "thread", "exclusive": True}
     for name in KWARGS:  # arguments that the run could not store are given again, beside the others
         lacking = {k for k, v in getattr(old, name).items() if isinstance(v, External) and not v.stored}
@@ -182,11 +182,11 @@ def resume(
     if algorithm := chosen(settings):
         settings["algorithm"] = algorithm
     if old.population > 1:
-        new = changed(old, settings, given, directory)
+        new = changed(old, settings, objects, directory)
         check_resumed(old, new)
         if new.population != old.population:
             raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
         save_config(new, directory / "config.yaml")
-        write_given(directory, given, new)
-        return finish(Pending(Population(new, given, directory, show, called, resumed=True)), notify)
-    return finish(Pending(Segments(show, launcher, called).resume(directory, given, settings)), notify)
+        write_user_objects(directory, objects, new)
+        return finish(Pending(Population(new, objects, directory, show, called, resumed=True)), notify)
+    return finish(Pending(Segments(show, launcher, called).resume(directory, objects, settings)), notify)

@@ -210,7 +210,7 @@ class Health:
         self.looked = -math.inf  # when
         self.unwell: dict[str, float] = {}  # alarms that are on, and when they last had reason
 
-    def look(self, line: Line) -> list[tuple[str, str]]:
+    def poll(self, line: Line) -> list[tuple[str, str]]:
         """Take a line of metrics; returns (name, sentence) of the alarms that it sets off."""
         if self.seen % self.every == 0:
             self.past.append(line)

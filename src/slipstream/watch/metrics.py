@@ -69,7 +69,7 @@ class Episodes:
     told: bool = False  # whether somebody wants to hear of each episode
     ended: list[tuple[Any, ...]] = field(default_factory=list)  # then: return, length, steps, worker, success
 
-    def look(self, store: Store, target: float | None) -> None:
+    def poll(self, store: Store, target: float | None) -> None:
         """Take over what has ended since the last look; note where the target was first reached."""
         if self.heads is None:
             self.heads = np.zeros(store.layout.workers, np.int64)
@@ -137,7 +137,7 @@ class Meter:
         self.started = self.last = time.perf_counter()
         self.version, self.steps = store.progress()
 
-    def look(self) -> dict[str, Any]:
+    def poll(self) -> dict[str, Any]:
         """Metrics of the time since the last look."""
         store, now = self.store, time.perf_counter()
         rows, before, seconds = store.rows.copy(), self.rows, max(1e-9, now - self.last)

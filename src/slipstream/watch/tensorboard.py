@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.rollout import Array
 from slipstream.watch.append import Appender
 
 TAGS = {
@@ -128,7 +129,7 @@ class Events:
         )
         self._add(self.Event(wall_time=time.time(), step=step, summary=summary))
 
-    def histogram(self, tag: str, step: int, values: NDArray[Any]) -> None:
+    def histogram(self, tag: str, step: int, values: Array) -> None:
         """A histogram of the finite values; how many were not is a scalar of its own."""
         flat = np.asarray(values, np.float64).ravel()
         good = flat[np.isfinite(flat)]

@@ -159,7 +159,7 @@ class Sender:
         self.lines: IO[bytes] = (directory / "metrics.jsonl").open("rb")
         self.waiting: list[dict[str, Any]] = []
 
-    def look(self, outcome: Outcome | None = None) -> None:
+    def poll(self, outcome: Outcome | None = None) -> None:
         """Send what is new, and the `outcome` at the end. A tracker that fails is tried again; the log says so once."""
         self._read()
         if time.monotonic() < self.next and outcome is None:
@@ -202,9 +202,9 @@ def main(name: str, directory: str) -> None:
     telemetry.opt_out()
     sender = Sender(name, Path(directory))
     while not select.select([sys.stdin], [], [], 1.0)[0]:
-        sender.look()
+        sender.poll()
     signal.alarm(ORPHAN)
-    sender.look(cast(Outcome, sys.stdin.read() or "stopped"))
+    sender.poll(cast(Outcome, sys.stdin.read() or "stopped"))
 
 
 if __name__ == "__main__":

@@ -70,7 +70,7 @@ class Usage:
         self.peak = max(self.peak, now)
         return now or None
 
-    def look(self, pids: Pids) -> dict[str, Any]:
+    def poll(self, pids: Pids) -> dict[str, Any]:
         """Metrics: memory at the last look at it; the rest since the last call, and so missing at the first."""
         out: dict[str, Any] = {"memory_mib": sum(self.groups.values()) if self.groups else float("nan")}
         out |= {f"memory_{name}_mib": mib for name, mib in self.groups.items()}
@@ -91,7 +91,7 @@ class Usage:
             for seat in self.hubs.keys() & of_seats.keys():
                 name = f"{self.hubs[seat]}_cores"  # of all learners together
                 out[name] = out.get(name, 0.0) + of_seats[seat]
-        return out | self.gpus.look()
+        return out | self.gpus.poll()
 
 
 def _spent(pid: int) -> tuple[float, int, int]:
@@ -119,7 +119,7 @@ class Gpus:
             pynvml.nvmlInit()
             self.handles = [pynvml.nvmlDeviceGetHandleByIndex(i) for i in range(pynvml.nvmlDeviceGetCount())]
 
-    def look(self) -> dict[str, float]:
+    def poll(self) -> dict[str, float]:
         """Share of the time that the busiest GPU was at work, and memory used on all, also by others."""
         out: dict[str, float] = {}
         if self.handles:

@@ -64,10 +64,10 @@ def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
     x = np.zeros(points.shape[:-1])
     for _ in range(200):
         expected = 1 / (1 + np.exp(x[..., None, :] - x[..., :, None]))
-        slope = (points - games * expected).sum(-1)
+        grad = (points - games * expected).sum(-1)
         weight = games * expected * (1 - expected)
         curvature = weight.sum(-1)[..., None] * np.eye(count) - weight
-        step = np.linalg.solve(curvature + 1, slope[..., None])[..., 0]  # + 1: keeps the sum of all where it is
+        step = np.linalg.solve(curvature + 1, grad[..., None])[..., 0]  # + 1: keeps the sum of all where it is
         largest = np.abs(step).max(-1, keepdims=True)
         x += step / np.maximum(1, largest)  # far from the best a whole step could overshoot
         if largest.max() < 1e-10:
@@ -76,7 +76,7 @@ def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
     return np.asarray(SCALE * (x - base[..., None]))
 
 
-def _table(pairs: NDArray[Any]) -> tuple[Array, Array]:
+def _table(pairs: Array) -> tuple[Array, Array]:
     """Points and games `[..., P, P]` of pairs `[..., P, P, 5]` for j > i."""
     upper = np.triu(np.ones(pairs.shape[-3:-1]), 1)
     made, played = pairs @ POINTS * upper, 2 * pairs.sum(-1) * upper

@@ -53,7 +53,7 @@ def against(run: str | Policy, seat: str, hints: bool, read: TextIO, write: Text
     game, rng = rows.load(env), np.random.default_rng()
     opponent = trained(policy, game, run if isinstance(run, str) else str(policy.checkpoint))
     number = int(rng.integers(2)) if seat == "random" else int(seat)
-    return play(game, opponent, number, rng, read, write, hints)
+    return play(game, opponent, number, rng=rng, read=read, write=write, hints=hints)
 
 
 def play(

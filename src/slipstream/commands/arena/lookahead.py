@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.board_games.game_tree import ends_pay
 from slipstream.envs.board_games.positions import Game, Position
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 BATCH = 4096  # ends of lines that are looked at together
 SOONER = 1e-3  # of a result, lost with each move until it: wins are taken soon, losses put off
 SURE, LEAST = 0.9, 0.99  # shares of the most that can be won: thoughts beyond SURE stay below LEAST, which is certain

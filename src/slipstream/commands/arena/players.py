@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.commands.arena.lookahead import ahead
 from slipstream.envs.board_games import rows as boards
@@ -18,11 +17,11 @@ from slipstream.envs.board_games.positions import Game, Position
 from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, program
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
+from slipstream.rollout import Array
 from slipstream.store.checkpoint import is_policy
 from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy, load
 
-Array = NDArray[Any]
 Seed = int | np.random.SeedSequence
 FARTHEST = 9  # moves that may be looked ahead; all of tic-tac-toe
 

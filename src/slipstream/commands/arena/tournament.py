@@ -156,7 +156,17 @@ def arena(
     nash, unknown = _nash(game, players)
     trained = {i: (p.policy.checkpoint.name, p.policy.steps) for i, p in enumerate(players) if p.policy is not None}
     shown = [p.name for p in players]
-    return Arena(game.name, games, seed, shown, trained, matches, rate(pairs, anchor), nash, unknown)
+    return Arena(
+        env=game.name,
+        games=games,
+        seed=seed,
+        players=shown,
+        trained=trained,
+        matches=matches,
+        ratings=rate(pairs, anchor),
+        nash=nash,
+        unknown=unknown,
+    )
 
 
 def _env(known: Sequence[str | Policy], env: str | None) -> str:

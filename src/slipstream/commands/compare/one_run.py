@@ -45,7 +45,7 @@ class Tree:
         self.gpu: list[float] = []
         self.next_gpu = time.monotonic() if shutil.which(GPU_QUERY[0]) else float("inf")
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Take a sample."""
         pids = []
         with suppress(psutil.Error):
@@ -103,7 +103,7 @@ def _watch(process: subprocess.Popen[bytes]) -> tuple[Any, Tree]:
             process.returncode = os.waitstatus_to_exitcode(status)
             return used, tree
         if time.monotonic() >= due:
-            tree.look()
+            tree.poll()
             due = time.monotonic() + SAMPLE_EVERY
         time.sleep(0.02)
 

@@ -18,7 +18,7 @@ from slipstream.version import __version__
 
 if TYPE_CHECKING:
     from slipstream.commands.export.standalone import Standalone
-    from slipstream.config.run import Given
+    from slipstream.config.run import UserObjects
     from slipstream.training.trained.policy import Policy
 
 KINDS = ("onnx", "torchscript", "torch.export", "numpy")
@@ -99,17 +99,17 @@ def export(
         file.parent.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
-    return _proved(run, format, policy, policy.given, file, tolerance)
+    return _proved(run, format, policy, policy.objects, file, tolerance)
 
 
 @one_thread()
-def _proved(run: Any, format: str, policy: Policy, given: Given, file: Path, tolerance: float) -> Export:
+def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: Path, tolerance: float) -> Export:
     """Write the file under another name, compare what it does, and only then give it its own."""
     from slipstream.commands.export import formats, verify
     from slipstream.commands.export.standalone import Standalone
 
     kind, temporary = formats.FORMATS[format], file.with_name(f".{os.getpid()}.{file.name}")
-    seen = verify.experience(policy, given, OBSERVATIONS)
+    seen = verify.experience(policy, objects, OBSERVATIONS)
     standalone = Standalone(policy, seen.mask is not None)
     try:
         formats.write(kind, format, standalone, temporary, describe(policy, standalone))
@@ -126,10 +126,20 @@ def _proved(run: Any, format: str, policy: Policy, given: Given, file: Path, tol
     finally:
         temporary.unlink(missing_ok=True)
     return Export(
-        str(file), format, str(Path(run)), policy.checkpoint.name, policy.steps, [asdict(i) for i in standalone.inputs],
-        standalone.outputs, seen.starts.size, int(seen.starts.sum()), found[worst], found, tolerance,
-        file.stat().st_size,
-    )  # fmt: skip
+        file=str(file),
+        format=format,
+        run=str(Path(run)),
+        checkpoint=policy.checkpoint.name,
+        steps=policy.steps,
+        inputs=[asdict(i) for i in standalone.inputs],
+        outputs=standalone.outputs,
+        observations=seen.starts.size,
+        episodes=int(seen.starts.sum()),
+        difference=found[worst],
+        differences=found,
+        tolerance=tolerance,
+        bytes=file.stat().st_size,
+    )
 
 
 def describe(policy: Policy, standalone: Standalone) -> dict[str, Any]:

@@ -15,7 +15,6 @@ from typing import Any, cast
 import numpy as np
 import torch
 from gymnasium import spaces
-from numpy.typing import NDArray
 from torch import Tensor, nn
 from torch.torch_version import TorchVersion
 
@@ -27,8 +26,8 @@ from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.torsos import MLP
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 Arrays = Sequence[Array]
 EXPORTER = "2.9"  # the first torch whose ONNX exporter is by default the one based on torch.export
 
@@ -94,8 +93,8 @@ def _example(standalone: Standalone) -> tuple[Tensor, ...]:
 
 def _program(standalone: Standalone) -> Any:
     """The policy as a graph, for any number of rows."""
-    given, rows = _example(standalone), torch.export.Dim("batch")
-    return torch.export.export(standalone, given, dynamic_shapes={"arrays": tuple({0: rows} for _ in given)})
+    provided, rows = _example(standalone), torch.export.Dim("batch")
+    return torch.export.export(standalone, provided, dynamic_shapes={"arrays": tuple({0: rows} for _ in provided)})
 
 
 @contextmanager

@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 import torch
 from gymnasium import spaces
-from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from slipstream.envs.core.spaces import Affine, Observations, bounded, decoded, is_image, is_picture, leaves, width
@@ -19,10 +18,9 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
+from slipstream.rollout import Array
 from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy
-
-Array = NDArray[Any]
 
 
 @dataclass(frozen=True)
@@ -152,16 +150,16 @@ class Standalone(nn.Module):
         inputs = list(arrays)
         for i in (i for i, shifted in enumerate(self.shifted) if shifted):
             inputs[i] = ((inputs[i].double() - getattr(self, f"offset_{i}")) * getattr(self, f"factor_{i}")).float()
-        given = iter(inputs)
+        provided = iter(inputs)
         if isinstance(self.space, spaces.Box):
-            obs = next(given).reshape(-1, *self.shape)
+            obs = next(provided).reshape(-1, *self.shape)
         else:
-            obs = encode(self.space, given, self.encoder.parts is not None)
+            obs = encode(self.space, provided, self.encoder.parts is not None)
         if self.normalized:
             obs = ((obs - self.mean) * self.scale).clamp(-CLIP, CLIP)
-        mask = next(given) if self.masks else None
-        state = next(given) if self.memory else torch.zeros(1, 0)
-        starts = next(given) if self.memory else torch.zeros(1, dtype=torch.bool)
+        mask = next(provided) if self.masks else None
+        state = next(provided) if self.memory else torch.zeros(1, 0)
+        starts = next(provided) if self.memory else torch.zeros(1, dtype=torch.bool)
         (params, value), state = self.network(obs.unsqueeze(0), state, starts.unsqueeze(0))
         params, value = params[0], value[0]
         if self.by_value:

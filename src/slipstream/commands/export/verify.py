@@ -9,18 +9,17 @@ from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.commands.export.standalone import Standalone, affines, apart
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import decoded, nested
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
+from slipstream.rollout import Array
 from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy, opened
 
-Array = NDArray[Any]
 COPIES = 4
 LONGEST = 60  # steps after which an episode is cut, so that there are resets wherever episodes are long
 
@@ -34,9 +33,9 @@ class Experience:
     starts: Array  # [T, B]
 
 
-def experience(policy: Policy, given: Given, steps: int) -> Experience:
+def experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
     """`steps` observations or a few more, met by sampled actions, with resets in between."""
-    rows = opened(policy, policy.run, given, COPIES)
+    rows = opened(policy, policy.run, objects, COPIES)
     seen, masks, starts = [], [], []
     copies = rows.copies
     begins, length = np.ones(copies, bool), np.arange(copies) * (LONGEST // copies)

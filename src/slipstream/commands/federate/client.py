@@ -19,23 +19,23 @@ from slipstream.commands.federate.flower import (
     RecordDict,
 )
 from slipstream.commands.federate.settings import read, yaml_value
-from slipstream.config.run import Given, Run
-from slipstream.training.assembly.user_objects import Maker, given_now
+from slipstream.config.run import Run, UserObjects
+from slipstream.training.assembly.user_objects import EnvFactory, user_objects_of
 
 OPTIMIZER = "slipstream-optimizer"  # what a device keeps of its last round, in its own state
 
 
-def client_app(env: Maker | None = None, *, mods: list[Any] | None = None) -> ClientApp:
+def client_app(env: EnvFactory | None = None, *, mods: list[Any] | None = None) -> ClientApp:
     """The app of a device.
 
     Args:
         env: makes the device's own environment, in place of the one that the server names.
         mods: what Flower does to messages on their way, such as `flwr.clientapp.mod.LocalDpMod`.
     """
-    return app_of(given_now(env, None), mods)
+    return app_of(user_objects_of(env, None), mods)
 
 
-def app_of(own: Given, mods: list[Any] | None = None) -> ClientApp:
+def app_of(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
     """The same with all that a run may be given in Python."""
     made = ClientApp(mods=mods)
 

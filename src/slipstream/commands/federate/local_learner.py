@@ -19,8 +19,9 @@ from numpy.typing import NDArray
 
 from slipstream.config.checks import check_run
 from slipstream.config.machine import single_threaded
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 from slipstream.store.layout import Header
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
@@ -29,7 +30,7 @@ from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.trained.evaluation import Policy, measure
 from slipstream.training.workers.worker import Worker
 
-Arrays = dict[str, NDArray[Any]]
+Arrays = dict[str, Array]
 
 
 @dataclass
@@ -68,9 +69,9 @@ def local(run: Run) -> Run:
 
 
 @contextmanager
-def opened(run: Run, given: Given) -> Iterator[tuple[Store, Arrays, dict[str, Any]]]:
+def opened(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, dict[str, Any]]]:
     """A parameter store of the run's network, the arrays a federation begins with, and a description of the parts."""
-    layout, weights, parts = store_contents.layout(run, given)
+    layout, weights, parts = store_contents.layout(run, objects)
     room = Path(tempfile.mkdtemp(prefix="slipstream-"))
     segment = Segment.create(layout.regions()[1], [str(room)], nameless=False)
     try:
@@ -86,7 +87,7 @@ def opened(run: Run, given: Given) -> Iterator[tuple[Store, Arrays, dict[str, An
 
 def learn(
     run: Run,
-    given: Given,
+    objects: UserObjects,
     arrays: Arrays,
     optimizer: Arrays,
     steps: int,
@@ -109,13 +110,13 @@ def learn(
     """
     single_threaded()
     returns: list[float] = []
-    with opened(run, given) as (store, _, parts), tempfile.TemporaryDirectory(prefix="slipstream-") as room:
+    with opened(run, objects) as (store, _, parts), tempfile.TemporaryDirectory(prefix="slipstream-") as room:
         begin(store, arrays, parts["moment_sizes"], {Header.STEPS: turn * steps})
         slot = store.current
         for name, value in optimizer.items():
             if name in slot.optimizer and slot.optimizer[name].shape == value.shape:
                 slot.optimizer[name][:] = value
-        context = WorkerContext(run, given, device, turn, store.row, _quiet, Path(room))
+        context = WorkerContext(run, objects, device, incarnation=turn, row=store.row, log=_quiet, directory=Path(room))
         with closing(Worker(context)) as worker:
             rule = make_rule(run, store, worker.actor.env)
             snapshot = worker.policy.snapshot
@@ -144,12 +145,12 @@ def begin(store: Store, arrays: Arrays, sizes: tuple[int, ...], header: dict[Hea
             slot.header[place] = value
 
 
-def evaluate(run: Run, given: Given, arrays: Arrays, episodes: int) -> list[float]:
+def evaluate(run: Run, objects: UserObjects, arrays: Arrays, episodes: int) -> list[float]:
     """Returns of everybody's policy in this device's environment."""
-    sizes = store_contents.layout(run, given)[2]["moment_sizes"]
+    sizes = store_contents.layout(run, objects)[2]["moment_sizes"]
     held = {"weights": arrays["weights"], "moments": mergeable(arrays["moments"], sizes)}
     loaded: Any = SimpleNamespace(path=Path("federation"), state={"steps": 0, "version": 0}, arrays=held)
-    return measure(Policy(run, given, loaded), run, episodes).returns
+    return measure(Policy(run, objects, loaded), run, episodes).returns
 
 
 def averageable(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> NDArray[np.float64]:

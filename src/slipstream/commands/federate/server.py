@@ -27,11 +27,11 @@ from slipstream.commands.federate.flower import (
 )
 from slipstream.commands.federate.settings import Federation, from_flower, written
 from slipstream.config.files import run_to_dict, save_config
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import RunFailed
 from slipstream.store import checkpoint
 from slipstream.store.layout import Header, checksum
-from slipstream.training.assembly.user_objects import Maker, given_now, write_given
+from slipstream.training.assembly.user_objects import EnvFactory, user_objects_of, write_user_objects
 from slipstream.training.session.run_directory import make_directory
 from slipstream.watch.log import Log
 from slipstream.watch.writer import Writer
@@ -39,7 +39,7 @@ from slipstream.watch.writer import Writer
 Say = Callable[[str], None]
 
 
-def server_app(env: Maker | None = None) -> ServerApp:
+def server_app(env: EnvFactory | None = None) -> ServerApp:
     """The app of the server; what it does is in the app's `run-config` (see `settings.from_flower`).
 
     `env` makes an environment like those of the devices, where these have their own.
@@ -50,10 +50,10 @@ def server_app(env: Maker | None = None) -> ServerApp:
     def main(grid: Grid, context: Context) -> None:
         """All rounds."""
         run, federation = from_flower(dict(context.run_config))
-        directory, given = make_directory(run, None), given_now(env, None)
-        write_given(directory, given)
+        directory, provided = make_directory(run, None), user_objects_of(env, None)
+        write_user_objects(directory, provided)
         print(f"run {directory.absolute()}", flush=True)
-        Rounds(run, given, federation, directory, print).play(grid)
+        Rounds(run, provided, federation, directory, print).play(grid)
 
     return made
 
@@ -61,8 +61,8 @@ def server_app(env: Maker | None = None) -> ServerApp:
 class Rounds:
     """Sends everybody's weights to devices, and averages what comes back, by Flower's strategies."""
 
-    def __init__(self, run: Run, given: Given, federation: Federation, directory: Path, say: Say) -> None:
-        self.run, self.given, self.federation, self.directory, self.say = run, given, federation, directory, say
+    def __init__(self, run: Run, objects: UserObjects, federation: Federation, directory: Path, say: Say) -> None:
+        self.run, self.objects, self.federation, self.directory, self.say = run, objects, federation, directory, say
         self.log = Log(directory)
         self.round = self.steps = self.episodes = self.bytes = 0
         self.returns: list[float] = []
@@ -75,7 +75,7 @@ class Rounds:
             RunFailed: no device has answered.
         """
         f, run = self.federation, local_learner.local(self.run)
-        with local_learner.opened(run, self.given) as (store, first, parts):
+        with local_learner.opened(run, self.objects) as (store, first, parts):
             self.store, self.parts, self.begun = store, parts, time.perf_counter()
             self.writer = Writer(self.directory, self.run.watch, parts["pieces"], None, self.log)
             while len(list(grid.get_node_ids())) < f.clients:

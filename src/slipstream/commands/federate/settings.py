@@ -57,17 +57,17 @@ def from_flower(config: dict[str, Any]) -> tuple[Run, Federation]:
     Raises:
         ConfigError: a key or value that makes no sense.
     """
-    given = {str(name).replace("-", "_"): value for name, value in config.items()}
-    env, algorithm = str(given.pop("env", "CartPole-v1")), given.pop("algorithm", None)
-    options = yaml_value("options", given.pop("options", ""), dict)
+    provided = {str(name).replace("-", "_"): value for name, value in config.items()}
+    env, algorithm = str(provided.pop("env", "CartPole-v1")), provided.pop("algorithm", None)
+    options = yaml_value("options", provided.pop("options", ""), dict)
     if algorithm is not None:
         options = spelled_out({"algorithm": algorithm, **options})
-    if "client_env_kwargs" in given:
-        given["client_env_kwargs"] = yaml_value("client-env-kwargs", given["client_env_kwargs"], list)
-    for name in given:
+    if "client_env_kwargs" in provided:
+        provided["client_env_kwargs"] = yaml_value("client-env-kwargs", provided["client_env_kwargs"], list)
+    for name in provided:
         if name not in Federation.__dataclass_fields__:
             raise unknown("run-config", name, [*Federation.__dataclass_fields__, "env", "algorithm", "options"])
-    made = Federation(**given)
+    made = Federation(**provided)
     made.check()
     base = run_from_dict({"env": env, **preset_under(env, options.get("algorithm"), options)})
     return run_from_dict(options, base).as_new(), made

@@ -11,10 +11,10 @@ from typing import Any
 from slipstream.commands.federate.settings import Federation
 from slipstream.config import defaults
 from slipstream.config.machine import usable_cores
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import flat, nested
 from slipstream.errors import RunFailed, SlipstreamError
-from slipstream.training.assembly.user_objects import write_given
+from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.session.configure import configure, request_of, uses_preset
 from slipstream.training.session.run_directory import make_directory
 
@@ -36,7 +36,7 @@ class Federated:
     bytes: int
     mean_return: float | None
     devices: dict[str, float]
-    given: Given
+    given: UserObjects
 
     def __fspath__(self) -> str:
         return self.run
@@ -70,13 +70,22 @@ def federate(
         ConfigError: the request makes no sense, or Flower is not installed; nothing was started.
         RunFailed: no device has learned anything.
     """
-    asked = Federation(clients, rounds, local_steps, fraction, proximal, client_env_kwargs or [], evaluate, timeout)
+    asked = Federation(
+        clients=clients,
+        rounds=rounds,
+        local_steps=local_steps,
+        fraction=fraction,
+        proximal=proximal,
+        client_env_kwargs=client_env_kwargs or [],
+        evaluate=evaluate,
+        timeout=timeout,
+    )
     asked.check()
     settings |= {"total_steps": rounds * local_steps, "exclusive": False}
-    name, given = request_of(env, None, settings, options)
-    if options is None and not (preset and given.env is None and uses_preset(name, settings.get("algorithm"))):
+    name, objects = request_of(env, None, settings, options)
+    if options is None and not (preset and objects.env is None and uses_preset(name, settings.get("algorithm"))):
         settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has
-    made = configure(name, given, settings, preset=preset, base=options).run
+    made = configure(name, objects, settings, preset=preset, base=options).run
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's 15 starves devices beside anything else that works
     from slipstream.commands.federate.client import app_of
@@ -86,13 +95,13 @@ def federate(
 
     local(made)
     directory = make_directory(made, run)
-    write_given(directory, given, made)
+    write_user_objects(directory, objects, made)
     server, found = ServerApp(), {}
 
     @server.main()  # type: ignore[untyped-decorator]
     def main(grid: Any, context: Any) -> None:
         try:
-            found.update(Rounds(made, given, asked, directory, say).play(grid))
+            found.update(Rounds(made, objects, asked, directory, say).play(grid))
         except SlipstreamError as e:
             found["error"] = e
 
@@ -100,7 +109,7 @@ def federate(
     say(f"run {directory}")
     logging.getLogger("flwr").setLevel(logging.ERROR)
     run_simulation(
-        server, app_of(given), clients,
+        server, app_of(objects), clients,
         backend_config={
             "client_resources": {"num_cpus": 1, "num_gpus": 0.0},
             "init_args": {
@@ -113,4 +122,4 @@ def federate(
         raise found["error"]
     if not found:
         raise RunFailed(f"the federation ended early; what is kept is in {directory}")
-    return Federated(**found, given=given)
+    return Federated(**found, given=objects)

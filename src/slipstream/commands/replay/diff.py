@@ -85,7 +85,15 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
         cause = first if first.quantity not in ("order", "end") else _cause(one, two, same)
     old, new = (run_from_dict(p[-1]["config"]) for p in parts)
     changed = differences(old, new)
-    return Diff(str(a), str(b), first is None and not changed, same, first, cause, changed)
+    return Diff(
+        a=str(a),
+        b=str(b),
+        identical=first is None and not changed,
+        events=same,
+        first=first,
+        cause=cause,
+        configuration=changed,
+    )
 
 
 def _unlike(one: Entries, two: Entries, name: str) -> NDArray[np.bool_]:

@@ -26,7 +26,7 @@ from slipstream.commands.replay.workers import Workers
 from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.machine import one_thread, this_machine
 from slipstream.config.registry import find_algorithm
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, shell_word
 from slipstream.experience.replay_buffer.buffer import apart, refill
@@ -40,7 +40,7 @@ from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import description_of
 from slipstream.training.assembly.normalization import moment_sizes, relabels
 from slipstream.training.assembly.updates import make_optimizer
-from slipstream.training.assembly.user_objects import given_again, remembered, with_arguments
+from slipstream.training.assembly.user_objects import remembered, stored_user_objects, with_arguments
 from slipstream.training.workers.lifecycle import state_of
 
 EVERY = 100  # versions between checksums in the record (`Store.note`)
@@ -106,7 +106,7 @@ class Aim:
     """One computation to look at, and how."""
 
     entry: int
-    look: one_update.Look
+    poll: one_update.Look
     place: Path | None
 
 
@@ -137,10 +137,10 @@ def replay(
     if worker is None and (debug or dump is not None):
         raise ConfigError(f"{'pdb' if debug else 'dump'}: of which worker? Give worker, and until_update")
     parts = _parts(directory)
-    given = given_again(run, env, torso, bool(parts[-1]["config"].get("exclusive")))
+    objects = stored_user_objects(run, env, torso, bool(parts[-1]["config"].get("exclusive")))
     for part in parts:
-        options = with_arguments(run_from_dict(part["config"]), given, directory)
-    with_arguments(options, given, directory, env_kwargs)
+        options = with_arguments(run_from_dict(part["config"]), objects, directory)
+    with_arguments(options, objects, directory, env_kwargs)
     made = 0
     with suppress(ConfigError):  # a run that was killed early has no checkpoint
         made = checkpoint.newest(directory).state["entries"]
@@ -157,7 +157,7 @@ def replay(
         aim = Aim(entry, one_update.Look(entries[entry], debug), None if dump is None else Path(dump))
     begun, spent = time.perf_counter(), time.process_time()
     with one_thread(), tempfile.TemporaryDirectory() as scratch:
-        done = _Replayer(directory, parts, given, Path(scratch), entries).execute(until_update, first, aim)
+        done = _Replayer(directory, parts, objects, Path(scratch), entries).execute(until_update, first, aim)
     return replace(done, seconds=time.perf_counter() - begun, cpu_seconds=time.process_time() - spent)
 
 
@@ -190,10 +190,15 @@ def _checkpoint(directory: Path, name: str | os.PathLike[str]) -> Path:
 
 class _Replayer:
     def __init__(
-        self, directory: Path, parts: list[dict[str, Any]], given: Given, scratch: Path, entries: NDArray[np.void]
+        self,
+        directory: Path,
+        parts: list[dict[str, Any]],
+        objects: UserObjects,
+        scratch: Path,
+        entries: NDArray[np.void],
     ) -> None:
-        self.directory, self.parts, self.newest, self.scratch = directory, parts, given, scratch
-        self.given, self.part = given, 0
+        self.directory, self.parts, self.newest, self.scratch = directory, parts, objects, scratch
+        self.objects, self.part = objects, 0
         self.entries = entries
         self.ready: dict[int, Contribution] = {}  # entry -> contribution computed, not yet applied
         self.collected: set[tuple[int, int, int]] = set()  # rollouts of actors
@@ -264,10 +269,25 @@ class _Replayer:
         where = {"worker": int(bad["worker"][0]), "update": int(bad["version"][0])} if len(bad) else None
         version, steps = self.store.progress()
         return Replay(
-            str(self.directory), True, version, len(offered), self.checksums, len(set(done["worker"].tolist())),
-            checksum(self.store.current.weights), compared, steps, 0.0, begun, len(done) - len(offered),
-            self.checkpoints, 0.0, len(bad), where, looked, None if looked is None else looked.pop("files"),
-        )  # fmt: skip
+            run=str(self.directory),
+            identical=True,
+            updates=version,
+            contributions=len(offered),
+            checksums=self.checksums,
+            workers=len(set(done["worker"].tolist())),
+            final_checksum=checksum(self.store.current.weights),
+            compared_with_checkpoint=compared,
+            steps=steps,
+            seconds=0.0,
+            begun=begun,
+            rollouts=len(done) - len(offered),
+            checkpoints=self.checkpoints,
+            cpu_seconds=0.0,
+            not_finite=len(bad),
+            first_not_finite=where,
+            looked_at=looked,
+            files=None if looked is None else looked.pop("files"),
+        )
 
     # -- the parts of a run ------------------------------------------------------------------------
 
@@ -282,17 +302,17 @@ class _Replayer:
                 env = None
         elif place is not None and place != newest and place["import"]:
             env = remembered(self.directory, "env", place)
-        self.given = replace(self.newest, env=env, description=description.stored(part["parts"]))
+        self.objects = replace(self.newest, env=env, description=description.stored(part["parts"]))
         return run
 
     def _open(self, part: int, loaded: checkpoint.Loaded | None) -> None:
         """A store with the first weights of a part, or with those of the checkpoint that it begins with."""
         self._close()
         run = self._enter(part)
-        layout, weights, described = store_contents.layout(run, self.given, self.directory)
-        self.given = replace(self.given, description=description.stored(described))
+        layout, weights, described = store_contents.layout(run, self.objects, self.directory)
+        self.objects = replace(self.objects, description=description.stored(described))
         if run.exclusive and run.has_learner and relabels(run) and described["environment"]["relabels"]:
-            self.given = replace(self.given, reward_model=store_contents.reward_model(run, self.given))
+            self.objects = replace(self.objects, reward_model=store_contents.reward_model(run, self.objects))
         self.segment = Segment.create(layout.regions()[1], [str(self.scratch)], nameless=False)
         initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
         self.store = Store(self.segment.path)
@@ -333,8 +353,8 @@ class _Replayer:
         algorithm = find_algorithm(run.algorithm)
         self.learner = run.has_learner
         self.rate = lambda steps: algorithm.learning_rate(run.algo, steps, run.total_steps)
-        self.stepper = make_optimizer(run, self.store, moment_sizes(run, description_of(run, self.given)))
-        self.workers = Workers(run, self.given, self.stores, self.scratch, self.directory / "pool", states)
+        self.optimizer = make_optimizer(run, self.store, moment_sizes(run, description_of(run, self.objects)))
+        self.workers = Workers(run, self.objects, self.stores, self.scratch, self.directory / "pool", states)
 
     def _next_part(self, index: int) -> None:
         """The run was resumed here: workers go on from their saved state under the new configuration."""
@@ -357,13 +377,13 @@ class _Replayer:
         """Have those who pulled the present tick collect and compute; what was looked at, if that is among it."""
         entries, taken = self.entries, Kind.TAKEN
         for i in [i for i in due if entries["kind"][i] == taken] + [i for i in due if entries["kind"][i] != taken]:
-            e, look = entries[i], aim.look if aim is not None and aim.entry == i else None
+            e, poll = entries[i], aim.poll if aim is not None and aim.entry == i else None
             if e["kind"] == taken:
                 s = source_of(e)
                 if s[:3] in self.collected:  # by a learner before, too, that was killed
                     continue
                 self.collected.add(s[:3])
-                found = self.workers.collect(s, look)
+                found = self.workers.collect(s, poll)
                 c = None
             elif self.learner:
                 sources = self._sources(i)
@@ -372,12 +392,12 @@ class _Replayer:
                         raise self._impossible(i, f"taken up rollout {s.rollout} of worker {s.worker}")
                 before = int(np.searchsorted(entries["tick"], e["tick"])) - 1
                 drawn = e["kind"] == Kind.DROPPED or e["version"] > (entries["version"][before] if before >= 0 else 0)
-                c = self.workers.learn(e, sources, drawn, look)
+                c = self.workers.learn(e, sources, drawn, poll)
             else:
-                c = self.workers.compute(e, look)
-            if look is not None and aim is not None:
-                arrays = look.arrays(self.pieces, c)
-                told = one_update.describe(look, arrays, c, self.workers.said)
+                c = self.workers.compute(e, poll)
+            if poll is not None and aim is not None:
+                arrays = poll.arrays(self.pieces, c)
+                told = one_update.describe(poll, arrays, c, self.workers.said)
                 place = None if aim.place is None else str(one_update.write(aim.place, arrays, told))
                 return {**told, "files": place}
             if c is None:
@@ -423,7 +443,7 @@ class _Replayer:
         ):
             if was != now and not (was != was and now != now):
                 ratio = f" ({was / now:.6g} times as much)" if name == "gradient norm" and now else ""
-                raise self._differs(name, e, was, now, where, cause, ratio)
+                raise self._differs(name, e, was, now=now, where=where, cause=cause, ratio=ratio)
 
     def _differs(
         self, name: str, e: Any, was: Any, now: Any, where: str, cause: str, ratio: str = "", **more: Any
@@ -465,7 +485,7 @@ class _Replayer:
             offered.append(self.ready.pop(i))
         e = entries[end - 1]
         with self.store.transaction() as slot:
-            self.stepper.apply(slot, offered, self.rate)
+            self.optimizer.apply(slot, offered, self.rate)
             self._check(e, slot, offered)
         if self.learner:
             self.workers.published(int(e["worker"]))

@@ -20,12 +20,11 @@ from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector
+from slipstream.rollout import Array
 from slipstream.store.contribution import Contribution
 from slipstream.store.recording import Kind, plain
 from slipstream.training.workers.actor import Actor
 from slipstream.training.workers.worker import Worker
-
-Array = NDArray[Any]
 
 
 def find(entries: NDArray[np.void], worker: int, update: int | None) -> int:
@@ -102,9 +101,9 @@ class Look:
         return out
 
 
-def describe(look: Look, arrays: dict[str, Array], c: Contribution | None, why: str) -> dict[str, Any]:
+def describe(poll: Look, arrays: dict[str, Array], c: Contribution | None, why: str) -> dict[str, Any]:
     """The same in words and numbers, as JSON holds them."""
-    e, w = look.entry, look.worker
+    e, w = poll.entry, poll.worker
     assert w is not None
     snapshot = w.policy.snapshot
     norms = {k[9:]: float(np.linalg.norm(v)) for k, v in arrays.items() if k.startswith("gradient.")}
@@ -112,7 +111,7 @@ def describe(look: Look, arrays: dict[str, Array], c: Contribution | None, why: 
         "worker": w.context.index, "start": w.context.incarnation, "rollout": int(e["rollout"]),
         "update": int(e["version"]),
         "computed_from": {"tick": snapshot.tick, "update": snapshot.version, "steps": snapshot.steps},
-        "finite": bool(e["kind"] != Kind.DROPPED), "not_finite": why, "loss": look.terms,
+        "finite": bool(e["kind"] != Kind.DROPPED), "not_finite": why, "loss": poll.terms,
     }  # fmt: skip
     if c is not None:
         told |= {

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
 from slipstream.experience.rollout_queue import RolloutQueue
@@ -40,11 +40,11 @@ class Workers:
     """Workers, actors and learner, made when they are first needed and again when the record says so."""
 
     def __init__(
-        self, run: Run, given: Given, stores: list[Store], scratch: Path, pool: Path,
+        self, run: Run, objects: UserObjects, stores: list[Store], scratch: Path, pool: Path,
         states: dict[int, Path] | None = None,
     ) -> None:  # fmt: skip
         """`stores`: the store; with replay as each learner has seen it. `states`: saved workers the run began with."""
-        self.run, self.given, self.stores, self.scratch, self.pool = run, given, stores, scratch, pool
+        self.run, self.objects, self.stores, self.scratch, self.pool = run, objects, stores, scratch, pool
         self.store = stores[0]
         self.states, self.recalls = states or {}, run.has_replay
         self.now: dict[int, Any] = {}
@@ -63,7 +63,16 @@ class Workers:
         """One incarnation of one worker, actor or learner, as it begins."""
         run = self.run
         row = np.zeros(ROW)
-        context = WorkerContext(run, self.given, index, incarnation, row, self._log, self.scratch, pool=self.pool)
+        context = WorkerContext(
+            run,
+            self.objects,
+            index,
+            incarnation=incarnation,
+            row=row,
+            log=self._log,
+            directory=self.scratch,
+            pool=self.pool,
+        )
         learner = index - run.worker_count
         if run.has_learner and 0 <= learner < len(self.stores):
             return Learner(context, self.stores[learner])
@@ -116,19 +125,19 @@ class Workers:
 
     # -- joined workers ----------------------------------------------------------------------------
 
-    def compute(self, e: Any, look: Look | None = None) -> Contribution:
+    def compute(self, e: Any, poll: Look | None = None) -> Contribution:
         """What the worker of entry `e` computed from the version that is current now."""
         worker = self.worker(int(e["worker"]), int(e["incarnation"]), int(e["rollout"]))
         if self.store.layout.replicas:
             self.store.follow(worker.context.index)
         self.store.read(worker.policy.snapshot)
-        done = look(worker, worker.compute) if look is not None else worker.compute()
+        done = poll(worker, worker.compute) if poll is not None else worker.compute()
         assert done is not None
         return _kept(worker.gradients, done[0])
 
     # -- actors and a learner ----------------------------------------------------------------------
 
-    def collect(self, s: Source, look: Look | None = None) -> Source:
+    def collect(self, s: Source, poll: Look | None = None) -> Source:
         """Have an actor collect the rollout `s` with the version that is current now; returns what it is now."""
         key = s[:3]
         actor = self.worker(*key)
@@ -141,7 +150,7 @@ class Workers:
             self.store.read(actor.policy.snapshot)
             rollouts = [outbox.free(i) for i in range(len(actor.collectors))]
             act = partial(self._act, actor, rollouts)
-            _ = look(actor, act) if look is not None else act()
+            _ = poll(actor, act) if poll is not None else act()
             waiting += rollouts
         rollout = waiting.pop(0)
         if isinstance(outbox, Inserter):
@@ -167,7 +176,7 @@ class Workers:
         self.store.read(learner.policy.snapshot)
         self.pulled.add(int(e["worker"]))
 
-    def learn(self, e: Any, sources: list[Source], drawn: bool, look: Look | None = None) -> Contribution:
+    def learn(self, e: Any, sources: list[Source], drawn: bool, poll: Look | None = None) -> Contribution:
         """What the learner of entry `e` computed from the version it pulled and the rollouts `sources`.
 
         That is the current one, if it has not pulled before. `drawn`: it learned from a batch, and did not only count.
@@ -193,7 +202,7 @@ class Workers:
         threads = self.run.split.threads  # the learner's alone; to set them costs the kernels kept for convolutions
         if threads > 1:
             torch.set_num_threads(threads)
-        c = look(learner, learner.compute) if look is not None else learner.compute()
+        c = poll(learner, learner.compute) if poll is not None else learner.compute()
         if threads > 1:
             torch.set_num_threads(1)
         assert c is not None
@@ -214,7 +223,7 @@ class Workers:
 
 def _drawn(recall: ReplayBatches, version: int) -> Any:
     """The batch that was drawn when the learner had looked at as much as there is now."""
-    recall.look()
+    recall.poll()
     if not recall.draw(version):
         raise AssertionError("nobody writes while a replay draws")
     return recall.count()
@@ -222,7 +231,7 @@ def _drawn(recall: ReplayBatches, version: int) -> Any:
 
 def _passed(recall: ReplayBatches) -> Any:
     """No batch: steps that were only counted."""
-    recall.look()
+    recall.poll()
     return recall.pass_by()
 
 

@@ -12,13 +12,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.commands.compare.statistics import PHASES
-from slipstream.commands.report.run_files import Left, outline
+from slipstream.commands.report.run_files import RunFiles, outline
 from slipstream.errors import SlipstreamError
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.iqm import bootstrap, iqm
 
 Array = NDArray[np.float64]
-Groups = dict[str, list[Left]]
+Groups = dict[str, list[RunFiles]]
 Chart = dict[str, Any]
 POINTS = 300  # of a curve; each part of it keeps its least and its greatest value
 GRID = 200  # points of a band
@@ -83,7 +83,7 @@ MACHINE = (
 )
 
 
-def named(runs: Sequence[Left]) -> tuple[list[Lines], list[Lines]]:
+def named(runs: Sequence[RunFiles]) -> tuple[list[Lines], list[Lines]]:
     """Charts of what only a run knows the names of: other terms of its loss, and what its environments say."""
     drawn = {m for spec in (*LEARNING, *LOSSES) for m in spec.metrics}
     terms = dict.fromkeys(t for r in runs for t in r.metrics.terms if t not in drawn)
@@ -125,14 +125,16 @@ def lines(spec: Lines, groups: Groups) -> Chart | None:
     for g, (group, runs) in enumerate(groups.items()):
         for m, (metric, label) in enumerate(spec.metrics.items()):
             name = label if len(groups) == 1 else group if len(spec.metrics) == 1 else f"{group}: {label}"
-            look = {"name": name, "hue": m if len(groups) == 1 else g, "dash": m if len(groups) > 1 else 0}
+            read_run = {"name": name, "hue": m if len(groups) == 1 else g, "dash": m if len(groups) > 1 else 0}
             known = [c for r in runs if len((c := _curve(r, spec.against, metric, factor))[0])]
             if len(known) > 1:
                 x, middle, low, high = band(known)
-                series.append({**look, "x": _short(x), "y": _short(middle), "low": _short(low), "high": _short(high)})
+                series.append(
+                    {**read_run, "x": _short(x), "y": _short(middle), "low": _short(low), "high": _short(high)}
+                )
             elif known:
                 x, y = thin(*known[0])
-                series.append({**look, "x": _short(x), "y": _short(y)})
+                series.append({**read_run, "x": _short(x), "y": _short(y)})
     if not series:
         return None
     only = [r for runs in groups.values() for r in runs]
@@ -144,7 +146,7 @@ def lines(spec: Lines, groups: Groups) -> Chart | None:
             "series": series}  # fmt: skip
 
 
-def _curve(left: Left, against: str, metric: str, factor: float) -> tuple[Array, Array]:
+def _curve(left: RunFiles, against: str, metric: str, factor: float) -> tuple[Array, Array]:
     x, y = left.metrics[against] * factor, left.metrics[metric]
     good = np.isfinite(x) & np.isfinite(y)
     return x[good], y[good]
@@ -216,7 +218,7 @@ def phases(groups: Groups) -> Chart | None:
     return _stack(rows, names, "") if rows else None
 
 
-def _budget(left: Left) -> dict[str, Any] | None:
+def _budget(left: RunFiles) -> dict[str, Any] | None:
     """Shares of each worker's time, where they are known: of a run that has ended or is traced."""
     with suppress(SlipstreamError, OSError, ValueError, LookupError, TypeError, AttributeError):  # damaged files
         return budget(left.directory, outline(left))

@@ -18,7 +18,7 @@ from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report import charts
 from slipstream.commands.report.charts import Chart, Groups
 from slipstream.commands.report.family import family
-from slipstream.commands.report.run_files import Left, commands, groups
+from slipstream.commands.report.run_files import RunFiles, commands, groups
 
 HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
@@ -104,7 +104,7 @@ def section(name: str, title: str, inner: str) -> str:
     return f'<section id="{name}" aria-labelledby="{name}-title"><h2 id="{name}-title">{e(title)}</h2>{inner}</section>'
 
 
-def badge(left: Left) -> str:
+def badge(left: RunFiles) -> str:
     """The state of a run in a word."""
     return f'<span class="state {left.state}">{left.state}</span>'
 
@@ -146,7 +146,7 @@ def said(chart: Chart) -> str:
 # -- sections ----------------------------------------------------------------------------------------
 
 
-def content(runs: list[Left], above: str = "") -> Content:
+def content(runs: list[RunFiles], above: str = "") -> Content:
     """The page of runs; those of one configuration are shown as one curve with an interval. `above`: HTML before it."""
     by_group = groups(runs)
     first = runs[0]
@@ -192,12 +192,12 @@ def content(runs: list[Left], above: str = "") -> Content:
     return page
 
 
-def _several(runs: list[Left]) -> str:
+def _several(runs: list[RunFiles]) -> str:
     found = {r.option("env") for r in runs}
     return f"{len(runs)} runs of {found.pop() if len(found) == 1 else f'{len(found)} environments'}"
 
 
-def _head(runs: list[Left], by_group: Groups) -> str:
+def _head(runs: list[RunFiles], by_group: Groups) -> str:
     first = runs[0]
     about = [first.option("env"), first.option("algorithm"), f"rule {first.option('update')}",
              f"workers {first.option('workers')}, copies {first.option('copies')}"]  # fmt: skip
@@ -211,7 +211,7 @@ def _head(runs: list[Left], by_group: Groups) -> str:
     return part("head", f'<h1>{e(title)}</h1><p class="about">{e(" · ".join(about))}</p><p>{state}</p>', "header")
 
 
-def _figures(left: Left) -> str:
+def _figures(left: RunFiles) -> str:
     """The few numbers that are looked for first."""
     m, s = left.metrics, left.summary
     budget, elapsed = left.options.get("total_steps"), m.last("elapsed")
@@ -237,7 +237,7 @@ def _figures(left: Left) -> str:
     )
 
 
-def _runs(runs: list[Left]) -> str:
+def _runs(runs: list[RunFiles]) -> str:
     rows = []
     for r in runs:
         m = r.metrics
@@ -248,7 +248,7 @@ def _runs(runs: list[Left]) -> str:
     return table(head, rows, "Runs")
 
 
-def _evaluation(runs: list[Left]) -> str:
+def _evaluation(runs: list[RunFiles]) -> str:
     rows = []
     for r in runs:
         if x := r.evaluation:
@@ -263,13 +263,13 @@ def _evaluation(runs: list[Left]) -> str:
     return part("evaluated", table(head, rows, "Evaluation")) if rows else ""
 
 
-def _gpu(runs: list[Left]) -> str:
+def _gpu(runs: list[RunFiles]) -> str:
     """What a comparison has measured of GPUs."""
     measured = [(r, g) for r in runs if isinstance(g := read_json(r.directory / "compare.json").get("gpu"), float)]
     return "".join(f'<p class="about">{e(r.name)}: GPU busy {100 * g:.0f} % of the time</p>' for r, g in measured)
 
 
-def _video(left: Left) -> str:
+def _video(left: RunFiles) -> str:
     """The newest video of a run, embedded where it is small enough and the page is not sent again and again."""
     found = [f for f in (left.directory / "videos").glob("*") if f.suffix in (".mp4", ".gif")]
     if not found:
@@ -311,7 +311,7 @@ def _options(by_group: Groups) -> str:
     return f"{top}<details><summary>All {len(rows)} options</summary>{every}</details>"
 
 
-def _log(runs: list[Left]) -> str:
+def _log(runs: list[RunFiles]) -> str:
     """Warnings and errors, and of a single run its last lines."""
     many = len(runs) > 1
     rows = [([r.name] if many else []) + _line(line) for r in runs for line in r.log if line.get("level") != "info"]
@@ -341,6 +341,8 @@ def _again(by_group: Groups) -> str:
     for left in firsts:
         title = f"<h3>{e(left.name)}</h3>" if len(firsts) > 1 else ""
         rows = "".join(f"<dt>{e(what)}</dt><dd><code>{_words(line)}</code></dd>" for what, line in commands(left))
-        given = f"<p>Its {e(' and '.join(left.callables))} came from Python: only that program can train the same.</p>"
-        out.append(f'{title}{given if left.callables else ""}<dl class="commands">{rows}</dl>')
+        provided = (
+            f"<p>Its {e(' and '.join(left.callables))} came from Python: only that program can train the same.</p>"
+        )
+        out.append(f'{title}{provided if left.callables else ""}<dl class="commands">{rows}</dl>')
     return "".join(out)

@@ -29,7 +29,7 @@ Options = dict[str, Any]
 
 
 @dataclass
-class Left:
+class RunFiles:
     """One run.
 
     Attributes:
@@ -81,7 +81,7 @@ def near(directory: Path) -> str:
     return ""
 
 
-def look(directory: Path, metrics: Metrics | None = None) -> Left:
+def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
     """Everything about a run that its page shows; `metrics`: of an earlier look, to be continued.
 
     Raises:
@@ -99,10 +99,18 @@ def look(directory: Path, metrics: Metrics | None = None) -> Left:
         metrics.more()
     summary, log = read_json(directory / "summary.json"), log_end(directory)
     state, why = state_of(directory, log, summary, metrics.last("steps"))
-    return Left(
-        directory, options, standard(options), _callables(directory), metrics, summary, log, state, why,
-        read_json(directory / "evaluation.json"),
-    )  # fmt: skip
+    return RunFiles(
+        directory=directory,
+        options=options,
+        standard=standard(options),
+        callables=_callables(directory),
+        metrics=metrics,
+        summary=summary,
+        log=log,
+        state=state,
+        why=why,
+        evaluation=read_json(directory / "evaluation.json"),
+    )
 
 
 def _callables(directory: Path) -> list[str]:
@@ -116,7 +124,7 @@ def built_in(option: str, name: object) -> bool:
     return name in registry.names(option)
 
 
-def outline(left: Left) -> Run:
+def outline(left: RunFiles) -> Run:
     """A run's options, with a built-in algorithm or rule that has the same processes in the place of a custom one."""
     options = {name: value for name, value in left.options.items() if name not in KWARGS}
     if not built_in("algorithm", options.get("algorithm")):
@@ -134,13 +142,13 @@ def standard(options: Options) -> tuple[Options, Options]:
     if not built_in("algorithm", algorithm):
         return {}, {}
     try:
-        given, default = (
+        provided, default = (
             flat(run_to_dict(run_from_dict({**base, "env": env, "algorithm": algorithm}).as_new()))
             for base in (preset_under(env, algorithm, options), {})
         )
     except ConfigError:
         return {}, {}
-    return given, default
+    return provided, default
 
 
 def log_end(directory: Path) -> list[dict[str, Any]]:
@@ -183,7 +191,7 @@ def state_of(
 # -- how to do it again ------------------------------------------------------------------------------
 
 
-def commands(left: Left) -> list[tuple[str, str]]:
+def commands(left: RunFiles) -> list[tuple[str, str]]:
     """What each command does, and the command: first the one that trains the same again."""
     d = str(left.directory)
     again = []
@@ -200,12 +208,12 @@ def commands(left: Left) -> list[tuple[str, str]]:
     return again
 
 
-def _further(left: Left) -> int:
+def _further(left: RunFiles) -> int:
     budget = int(left.options.get("total_steps") or 0)
     return budget if left.state in ("interrupted", "failed") else 2 * budget
 
 
-def train_command(left: Left) -> str:
+def train_command(left: RunFiles) -> str:
     """`slipstream train` with every option that the preset does not have."""
     env, algorithm, preset = left.option("env"), left.option("algorithm"), left.standard[0]
     words = ["slipstream", "train", env]
@@ -226,16 +234,16 @@ def _many(value: object) -> bool:
 # -- the same configuration --------------------------------------------------------------------------
 
 
-def groups(runs: list[Left]) -> dict[str, list[Left]]:
+def groups(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
     """Runs of one configuration together, whatever their seeds; named by the options in which they differ."""
-    found: dict[str, list[Left]] = {}
+    found: dict[str, list[RunFiles]] = {}
     for left in runs:
         key = json.dumps({k: v for k, v in left.options.items() if k != "seed"}, sort_keys=True, default=str)
         found.setdefault(key, []).append(left)
     first = [members[0].options for members in found.values()]
     names = [n for n in dict.fromkeys(k for o in first for k in o) if n != "seed"]
     differ = [n for n in names if any(o.get(n) != first[0].get(n) for o in first)]
-    out: dict[str, list[Left]] = {}
+    out: dict[str, list[RunFiles]] = {}
     for members in found.values():
         options = members[0].options
         said = [f"{'' if n in PLAIN else n.split('.')[-1] + ' '}{options.get(n)}" for n in differ[:4]]

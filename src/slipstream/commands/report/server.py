@@ -20,7 +20,7 @@ from urllib.parse import parse_qs, quote, unquote, urlsplit
 from slipstream.commands.report import control, listing
 from slipstream.commands.report.metrics_file import Metrics
 from slipstream.commands.report.page import Content, content, document, e, part
-from slipstream.commands.report.run_files import is_run, look
+from slipstream.commands.report.run_files import is_run, read_run
 from slipstream.errors import ConfigError
 
 PORTS = range(6007, 6027)  # the first that is free, unless another is asked for
@@ -98,7 +98,7 @@ class Dashboard(ThreadingHTTPServer):
             self.metrics[directory] = known
             while len(self.metrics) > KEPT:
                 self.metrics.pop(next(iter(self.metrics)))
-            left = look(directory, known)
+            left = read_run(directory, known)
             buttons = ""
             if left.state == "running":
                 buttons = ('<button type="button" data-do="checkpoint">Checkpoint now</button>'
@@ -184,10 +184,10 @@ class Handler(BaseHTTPRequestHandler):
         if foreign or (origin is not None and origin != f"http://{host}"):
             self._say(403, "Other sites have no business here.")
             return False
-        given = self.headers.get("X-Slipstream-Token")
-        if given is None and self.command == "GET":
-            given = parse_qs(urlsplit(self.path).query).get("token", [""])[0]
-        if not hmac.compare_digest((given or "").encode(), self.server.token.encode()):
+        provided = self.headers.get("X-Slipstream-Token")
+        if provided is None and self.command == "GET":
+            provided = parse_qs(urlsplit(self.path).query).get("token", [""])[0]
+        if not hmac.compare_digest((provided or "").encode(), self.server.token.encode()):
             self._say(403, "Open the address that `slipstream dashboard` has printed: it ends with a token.")
             return False
         return True

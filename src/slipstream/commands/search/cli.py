@@ -111,12 +111,12 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
     results.may_write(save)
     asked = ["--algo", options.algo] if options.algo else []
     budget = ["--total-steps", str(options.total_steps)] if options.total_steps else []
-    given, _ = train_options([options.env, *asked, *more, *budget])
-    cluster = given.cluster
-    given = dataclasses.replace(given, cluster="")  # its trials are spread, not their workers
+    provided, _ = train_options([options.env, *asked, *more, *budget])
+    cluster = provided.cluster
+    provided = dataclasses.replace(provided, cluster="")  # its trials are spread, not their workers
     base = dataclasses.replace(
-        given, target_return=metric.score, seed=options.seed,
-        record=False, watch=dataclasses.replace(given.watch, tensorboard=False, checkpoint_every=0.0),
+        provided, target_return=metric.score, seed=options.seed,
+        record=False, watch=dataclasses.replace(provided.watch, tensorboard=False, checkpoint_every=0.0),
     )  # fmt: skip
     check_run(base)
     ranges = ranges_of(base, options.ranges)
@@ -130,7 +130,16 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
     jobs = options.jobs or (1 if base.exclusive else cores)
     one = _workers(base, max(1, min(largest, cores // jobs)))
     study = open_study(directory, same, metric)
-    work = Search(study, one, ranges, metric, directory, tell, bool(cluster), gpus and 1 / math.ceil(jobs / gpus))
+    work = Search(
+        study,
+        one,
+        ranges,
+        metric=metric,
+        directory=directory,
+        tell=tell,
+        cluster=bool(cluster),
+        gpus=gpus and 1 / math.ceil(jobs / gpus),
+    )
     tell(f"{len(ranges)} options of {short_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
     again = f"the same command goes on with the search in {shell_word(directory)}"
     before = signal.signal(signal.SIGTERM, _terminated)
@@ -147,7 +156,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
     finally:
         signal.signal(signal.SIGTERM, before)
     for file in {save, directory / "best.yaml"}:
-        results.write_preset(file, given, candidates[0], metric)
+        results.write_preset(file, provided, candidates[0], metric)
     shares = results.importances(study)
     results.draw(directory / "options.png", study, ranges, metric, shares)
     for line in ["", *results.table(candidates, shares, metric)]:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.training.callbacks import Progress
 from slipstream.training.cluster import connection
@@ -30,7 +30,7 @@ class Desk:
         self.said = steps, mean_return
         return self.why
 
-    def look(self, why: str = "") -> tuple[int, float] | None:
+    def poll(self, why: str = "") -> tuple[int, float] | None:
         """Of who judges it; with `why` it is to end."""
         self.why = self.why or why
         return self.said
@@ -51,7 +51,7 @@ def _there(options: Run, desk: Any) -> Result:
 
     with tempfile.TemporaryDirectory() as place:
         result = train(options=options, run=f"{place}/run", show="none", on_update=on_update)
-    return dataclasses.replace(result, given=Given())
+    return dataclasses.replace(result, given=UserObjects())
 
 
 def capacity(address: str, device: str) -> tuple[int, int, int]:
@@ -69,7 +69,7 @@ def capacity(address: str, device: str) -> tuple[int, int, int]:
     return sum(cores), max(cores), 0 if device == "cpu" else sum(node.gpus for node in found)
 
 
-def train_there(options: Run, judge: Callable[[int, float], str], gpus: float = 0.0) -> Result:
+def train_there(options: Run, should_stop: Callable[[int, float], str], gpus: float = 0.0) -> Result:
     """A run on any node with room for its workers; `judge(steps, mean return)` says why it is to end, if it is.
 
     With a share of a GPU in `gpus`, Ray chooses the GPU and shows the trial only that.
@@ -86,8 +86,8 @@ def train_there(options: Run, judge: Callable[[int, float], str], gpus: float = 
     why = ""
     try:
         while not ray.wait([work], timeout=EVERY)[0]:
-            said = ray.get(desk.look.remote(why))
-            why = why or (judge(*said) if said is not None else judge(0, float("nan")))
+            said = ray.get(desk.poll.remote(why))
+            why = why or (should_stop(*said) if said is not None else should_stop(0, float("nan")))
         result: Result = ray.get(work)
         return result
     except ray.exceptions.RayTaskError as e:

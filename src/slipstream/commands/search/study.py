@@ -160,7 +160,7 @@ class Search:
 
         looks, ended = 0, ""
 
-        def judge(steps: int, mean_return: float) -> str:
+        def should_stop(steps: int, mean_return: float) -> str:
             nonlocal looks, ended
             if self.over.is_set() or time.monotonic() > end:
                 ended = "stopped"
@@ -175,7 +175,7 @@ class Search:
 
         try:
             options = run_from_dict(nested(chosen), self.base)
-            result = self._train(options, f"{trial.number:04d}", judge)
+            result = self._train(options, f"{trial.number:04d}", should_stop)
         except SlipstreamError as e:
             trial.set_user_attr("error", str(e))
             self.study.tell(trial, state=optuna.trial.TrialState.FAIL)
@@ -194,14 +194,14 @@ class Search:
         how = f"given up at step {result.steps:,}" if ended else f"{self.metric.unit} {value:.1f}"
         self.tell(f"trial {trial.number}: {how}  ({shown})")
 
-    def _train(self, options: Run, name: str, judge: Callable[[int, float], str]) -> Result:
+    def _train(self, options: Run, name: str, should_stop: Callable[[int, float], str]) -> Result:
         """A run, here or on a node; `judge` says why it is to end."""
         if self.cluster:
-            return train_there(options, judge, self.gpus)
+            return train_there(options, should_stop, self.gpus)
         place = self.directory / "trials" / name
 
         def on_update(run: Progress) -> None:
-            if why := judge(run.steps, run.mean_return):
+            if why := should_stop(run.steps, run.mean_return):
                 run.stop(why)
 
         logged = Warnings(place / "log.jsonl", self.warned)

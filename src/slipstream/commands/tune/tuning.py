@@ -58,9 +58,16 @@ def read_trial(lines: list[dict[str, Any]], workers: int, copies: int, critical_
     sent = "bytes_trajectories" if end.get("bytes_trajectories") else "bytes_up"
     stale = sum(x["staleness_mean"] * u for x, _, u in spans) / max(1, updates)
     return Trial(
-        workers, copies, (end["steps"] - start["steps"]) / seconds, updates / seconds, shares["wait_share"],
-        stale, critical_batch, shares, (end.get(sent, 0) - start.get(sent, 0)) / seconds,
-    )  # fmt: skip
+        workers=workers,
+        copies=copies,
+        steps_per_second=(end["steps"] - start["steps"]) / seconds,
+        updates_per_second=updates / seconds,
+        wait_share=shares["wait_share"],
+        staleness=stale,
+        critical_batch=critical_batch,
+        shares=shares,
+        bytes_per_second=(end.get(sent, 0) - start.get(sent, 0)) / seconds,
+    )
 
 
 def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: float, env: Any = None) -> Trial:

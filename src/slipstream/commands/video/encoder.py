@@ -12,14 +12,13 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, BinaryIO, cast
+from typing import BinaryIO, cast
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError, RunFailed
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 FASTEST_GIF = 50.0  # frames a second: browsers show shorter delays than 0.02 s as 0.1 s
 
 

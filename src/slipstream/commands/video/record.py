@@ -12,7 +12,6 @@ from typing import Any
 
 import gymnasium
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.commands.video import encoder, render
 from slipstream.config.files import run_from_dict
@@ -21,10 +20,9 @@ from slipstream.config.seeding import Role, seeds
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
+from slipstream.rollout import Array
 from slipstream.training.session.stop_signals import stop_signals
 from slipstream.training.trained.policy import Policy, beside, load
-
-Array = NDArray[Any]
 
 
 @dataclass(frozen=True)
@@ -108,9 +106,18 @@ def record_video(
         kept = f"; {file} has the {play.frames:,} frames until then" if file and play.frames else ""
         raise Interrupted(f"stopped by {stopped[0]}{kept}")
     return Video(
-        str(file) if file else None, policy.checkpoint.name, policy.steps, episodes, play.returns, play.lengths,
-        play.seeds, play.cut, play.frames, fps, deterministic,
-    )  # fmt: skip
+        file=str(file) if file else None,
+        checkpoint=policy.checkpoint.name,
+        steps=policy.steps,
+        episodes=episodes,
+        returns=play.returns,
+        lengths=play.lengths,
+        seeds=play.seeds,
+        cut=play.cut,
+        frames=play.frames,
+        fps=fps,
+        deterministic=deterministic,
+    )
 
 
 def _check_window(live: bool, out: object, fps: object) -> None:

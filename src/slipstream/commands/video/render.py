@@ -6,15 +6,13 @@ from typing import Any
 
 import gymnasium
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs import gym, registry
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 from slipstream.training.assembly.environment import fit, request
 from slipstream.training.trained.policy import Policy
-
-Array = NDArray[Any]
 
 
 def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.Rendered:
@@ -23,7 +21,7 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     Raises:
         ConfigError: it does not render so, or what renders is another environment than the policy's.
     """
-    rows, fps = registry.render(request(policy.run, policy.given, 1, seeds), mode)
+    rows, fps = registry.render(request(policy.run, policy.objects, 1, seeds), mode)
     fit(policy.run, rows)
     if not policy.description.fits(describe(rows)):
         rows.close()

@@ -53,9 +53,9 @@ def left_to_derive(env: str) -> dict[str, Any]:
 
 def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) -> dict[str, Any]:
     """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
-    given = flat(dict(options))
-    every = given.get("hierarchy.every")
-    return preset_for(env, algorithm, given.get("explore"), every if isinstance(every, int) else None)
+    provided = flat(dict(options))
+    every = provided.get("hierarchy.every")
+    return preset_for(env, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
 
 
 def _preset(env: str, algorithm: str | None) -> dict[str, Any]:

@@ -16,13 +16,12 @@ from typing import Any, Protocol
 
 import gymnasium as gym
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.config.machine import installed
 from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, nearest
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 ORDERS = {  # planes of OpenSpiel's observation in our order, for player 0 and for player 1 to move
     "tic_tac_toe": ((2, 1, 0), (1, 2, 0)),
     "connect_four": ((0, 1, 2), (1, 0, 2)),
@@ -277,14 +276,14 @@ def load_spiel(env: str) -> Game:
         raise ConfigError(f"env: {env} {' and '.join(reasons)}; {SUPPORTED}")
     observer = importlib.import_module("open_spiel.python.observation").make_observation(made)
     return Game(
-        env,
-        tuple(made.observation_tensor_shape()),
-        made.num_distinct_actions(),
-        lambda game: SpielPosition(game, observer),
-        lambda: made,
-        None if made.get_parameters().get("egocentric_obs_tensor") else ORDERS.get(short),
-        made.get_type().chance_mode != pyspiel.GameType.ChanceMode.DETERMINISTIC,
-        made.get_type().reward_model == pyspiel.GameType.RewardModel.TERMINAL,
+        name=env,
+        sees=tuple(made.observation_tensor_shape()),
+        choices=made.num_distinct_actions(),
+        begin=lambda game: SpielPosition(game, observer),
+        spiel=lambda: made,
+        orders=None if made.get_parameters().get("egocentric_obs_tensor") else ORDERS.get(short),
+        chance=made.get_type().chance_mode != pyspiel.GameType.ChanceMode.DETERMINISTIC,
+        late=made.get_type().reward_model == pyspiel.GameType.RewardModel.TERMINAL,
     )
 
 

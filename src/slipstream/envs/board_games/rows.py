@@ -11,14 +11,12 @@ from itertools import chain
 from typing import Any, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.board_games.positions import TWINS, Game, Position, check, load_spiel, load_zoo
 from slipstream.envs.core import snapshot
 from slipstream.errors import ConfigError
-from slipstream.rollout import Step
+from slipstream.rollout import Array, Step
 
-Array = NDArray[Any]
 TRIES = 100  # at a beginning that opponents do not end
 LOADERS = {"openspiel:": load_spiel, "pettingzoo:": load_zoo}
 ZOO = {f"pettingzoo:{name}" for name in TWINS}  # PettingZoo's other environments are those of multi_agent/

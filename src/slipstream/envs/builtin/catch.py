@@ -18,6 +18,7 @@ from gymnasium.vector import AutoresetMode
 from numpy.typing import NDArray
 
 from slipstream.errors import ArgumentError
+from slipstream.rollout import Array
 
 ROWS, COLUMNS, SIZE = 10, 5, 84
 MOVES = 3  # that are left at least when the ball gets out of sight: two reach every column
@@ -40,7 +41,7 @@ def pictures() -> Image:
     return boards.reshape(-1, COLUMNS, 1, ROWS, COLUMNS)[..., nearest[0][:, None], nearest[1]]
 
 
-class CatchVector(gym.vector.VectorEnv[Image, Ints, NDArray[Any]]):
+class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
     """Copies of Catch in arrays. Copy `i` is the plain environment with seed `seed + i`.
 
     The arrays are attributes of the environment itself, so that a run which is resumed goes on in the same places.

@@ -8,13 +8,12 @@ from typing import Any, cast
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.core.infos import KeptInfo, numeric
 from slipstream.envs.core.spaces import Observations, decoded, is_picture, leaves, nested, width
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 GoalFunction = Callable[[Any, Any, Any], Any]
 REACHED, WANTED = "achieved_goal", "desired_goal"
 IN_MAZES = 0.45  # distance at which a goal of gymnasium-robotics' mazes is reached

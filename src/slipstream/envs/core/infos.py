@@ -8,13 +8,12 @@ from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.core.spaces import leaves, width
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 Sums = dict[str, tuple[float, float]]
 NUMBERS = (int, float, np.number, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
@@ -152,10 +151,10 @@ def _flat(mask: Any, space: spaces.Space[Any], lead: tuple[int, ...]) -> Array:
             return np.concatenate([_flat(m, part, lead) for m, part in zip(mask, space.spaces, strict=True)], -1)
         if isinstance(mask, tuple) or not lead:
             return np.concatenate([_flat(part, spaces.Discrete(1), lead) for part in mask], -1)
-    given = np.asarray(mask).reshape(*lead, -1)
-    if isinstance(space, spaces.MultiBinary) and given.shape[-1] == width(space):  # 0 or 1: that value; 2: either
-        return np.stack([given != 1, given != 0], -1).reshape(*lead, -1)
-    return given.astype(bool)
+    provided = np.asarray(mask).reshape(*lead, -1)
+    if isinstance(space, spaces.MultiBinary) and provided.shape[-1] == width(space):  # 0 or 1: that value; 2: either
+        return np.stack([provided != 1, provided != 0], -1).reshape(*lead, -1)
+    return provided.astype(bool)
 
 
 def _chosen(space: spaces.Space[Any]) -> bool:
@@ -173,12 +172,16 @@ def whole(mask: Any, head: Head, space: spaces.Space[Any] | None = None, lead: t
     """
     try:
         plain = space is None or (head.kind == "categorical" and isinstance(mask, np.ndarray))
-        given = np.asarray(mask, bool) if plain or space is None else _flat(mask, space, lead)
+        provided = np.asarray(mask, bool) if plain or space is None else _flat(mask, space, lead)
     except (ValueError, TypeError) as e:
         raise ConfigError(f"env: its action_mask is no mask of the actions {space or ''}: {e}") from None
-    if given.shape[-1:] != (sum(head.sizes),):
-        raise ConfigError(f"env: its action_mask has shape {given.shape}, there are {sum(head.sizes)} actions")
-    return given if not head.numbers else np.concatenate([given, np.ones((*given.shape[:-1], head.numbers), bool)], -1)
+    if provided.shape[-1:] != (sum(head.sizes),):
+        raise ConfigError(f"env: its action_mask has shape {provided.shape}, there are {sum(head.sizes)} actions")
+    return (
+        provided
+        if not head.numbers
+        else np.concatenate([provided, np.ones((*provided.shape[:-1], head.numbers), bool)], -1)
+    )
 
 
 def stuck(mask: Array, head: Head) -> Array:

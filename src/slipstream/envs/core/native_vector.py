@@ -8,15 +8,12 @@ from typing import Any
 
 import numpy as np
 from gymnasium.vector import AutoresetMode
-from numpy.typing import NDArray
 
 from slipstream.envs.core import infos, snapshot
 from slipstream.envs.core.spaces import Actions, actions, observations
 from slipstream.envs.core.sync_vector import close
 from slipstream.errors import RunFailed
-from slipstream.rollout import Step
-
-Array = NDArray[Any]
+from slipstream.rollout import Array, Step
 
 
 class Native:
@@ -73,14 +70,14 @@ class Native:
             if ended.any():
                 obs, final, mask = self._resetting(obs, ended, info, mask)
         return Step(
-            self.encoder.encode(obs, (self.copies,)),
-            reward if reward.shape == ended.shape else reward.reshape(ended.shape),
-            terminated,
-            truncated,
-            valid,
-            starts,
-            final,
-            mask,
+            obs=self.encoder.encode(obs, (self.copies,)),
+            reward=reward if reward.shape == ended.shape else reward.reshape(ended.shape),
+            terminated=terminated,
+            truncated=truncated,
+            valid=valid,
+            starts=starts,
+            final=final,
+            mask=mask,
             **self.infos.take(),
         )
 
@@ -105,7 +102,17 @@ class Native:
     def _begin_again(self, failures: tuple[str, ...] = ()) -> Step:
         obs, mask = self.reset()
         no, yes = np.zeros(self.copies, bool), np.ones(self.copies, bool)
-        return Step(obs, np.zeros(self.copies, np.float32), no, no, no, yes, None, mask, failures)
+        return Step(
+            obs=obs,
+            reward=np.zeros(self.copies, np.float32),
+            terminated=no,
+            truncated=no,
+            valid=no,
+            starts=yes,
+            final=None,
+            mask=mask,
+            failures=failures,
+        )
 
     def _failed(self, error: Exception) -> Step:
         """Make all copies anew; gives up when that has happened too often."""
@@ -152,11 +159,11 @@ def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | N
     """
     head = decoder.head
     if "action_mask" in info:
-        given = info["action_mask"]
-        if isinstance(given, np.ndarray) and given.dtype == object:  # each environment's own
-            mask = np.stack([infos.whole(one, head, decoder.space) for one in given])
+        provided = info["action_mask"]
+        if isinstance(provided, np.ndarray) and provided.dtype == object:  # each environment's own
+            mask = np.stack([infos.whole(one, head, decoder.space) for one in provided])
         else:
-            mask = infos.whole(given, head, decoder.space, (len(rows),)).copy()
+            mask = infos.whole(provided, head, decoder.space, (len(rows),)).copy()
         mask[~np.broadcast_to(info.get("_action_mask", True), len(mask))] = True
     elif before is not None:
         mask = np.ones_like(before)

@@ -12,9 +12,10 @@ from typing import Any, cast
 import gymnasium as gym
 import numpy as np
 from gymnasium.envs.registration import EnvSpec
-from numpy.typing import NDArray
 
-Arrays = dict[str, NDArray[Any]]
+from slipstream.rollout import Array
+
+Arrays = dict[str, Array]
 CONSTANT = (gym.Space, EnvSpec, Enum)
 
 

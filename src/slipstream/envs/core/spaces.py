@@ -12,13 +12,12 @@ from zlib import crc32
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, image_like, small_layout
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 WORDS = 64  # numbers that a text becomes
 Encoding = Callable[[Any, tuple[int, ...]], Array]  # of a value, or of a batch with that leading shape
 Affine = tuple[Array, Array]  # offset and scale
@@ -252,15 +251,15 @@ def _numbers(shape: tuple[int, ...], affine: Affine | None, value: Any, lead: tu
 
 
 def _bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:
-    given = np.asarray(value)
-    if given.dtype != np.uint8 and given.size:
-        low, high = float(given.min()), float(given.max())
-        if not 0 <= low <= high < 256 or (high <= 1 and (given % 1).any()):
+    provided = np.asarray(value)
+    if provided.dtype != np.uint8 and provided.size:
+        low, high = float(provided.min()), float(provided.max())
+        if not 0 <= low <= high < 256 or (high <= 1 and (provided % 1).any()):
             raise ValueError(
-                f"it is {given.dtype} from {low:g} to {high:g}, not bytes from 0 to 255; scale it to these, or declare "
+                f"it is {provided.dtype} from {low:g} to {high:g}, not bytes from 0 to 255; scale it, or declare "
                 "a Box of floats"
             )
-    return _shaped(np.asarray(given, np.uint8), shape, lead)
+    return _shaped(np.asarray(provided, np.uint8), shape, lead)
 
 
 def _scaled_bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:

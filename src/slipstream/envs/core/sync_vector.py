@@ -12,14 +12,12 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.core import infos, open_envs, snapshot
 from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.rollout import Step
+from slipstream.rollout import Array, Step
 
-Array = NDArray[Any]
 HISTORY = 200_000  # steps of an episode that can be executed again on resume
 OLD_API = (
     "the environment follows the old Gym API ({}); wrap it with gymnasium's "
@@ -234,7 +232,18 @@ class Copies:
         said = self.infos.take()
         if self.kept_info is not None:
             said["kept_info"] = self.kept_info.rows
-        return Step(self.obs.copy(), reward, terminated, truncated, valid, starts, None, mask, failures, **said)
+        return Step(
+            obs=self.obs.copy(),
+            reward=reward,
+            terminated=terminated,
+            truncated=truncated,
+            valid=valid,
+            starts=starts,
+            final=None,
+            mask=mask,
+            failures=failures,
+            **said,
+        )
 
     def _step(self, b: int, action: Any) -> tuple[float, bool, bool]:
         if len(self.histories[b]) < HISTORY:

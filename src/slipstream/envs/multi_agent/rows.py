@@ -14,7 +14,6 @@ from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.core import infos
 from slipstream.envs.core.spaces import actions, observations
@@ -22,9 +21,8 @@ from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, m
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.rollout import Step
+from slipstream.rollout import Array, Step
 
-Array = NDArray[Any]
 Episode = tuple[float, int, int, float]  # return, steps, who, success
 UNKNOWN = float("nan")  # success of which nothing was said
 
@@ -347,9 +345,19 @@ class Agents:
         terminated, truncated = ends.reshape(2, -1)
         valid, starts = valid.reshape(-1), ~(valid | waited).reshape(-1)
         return Step(
-            obs, reward.reshape(-1), terminated, truncated, valid, starts, None, mask, failures,
-            lost=np.ones(len(starts), bool), over=tuple(over), info=self.infos.take().get("info"),
-        )  # fmt: skip
+            obs=obs,
+            reward=reward.reshape(-1),
+            terminated=terminated,
+            truncated=truncated,
+            valid=valid,
+            starts=starts,
+            final=None,
+            mask=mask,
+            failures=failures,
+            lost=np.ones(len(starts), bool),
+            over=tuple(over),
+            info=self.infos.take().get("info"),
+        )
 
     def replace(self, row: int) -> None:
         """Begin a new episode in the copy of a row at its next step."""

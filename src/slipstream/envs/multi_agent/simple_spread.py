@@ -13,14 +13,12 @@ from typing import Any
 
 import numpy as np
 from gymnasium.utils import seeding
-from numpy.typing import NDArray
 
 from slipstream.envs.core import snapshot
 from slipstream.envs.multi_agent import pettingzoo_envs, rows
 from slipstream.envs.multi_agent.rows import Agents, Seen
-from slipstream.rollout import Step
+from slipstream.rollout import Array, Step
 
-Array = NDArray[Any]
 NAME = "pettingzoo:mpe/simple_spread_v4"
 OPTIONS: dict[str, Any] = {"N": 3, "local_ratio": 0.5, "max_cycles": 25}  # with any other the package itself is stepped
 PUSH = np.array([[0.0, -5.0, 5.0, 0.0, 0.0], [0.0, 0.0, 0.0, -5.0, 5.0]])  # by each action, in x and in y
@@ -132,9 +130,17 @@ class Spread(Agents):
         over = [one for c in np.flatnonzero(self.ended).tolist() for one in self.standing(c)]
         cut, starts = np.repeat(self.ended, self.agents), np.repeat(old, self.agents)
         return Step(
-            obs, reward.reshape(-1), np.zeros(len(cut), bool), cut, ~starts, starts, None, mask,
-            lost=np.ones(len(cut), bool), over=tuple(over),
-        )  # fmt: skip
+            obs=obs,
+            reward=reward.reshape(-1),
+            terminated=np.zeros(len(cut), bool),
+            truncated=cut,
+            valid=~starts,
+            starts=starts,
+            final=None,
+            mask=mask,
+            lost=np.ones(len(cut), bool),
+            over=tuple(over),
+        )
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
         """All there is to know of the open episodes."""

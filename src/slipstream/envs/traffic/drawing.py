@@ -6,9 +6,9 @@ from itertools import pairwise
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
-Array = NDArray[Any]
+from slipstream.rollout import Array
+
 SIZE = 720  # pixels of the longer side
 MARGIN = 12
 GROUND, ROAD = (248, 248, 245), (176, 180, 184)

@@ -13,13 +13,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from numpy.typing import NDArray
-
 from slipstream.envs.multi_agent.rows import Agents, Episode
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.rollout import Step
+from slipstream.rollout import Array, Step
 
-Array = NDArray[Any]
 LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success")  # what callers look at between steps
 FORM = (
     *LIVE, "copies", "agents", "names", "ids", "place", "parts", "network", "shape", "dtype", "head", "view",

@@ -7,13 +7,12 @@ import sys
 from typing import Any, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.multi_agent.rows import UNKNOWN, Agents, Episode, Seen
 from slipstream.envs.traffic.simulation import Simulation
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 NAMED = 32  # signals whose returns are metrics of their own
 TIDY = 64  # steps after which freed memory goes back to the system
 AGAIN = 300  # steps of an open episode that are made again when a run is resumed

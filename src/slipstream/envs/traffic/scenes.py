@@ -98,9 +98,9 @@ def load(env: str, kwargs: dict[str, Any]) -> tuple[Scene, dict[str, Any]]:
         return build(**{**{key: value[0] for key, value in known.items()}, **own}), rest
     files = ["--configuration-file" if name.endswith(".sumocfg") else "--net-file", os.path.abspath(name)]
     for key, option in (("routes", "--route-files"), ("additional", "--additional-files")):
-        given = rest.pop(key, None)
-        if given is not None:
-            paths = [str(p) for p in (given if isinstance(given, list | tuple) else str(given).split(","))]
+        provided = rest.pop(key, None)
+        if provided is not None:
+            paths = [str(p) for p in (provided if isinstance(provided, list | tuple) else str(provided).split(","))]
             files += [option, ",".join(os.path.abspath(p.strip()) for p in paths)]
     if name.endswith((".net.xml", ".net.xml.gz")) and "--route-files" not in files:
         raise ConfigError(f"env: nobody drives in {name}; give --env-kwargs '{{routes: FILE.rou.xml}}'")

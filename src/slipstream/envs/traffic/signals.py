@@ -6,13 +6,12 @@ from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.traffic.rows import Traffic
 from slipstream.envs.traffic.simulation import Simulation
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 OF_LANE = 3  # numbers for each lane: vehicles for its length, those standing (10), their time spent standing (100 s)
 CAR = 7.5  # metres of a lane that a standing vehicle takes
 

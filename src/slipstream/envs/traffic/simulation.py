@@ -10,13 +10,12 @@ from typing import Any, ClassVar
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.traffic import scenes
 from slipstream.envs.traffic.scenes import Scene
 from slipstream.errors import ConfigError, unknown
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 AGENTS = ("vehicles", "signals")
 ACTIONS = ("acceleration", "speed")
 STANDING = 0.1  # metres a second below which SUMO, too, says that a vehicle waits
@@ -63,18 +62,18 @@ RANGES = {
 OF = {"vehicles": ("vehicles", "controlled", "lanes", "action"), "signals": ("yellow", "least_green")}
 
 
-def options(scene: Scene, given: dict[str, Any]) -> Options:
+def options(scene: Scene, provided: dict[str, Any]) -> Options:
     """The options of a scene with those given over them.
 
     Raises:
         ConfigError: there is no such option, or its value is not allowed.
     """
     known = {f.name: f for f in fields(Options)}
-    for name in given:
+    for name in provided:
         if name not in known:
             raise unknown("env_kwargs", name, [*known, *scenes.OPTIONS])
     made = replace(Options(), agents=scene.agents)
-    for name, value in {**scene.options, **given}.items():
+    for name, value in {**scene.options, **provided}.items():
         usual = getattr(made, name)
         if name == "reward":
             value = _weights(value)
@@ -91,7 +90,7 @@ def options(scene: Scene, given: dict[str, Any]) -> Options:
     if made.agents == "signals" and not made.every:
         made = replace(made, every=5.0)
     for agents, names in OF.items():
-        if made.agents != agents and (idle := next((n for n in given if n in names), None)):
+        if made.agents != agents and (idle := next((n for n in provided if n in names), None)):
             raise ConfigError(f"env_kwargs: {idle} is for {agents} as agents, here {made.agents} are")
     if made.agents == "signals" and "gentle" in made.reward:
         raise ConfigError("env_kwargs: reward: gentle is for vehicles, not for signals")

@@ -7,18 +7,16 @@ asked for when the lane has changed.
 from __future__ import annotations
 
 import math
-from typing import Any
 
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.multi_agent.rows import Seen
 from slipstream.envs.traffic.rows import Traffic
 from slipstream.envs.traffic.simulation import STANDING, Simulation
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 AHEAD = 100.0  # metres that a driver looks ahead and back
 SOON = 30.0  # seconds
 FEATURES = (  # of what a vehicle observes, each with what it is divided by

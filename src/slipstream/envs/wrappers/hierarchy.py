@@ -12,16 +12,15 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 from gymnasium import spaces
-from numpy.typing import NDArray
 
 from slipstream.envs.core.goals import REACHED, WANTED
 from slipstream.envs.core.infos import SUCCESS, paid
 from slipstream.envs.core.spaces import observations
-from slipstream.envs.gym import Maker
+from slipstream.envs.gym import EnvFactory
 from slipstream.envs.multi_agent.rows import Agents, Episode, Seen
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
-Array = NDArray[Any]
 UPPER, LOWER = "upper", "lower"
 FAILURE_COST = 0.25  # what an end without success costs the lower level, in ways of `reach`
 MARKED = (1.0, 0.85, 0.0, 1.0)  # the colour of a sub-goal, RGBA
@@ -177,5 +176,5 @@ def make(
     Raises:
         ConfigError: there is no such environment, or it is not one for sub-goals.
     """
-    one = env if callable(env) else Maker(env)
+    one = env if callable(env) else EnvFactory(env)
     return Levels(lambda: TwoLevels(one(**kwargs), every, reach), copies, seeds, failures, Seen("per-agent"))

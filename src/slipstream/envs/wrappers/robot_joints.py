@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from numpy.typing import NDArray
-
-Array = NDArray[Any]
+from slipstream.rollout import Array
 
 
 def read_at_once() -> None:

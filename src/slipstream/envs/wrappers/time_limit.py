@@ -7,14 +7,14 @@ from typing import Any
 
 import gymnasium as gym
 
-from slipstream.envs.gym import Maker
+from slipstream.envs.gym import EnvFactory
 
 
 class Shortened:
     """Makes single copies whose episodes are truncated after `steps`, unless they end before. Raises as `Maker`."""
 
     def __init__(self, env: str | Callable[..., Any], steps: int) -> None:
-        self.make, self.steps = env if callable(env) else Maker(env), steps
+        self.make, self.steps = env if callable(env) else EnvFactory(env), steps
 
     def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
         """One copy."""

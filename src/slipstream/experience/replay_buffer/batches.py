@@ -137,7 +137,7 @@ class ReplayBatches:
         self.drawn: Any = self.rollout  # what was drawn at once
         self.used = 0  # how much of it has been in a batch
         self.places: tuple[Array, ...] = self.cells, self.actor, self.first
-        self.judged: list[tuple[Array, ...]] = []  # the same and the errors of its batches that were learned from
+        self.td_errors: list[tuple[Array, ...]] = []  # the same and the errors of its batches that were learned from
         self.together = 1  # batches drawn at once; all together are a small part of the memory
         if run.chain is None:
             bytes_, batch = 2 * int(np.prod(self.rollout.obs.shape[1:])) * self.rollout.obs.itemsize, run.replay.batch
@@ -152,7 +152,9 @@ class ReplayBatches:
         hyper, chain = self.run.algo, self.run.chain
         if chain is None:
             return self.memory.gather(cells, self.heads, self.run.n_step, hyper.gamma, weight)
-        return gather(self.memory, cells, self.heads, chain, self.run.n_step, hyper.gamma, weight)
+        return gather(
+            self.memory, cells, self.heads, chain=chain, steps=self.run.n_step, gamma=hyper.gamma, weight=weight
+        )
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Drawn | None:
         """The next batch, which may be empty where there are only steps to count; None if stopped, or all pause."""
@@ -160,7 +162,7 @@ class ReplayBatches:
         while True:
             row[Counter.BEAT] += 1
             paused = self.paused()  # then what is looked at is all there is
-            self.look()
+            self.poll()
             if not paused and self.sampler.size and self.limiter.ahead() >= 1:
                 if self.draw(version):
                     return self.count()
@@ -174,7 +176,7 @@ class ReplayBatches:
             self.store.bell.wait()
             self.store.spans.add(Counter.T_IDLE, begun)
 
-    def look(self, early: int = 0) -> None:
+    def poll(self, early: int = 0) -> None:
         """Tell the sampler of rows that have been written, and of those that are about to be overwritten.
 
         `early` is for the record, see `Source`.
@@ -297,7 +299,7 @@ class ReplayBatches:
     def release(self) -> None:
         """The update made of the batch is published: its errors are new priorities, and actors may go on."""
         if len(self.cells) and not self.sampler.blind:
-            self.judged.append((self.cells, self.actor, self.first, self.rollout.error))
+            self.td_errors.append((self.cells, self.actor, self.first, self.rollout.error))
             if self.used >= len(self.places[0]):
                 self._weigh()
         waiting = [actor for actor, phase in enumerate(self.phases) if phase == WAIT]
@@ -308,9 +310,9 @@ class ReplayBatches:
 
     def _weigh(self) -> None:
         """Make priorities of the errors of all that was drawn at once."""
-        self.look(early=1)
-        cells, actor, first, error = (np.concatenate(a) for a in zip(*self.judged, strict=True))
-        self.judged = []
+        self.poll(early=1)
+        cells, actor, first, error = (np.concatenate(a) for a in zip(*self.td_errors, strict=True))
+        self.td_errors = []
         # those that the sampler has given up meanwhile may hold other transitions already
         there = first >= self.memory.oldest(self.heads[actor], 2 * self.run.algo.rollout_steps)
         self.sampler.update(cells[there], error[there])
@@ -325,8 +327,8 @@ class ReplayBatches:
             rest = slice(self.used, None)
             arrays |= {f"drawn.{k}": v for k, v in vars(self.drawn.cut(rest)).items() if isinstance(v, np.ndarray)}
             arrays |= {f"places.{i}": a[rest] for i, a in enumerate(self.places)}
-        if self.judged:
-            arrays |= {f"judged.{i}": np.concatenate(a) for i, a in enumerate(zip(*self.judged, strict=True))}
+        if self.td_errors:
+            arrays |= {f"judged.{i}": np.concatenate(a) for i, a in enumerate(zip(*self.td_errors, strict=True))}
         if sum(a.nbytes for a in arrays.values()) > self.run.replay.save_mib * 2**20:
             return {"memory": False}, {}
         return {"memory": True, "rows": self.memory.rows}, arrays
@@ -348,4 +350,4 @@ class ReplayBatches:
                 self.drawn = Batch(**drawn)
                 self.places, self.used = tuple(arrays[f"places.{i}"] for i in range(3)), 0
             if "judged.0" in arrays:
-                self.judged = [tuple(arrays[f"judged.{i}"] for i in range(4))]
+                self.td_errors = [tuple(arrays[f"judged.{i}"] for i in range(4))]

@@ -19,11 +19,10 @@ from numpy.typing import NDArray
 
 from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
 from slipstream.experience.replay_buffer.redistribute import redistribute
-from slipstream.rollout import Batch, Rollout, Shapes, Source, aligned, stacked
+from slipstream.rollout import Array, Batch, Rollout, Shapes, Source, aligned, stacked
 from slipstream.store.layout import LINE, padded
 from slipstream.store.parameters import Store
 
-Array = NDArray[Any]
 JOURNAL = 4096  # rollouts of an actor that the learner may be behind,
 WIDE = 2**25  # and bytes that they may take where statistics are large
 TURNS = 3  # in the numbers of an actor: whether anybody has waited for a turn
@@ -218,12 +217,20 @@ class ReplayBuffer:
             row += alive
             alive &= (flags & (TERMINATED | TRUNCATED)) == 0
             if turns:
-                self._pass_turns(actor, row, column, heads, alive, reward, discount, before)
+                self._pass_turns(
+                    actor, row, column, heads=heads, alive=alive, reward=reward, discount=discount, before=before
+                )
         then = self.cell(actor, row, column)
         return Batch(
-            self.observations(actor, first, column), self.flat["action"][cells], reward, discount,
-            self.observations(actor, row, column), self.flat["mask"][then], weight, np.zeros(len(cells), np.float32),
-        )  # fmt: skip
+            obs=self.observations(actor, first, column),
+            action=self.flat["action"][cells],
+            reward=reward,
+            discount=discount,
+            following=self.observations(actor, row, column),
+            mask=self.flat["mask"][then],
+            weight=weight,
+            error=np.zeros(len(cells), np.float32),
+        )
 
     def _pass_turns(
         self, actor: Array, row: Array, column: Array, heads: Array, alive: Array, reward: Array, discount: Array,

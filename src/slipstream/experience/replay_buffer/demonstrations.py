@@ -12,16 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.config import telemetry
 from slipstream.envs.core.spaces import Actions, Observations
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
-from slipstream.rollout import Batch, Step
+from slipstream.rollout import Array, Batch, Step
 from slipstream.store.checkpoint import write_file
 
-Array = NDArray[Any]
 FILE = "demonstrations.npz"  # in a run's directory
 FIELDS = {
     "obs": "as the network sees them, of each episode one more than it has steps",
@@ -183,7 +181,7 @@ class Demonstrations(Transform):
         end = np.cumsum(length)[episode]  # the first step that is of another episode
         self.at = now + episode  # where in `obs` each step was seen from
         taken = np.minimum(end - now, steps)
-        self.following = self.at + taken
+        self.next_obs = self.at + taken
         self.reward, reward = (
             np.zeros(len(now), np.float32),
             np.float32(scale) * (np.clip(a["reward"], -1, 1) if clip else a["reward"]),
@@ -202,7 +200,7 @@ class Demonstrations(Transform):
         """Put demonstrations into a batch; returns the rows that are some now."""
         rows = np.flatnonzero(rng.random(len(batch.obs)) < self.share)
         drawn = rng.integers(len(self.at), size=len(rows))
-        batch.obs[rows], batch.following[rows] = self.obs[self.at[drawn]], self.obs[self.following[drawn]]
+        batch.obs[rows], batch.next_obs[rows] = self.obs[self.at[drawn]], self.obs[self.next_obs[drawn]]
         batch.action[rows], batch.reward[rows] = self.action[drawn], self.reward[drawn]
         batch.discount[rows], batch.mask[rows], batch.weight[rows] = self.discount[drawn], True, 1
         return rows

@@ -6,17 +6,14 @@ Nothing is stored twice: goals are put in place, and rewards computed, in the ba
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.core.goals import Goals
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
-from slipstream.rollout import Batch
+from slipstream.rollout import Array, Batch
 
-Array = NDArray[Any]
 AGAIN = 3  # times that another is drawn for a transition that has little to tell
 
 
@@ -117,7 +114,7 @@ class Hindsight:
 
     def give(self, batch: Batch, chosen: Array, goals: Array, cells: Array | None = None) -> None:
         """Relabel the `chosen` transitions of a batch, which begins at `cells`: goals, rewards and terminations."""
-        reached, kept = self.goals.reached(batch.following)[chosen], self.memory.flat.get("kept_info")
+        reached, kept = self.goals.reached(batch.next_obs)[chosen], self.memory.flat.get("kept_info")
         info = None if kept is None or cells is None else kept[cells[chosen]]
         otherwise = self._otherwise(batch, chosen, reached, info)
         for seen in batch.seen:
@@ -129,7 +126,7 @@ class Hindsight:
     def _otherwise(self, batch: Batch, rows: Array, reached: Array, info: Array | None = None) -> Array:
         """Which of these transitions ended their episode otherwise than by what was wanted: so whatever is wanted."""
         over: Array = batch.discount[rows] == 0
-        wanted = self.goals.wanted(batch.following)[rows[over]]
+        wanted = self.goals.wanted(batch.next_obs)[rows[over]]
         if (by_goal := self._ends(reached[over], wanted, None if info is None else info[over])) is not None:
             over[over] = ~by_goal
         return over

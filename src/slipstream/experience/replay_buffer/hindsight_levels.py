@@ -8,18 +8,14 @@ half of the time with another step's way to go, so that an ant that hardly moves
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.envs.core.goals import REACHED, Goals, places
 from slipstream.envs.wrappers.hierarchy import TwoLevels
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.hindsight import Hindsight
-from slipstream.rollout import Batch
+from slipstream.rollout import Array, Batch
 
-Array = NDArray[Any]
 UPPER, LOWER = 0, 1  # columns of each copy, and numbers of the networks
 OFTEN = 0.5  # share of the lower level's steps in whose place the turn that they are of is drawn; see `balance`
 SWAPPED = 0.5  # share of the lower level's relabelled steps that get the way to go of another
@@ -76,7 +72,7 @@ class LevelsHindsight(Hindsight):
     ) -> None:  # fmt: skip
         actor, row, column = at
         goals = self._reached(actor, self._drawn(actor, row, first, last, heads, rng) + 1, column)
-        otherwise = self._otherwise(batch, mine, self.goals.reached(batch.following)[mine])
+        otherwise = self._otherwise(batch, mine, self.goals.reached(batch.next_obs)[mine])
         for seen in batch.seen:
             self.goals.want(seen, mine, goals)
         then = np.minimum(row + self.every, last + 1)  # its next turn, or the end
@@ -105,7 +101,7 @@ class LevelsHindsight(Hindsight):
         swapped = rng.random(len(row)) < SWAPPED
         others = batch.obs[mine, self.place] + self.reach * batch.obs[rng.permutation(mine), self.way]
         goal[swapped] = others[swapped]
-        moved = (batch.following[mine, self.place] - batch.obs[mine, self.place]) / self.reach
+        moved = (batch.next_obs[mine, self.place] - batch.obs[mine, self.place]) / self.reach
         paid = -_nearer(batch.obs[mine, self.way], moved)
         for seen in batch.seen:
             seen[mine, self.way] = (goal - seen[mine, self.place]) / self.reach

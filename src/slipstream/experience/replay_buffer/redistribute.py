@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.experience.replay_buffer.flags import VALID
+from slipstream.rollout import Array
 
 
-def redistribute(saved: dict[str, NDArray[Any]], actors: int, rows: int, stack: int) -> dict[str, NDArray[Any]]:
+def redistribute(saved: dict[str, Array], actors: int, rows: int, stack: int) -> dict[str, Array]:
     """What `ReplayBuffer.save` gave, dealt out evenly to `actors` with room for `rows` rows each.
 
     Where there is less room than before, each loses its oldest. What one actor wrote stays together but where a part

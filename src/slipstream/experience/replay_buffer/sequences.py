@@ -6,8 +6,6 @@ steps (`burn_in`) only bring that memory up to date with today's weights; the ot
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 from numpy.typing import NDArray
 
@@ -15,9 +13,7 @@ from slipstream.config.options import Chain
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
 from slipstream.returns import by_turns
-from slipstream.rollout import Sequences
-
-Array = NDArray[Any]
+from slipstream.rollout import Array, Sequences
 
 
 def gather(
@@ -63,7 +59,16 @@ def gather(
     learned = at[first : first + L]
     seen = memory.observations(*(np.broadcast_to(a, at.shape).reshape(-1) for a in (actor, rows, column)))
     return Sequences(
-        seen.reshape(*at.shape, *seen.shape[1:]), starts, memory.flat["state"][cells], memory.flat["action"][learned],
-        reward, discount, then, memory.flat["mask"][at[then, columns]], weight, valid,
-        np.zeros(len(cells), np.float32), first,
-    )  # fmt: skip
+        obs=seen.reshape(*at.shape, *seen.shape[1:]),
+        starts=starts,
+        state=memory.flat["state"][cells],
+        action=memory.flat["action"][learned],
+        reward=reward,
+        discount=discount,
+        then=then,
+        mask=memory.flat["mask"][at[then, columns]],
+        weight=weight,
+        valid=valid,
+        error=np.zeros(len(cells), np.float32),
+        burn_in=first,
+    )

@@ -15,6 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.registry import parse_compression
+from slipstream.rollout import Array
 
 
 class Compressor(Protocol):
@@ -34,11 +35,11 @@ class Compressor(Protocol):
         """Fill `out` `[n]` with what `encode` sent for a gradient of n elements; uses no state."""
         ...
 
-    def save(self) -> tuple[dict[str, Any], dict[str, NDArray[Any]]]:
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
         """JSON values and arrays from which `restore` goes on bit for bit; copies."""
         ...
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, NDArray[Any]]) -> None:
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
         """Go on from what `save` of a compressor of the same spec and size returned."""
         ...
 

@@ -8,6 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
 Bytes = NDArray[np.uint8]
 Floats = NDArray[np.float32]
@@ -20,11 +21,11 @@ MAX = np.finfo(np.float32).max
 class Stateless:
     """A compressor that keeps nothing from one gradient to the next."""
 
-    def save(self) -> tuple[dict[str, Any], dict[str, NDArray[Any]]]:
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
         """Nothing."""
         return {}, {}
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, NDArray[Any]]) -> None:
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
         """Nothing to do."""
 
 
@@ -34,9 +35,11 @@ def bare(name: str, argument: str, options: list[str]) -> None:
     Raises:
         ConfigError: an argument or options were given.
     """
-    given = [*([f":{argument}"] if argument else []), *options]
-    if given:
-        raise ConfigError(f"compress: {name} takes no argument and no options, got {', '.join(given)!r}; use {name!r}")
+    provided = [*([f":{argument}"] if argument else []), *options]
+    if provided:
+        raise ConfigError(
+            f"compress: {name} takes no argument and no options, got {', '.join(provided)!r}; use {name!r}"
+        )
 
 
 def packed(n: int, bits: int) -> int:

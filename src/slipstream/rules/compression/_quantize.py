@@ -25,6 +25,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.rollout import Array
 from slipstream.rules.compression._bits import BLOCK, MAX, Bytes, Floats, pack, packed, unpack
 
 POOL = BLOCK + BLOCK // 4
@@ -134,10 +135,10 @@ class Quantizer:
         if step.max(initial=0) > MAX / (self.levels + 1):
             np.clip(out, -MAX, MAX, out=out)
 
-    def save(self) -> tuple[dict[str, Any], dict[str, NDArray[Any]]]:
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
         """The state of the generator."""
         return {"generator": self.generator.state}, {}
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, NDArray[Any]]) -> None:
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
         """Go on with the same random bits."""
         self.generator.state = values["generator"]

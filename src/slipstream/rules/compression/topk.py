@@ -24,10 +24,10 @@ from functools import partial
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.config.registry import parse_compression
 from slipstream.errors import ConfigError, unknown
+from slipstream.rollout import Array
 from slipstream.rules import compression
 from slipstream.rules.compression import _positions as positions
 from slipstream.rules.compression._bits import MAX, Bytes, Floats
@@ -108,11 +108,11 @@ class TopK:
         out[:] = 0
         out[where] = value
 
-    def save(self) -> tuple[dict[str, Any], dict[str, NDArray[Any]]]:
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
         """Residual, velocity, and the state of what sends the values (which has no arrays)."""
         return self.values.save()[0], {"residual": self.residual.copy(), "velocity": self.velocity.copy()}
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, NDArray[Any]]) -> None:
+    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
         """Go on."""
         self.residual[:], self.velocity[:] = arrays["residual"], arrays["velocity"]
         self.values.restore(values, {})

@@ -12,7 +12,7 @@ from gymnasium import spaces
 from slipstream.config import arguments
 from slipstream.config.contracts import Critics
 from slipstream.config.registry import find_algorithm
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import registry
 from slipstream.envs.core import instances, registrations
@@ -32,19 +32,21 @@ EVALUATION_COPIES = 16
 Described = Environment | Description
 
 
-def request(run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, first: int = 0) -> registry.Request:
+def request(
+    run: Run, objects: UserObjects, copies: int, sequence: np.random.SeedSequence, first: int = 0
+) -> registry.Request:
     """What the registry is asked for; `first`: `env_index` of the first environment, among those of the run."""
-    registrations.register(given.registered)
-    env = given.env or run.env
+    registrations.register(objects.registered)
+    env = objects.env or run.env
     return registry.Request(
         env=env,
         copies=copies,
         seeds=sequence,
-        kwargs={} if isinstance(env, instances.Instance) else arguments.joined(run.env_kwargs, given.arguments),
+        kwargs={} if isinstance(env, instances.Instance) else arguments.joined(run.env_kwargs, objects.arguments),
         failures=run.limits.max_env_failures,
         seen=Seen(run.policies, run.agent_id, run.net.critic == "central"),
-        images_apart=bool(run.net.parts) and given.torso is None and run.net.torso in ("auto", *TORSOS),
-        first_index=given.first_index + first,
+        images_apart=bool(run.net.parts) and objects.torso is None and run.net.torso in ("auto", *TORSOS),
+        first_index=objects.first_index + first,
         exclusive=bool(run.exclusive),
         levels=(run.hierarchy.every, run.hierarchy.reach) if run.hierarchy.every else None,
         discrete=find_algorithm(run.algorithm).by_value,
@@ -52,14 +54,19 @@ def request(run: Run, given: Given, copies: int, sequence: np.random.SeedSequenc
 
 
 def make_environment(
-    run: Run, given: Given, copies: int, sequence: np.random.SeedSequence, training: bool = False, first: int = 0
+    run: Run,
+    objects: UserObjects,
+    copies: int,
+    sequence: np.random.SeedSequence,
+    training: bool = False,
+    first: int = 0,
 ) -> Environment:
     """`copies` of the run's environment; `training`: with the run's `time_limit`; `first`: see `request`.
 
     Raises:
         ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
     """
-    asked = replace(request(run, given, copies, sequence, first), time_limit=run.time_limit if training else 0)
+    asked = replace(request(run, objects, copies, sequence, first), time_limit=run.time_limit if training else 0)
     family = registry.family_of(asked.env)
     if family.copies is not None and run.copies > family.copies:
         raise ConfigError(
@@ -75,16 +82,16 @@ def make_environment(
     except ConfigError:
         made.close()
         raise
-    if training and isinstance(made, Copies) and given.description is not None and given.description.info:
-        made.kept_info = KeptInfo(given.description.info, copies)
+    if training and isinstance(made, Copies) and objects.description is not None and objects.description.info:
+        made.kept_info = KeptInfo(objects.description.info, copies)
     return made
 
 
-def description_of(run: Run, given: Given) -> Description:
+def description_of(run: Run, objects: UserObjects) -> Description:
     """The description that the run was given; without one, an environment is made for a moment."""
-    if given.description is not None:
-        return describe(given.description)
-    with closing(make_environment(run, given, 1, seeds(run, Role.EVALUATION, 0))) as env:
+    if objects.description is not None:
+        return describe(objects.description)
+    with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0))) as env:
         return describe(env)
 
 

@@ -9,7 +9,7 @@ import torch
 from gymnasium import spaces
 
 from slipstream.config.registry import find_algorithm
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs.core.goals import REACHED, WANTED, places_of_goals
 from slipstream.envs.description import Description, describe
@@ -23,7 +23,7 @@ from slipstream.store.optimizer import TargetUpdate
 from slipstream.training.assembly.environment import Described, critics_of
 
 
-def make_network(run: Run, given: Given, source: Described) -> Network:
+def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
     """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
     env = describe(source)
     state = torch.random.get_rng_state()  # a torso of the user's draws from torch's own generator
@@ -49,9 +49,20 @@ def make_network(run: Run, given: Given, source: Described) -> Network:
     each: dict[str, Policy] = {}
     for part in parts:
         if critics is None:
-            each[part.name] = Policy(part.shape, part.head, net, given.torso, part.own, quantiles, kinds, run.explore)
+            each[part.name] = Policy(
+                part.shape,
+                part.head,
+                net,
+                torso=objects.torso,
+                own=part.own,
+                quantiles=quantiles,
+                parts=kinds,
+                explore=run.explore,
+            )
         else:
-            each[part.name] = ActorCritic(part.shape, part.head, net, critics, given.torso, kinds, run.explore)
+            each[part.name] = ActorCritic(
+                part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds, explore=run.explore
+            )
     torch.random.set_rng_state(state)
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
@@ -83,6 +94,6 @@ def by_value(run: Run) -> bool:
 
 
 def target_update(run: Run) -> TargetUpdate | None:
-    """How the target network follows the online one (see `Stepper`), where the algorithm has one."""
+    """How the target network follows the online one (see `SharedOptimizer`), where the algorithm has one."""
     rule = find_algorithm(run.algorithm).target_update
     return None if rule is None else partial(rule, run.algo)

@@ -47,7 +47,14 @@ def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes
     behaviour = not run.has_replay
     columns = run.columns * env.agents
     made = shapes(
-        env, run.algo.rollout_steps, columns, policy.state_size, stack, dtype, behaviour, marks_revisits(run, env)
+        env,
+        run.algo.rollout_steps,
+        columns,
+        state=policy.state_size,
+        stack=stack,
+        dtype=dtype,
+        behaviour=behaviour,
+        again=marks_revisits(run, env),
     )
     return made, stack
 

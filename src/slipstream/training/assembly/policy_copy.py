@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.nets.device import select
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten
@@ -17,14 +17,14 @@ from slipstream.training.assembly.normalization import make_normalizer
 class PolicyCopy:
     """What a pull fills: `snapshot.weights` is the memory that `network` computes with."""
 
-    def __init__(self, run: Run, given: Given, env: Described, learns: bool) -> None:
+    def __init__(self, run: Run, objects: UserObjects, env: Described, learns: bool) -> None:
         """`learns`: gradients are made too, with a target network where the algorithm has one."""
-        self.network = make_network(run, given, env)
+        self.network = make_network(run, objects, env)
         pinned = learns and select(run.device)
         weights, self.gradient = flatten(self.network, pinned)
         self.target: Network | None = None
         if learns and target_update(run) is not None:
-            self.target = make_network(run, given, env)
+            self.target = make_network(run, objects, env)
         followed = flatten(self.target, pinned)[0] if self.target is not None else None
         self.normalizer = make_normalizer(run, env)
         self.exploration = make_exploration(run, env)

@@ -15,7 +15,7 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 
 from slipstream.config.checks import unused
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import description, registry
 from slipstream.envs.board_games import rows as boards
@@ -49,22 +49,24 @@ from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, 
 from slipstream.training.assembly.updates import make_compressor, weight_decay
 
 
-def layout(run: Run, given: Given, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
+def layout(
+    run: Run, objects: UserObjects, directory: Path | None = None
+) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
     """What the store must hold, the first weights, and a description of the parts.
 
     `directory` is the run's, where it keeps its demonstrations.
     """
     device.there(run.device)
-    with closing(make_environment(run, given, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
-        return _layout(run, given, env, directory)
+    with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
+        return _layout(run, objects, env, directory)
 
 
 def _layout(
-    run: Run, given: Given, env: Environment, directory: Path | None
+    run: Run, objects: UserObjects, env: Environment, directory: Path | None
 ) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
     check_opponents(run, env)
     make_rollout_her(run, env)
-    policy = make_network(run, given, env)
+    policy = make_network(run, objects, env)
     places, _ = pieces(policy)
     weights, _ = flatten(policy)
     if run.net.background and not run.normalize_observations:
@@ -77,10 +79,10 @@ def _layout(
     notes = keep_info(run, env)
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
-    single = getattr(env, "envs", None) if registry.family_of(given.env or run.env).wraps else None
+    single = getattr(env, "envs", None) if registry.family_of(objects.env or run.env).wraps else None
     parts: dict[str, Any] = {
         "environment": described.to_dict(),
-        "fingerprint": fingerprint(single[0], callable(given.env)) if single else None,
+        "fingerprint": fingerprint(single[0], callable(objects.env)) if single else None,
         "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
         "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
         "parameters": sum(int(np.prod(p.shape)) for p in places),
@@ -153,17 +155,17 @@ def keep_info(run: Run, env: Environment) -> list[str]:
     return []
 
 
-def reward_model(run: Run, given: Given) -> bytes:
+def reward_model(run: Run, objects: UserObjects) -> bytes:
     """A copy of a closed environment for learners to call `compute_reward` on, where the real one exists once.
 
     Raises:
         ConfigError: its `compute_reward` needs the open environment.
     """
-    rows: Any = make_environment(run, given, 1, seeds(run, Role.EVALUATION, 0))
+    rows: Any = make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0))
     with closing(rows):
         env = rows.level.env if isinstance(rows, Levels) else rows.envs[0]
         obs, _ = env.reset(seed=0)
-        info = {key: np.zeros(shape) for key, shape in given.description.info.items()}
+        info = {key: np.zeros(shape) for key, shape in objects.description.info.items()}
         arguments = obs[REACHED], obs[WANTED], info
         expected = cast(GoalFunction, outermost(env, "compute_reward"))(*arguments)
     try:

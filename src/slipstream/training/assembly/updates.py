@@ -9,7 +9,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, seeds
 from slipstream.rules import compression
-from slipstream.store.optimizer import Stepper
+from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import target_update
@@ -23,10 +23,10 @@ def make_compressor(run: Run, worker: int, incarnation: int, size: int) -> compr
     return compression.make(run.compress, size, seeds(run, Role.COMPRESSION, worker, incarnation))
 
 
-def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> Stepper:
+def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOptimizer:
     """The optimizer over the store's slots; `sizes` are the run's `moment_sizes`."""
     a = run.algo
-    return Stepper(
+    return SharedOptimizer(
         store,
         a.optimizer,
         a.epsilon,

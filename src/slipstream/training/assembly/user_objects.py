@@ -12,18 +12,18 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config import arguments
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS
 from slipstream.envs import factories, registry
 from slipstream.envs.core import instances, registrations
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 
-Maker = Callable[..., Any]
+EnvFactory = Callable[..., Any]
 FILE = "given.json"  # in a run's directory: where its callables are
 
 
-def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> str | Maker | None:
+def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> str | EnvFactory | None:
     """An environment as the registry takes it: a name as it is, an object or `lambda: env` as an `Instance`.
 
     Raises:
@@ -45,18 +45,20 @@ def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bo
     return env  # type: ignore[no-any-return]
 
 
-def given_now(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> Given:
+def user_objects_of(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> UserObjects:
     """What a new run is given: callables, and the environments that this process has registered."""
-    return Given(None if isinstance(env, str) else environment_given(env, kwargs, borrow), torso, registrations.own())
+    return UserObjects(
+        None if isinstance(env, str) else environment_given(env, kwargs, borrow), torso, registrations.own()
+    )
 
 
-def separated(run: Run, given: Given) -> Run:
-    """The run with large and unstorable arguments of its environment moved to `given`."""
-    moved: dict[str, Any] = {name: arguments.separate(getattr(run, name), given.arguments, name) for name in KWARGS}
+def separated(run: Run, objects: UserObjects) -> Run:
+    """The run with large and unstorable arguments of its environment moved to `objects`."""
+    moved: dict[str, Any] = {name: arguments.separate(getattr(run, name), objects.arguments, name) for name in KWARGS}
     return replace(run, **moved)
 
 
-def places(made: Given) -> dict[str, dict[str, Any]]:
+def places(made: UserObjects) -> dict[str, dict[str, Any]]:
     """Of the environment and the torso that were given: how to import each, and where it is defined."""
     return {name: _place(thing) for name in ("env", "torso") if (thing := getattr(made, name)) is not None}
 
@@ -71,7 +73,7 @@ def _place(thing: Any) -> dict[str, Any]:
     return dict(zip(("import", "defined"), registrations.place_of(thing), strict=True))
 
 
-def write_given(directory: Path, made: Given, run: Run | None = None) -> None:
+def write_user_objects(directory: Path, made: UserObjects, run: Run | None = None) -> None:
     """Leave in a run's directory where its callables are, what it had registered, and its large arguments."""
     registrations.write(directory, made.registered)
     if told := places(made):
@@ -110,11 +112,13 @@ class Remembered:
 
 
 def remembered(directory: Path, option: str, place: dict[str, Any]) -> Any:
-    """What `places` has written down, as `Given` holds it."""
+    """What `places` has written down, as `UserObjects` holds it."""
     return place["import"] if place.get("name") else Remembered(directory, option, place)
 
 
-def given_again(run: str | os.PathLike[str], env: Any = None, torso: Maker | None = None, once: bool = False) -> Given:
+def stored_user_objects(
+    run: str | os.PathLike[str], env: Any = None, torso: EnvFactory | None = None, once: bool = False
+) -> UserObjects:
     """What a run was given when it was trained.
 
     Args:
@@ -127,10 +131,10 @@ def given_again(run: str | os.PathLike[str], env: Any = None, torso: Maker | Non
         ConfigError: the run was trained with a torso that cannot be imported; says where it was.
     """
     directory = checkpoint.home(Path(run))
-    known = getattr(run, "given", None) or Given()
+    known = getattr(run, "given", None) or UserObjects()
     registrations.read(directory)
     env = registry.find(env) if isinstance(env, str) else environment_given(env, borrow=once)
-    made = Given(env or known.env, torso or known.torso, registrations.own(), dict(known.arguments))
+    made = UserObjects(env or known.env, torso or known.torso, registrations.own(), dict(known.arguments))
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -142,17 +146,17 @@ def given_again(run: str | os.PathLike[str], env: Any = None, torso: Maker | Non
     return made
 
 
-def with_arguments(run: Run, given: Given, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
-    """The run with `kwargs` over its `env_kwargs`; `given` gets the values of those that are in `directory`."""
+def with_arguments(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
+    """The run with `kwargs` over its `env_kwargs`; `objects` gets the values of those that are in `directory`."""
     if kwargs is not None and not isinstance(kwargs, dict):
         raise ConfigError(f"env_kwargs: {kwargs!r} is not a dictionary")
-    if kwargs and isinstance(given.env, instances.Instance):
-        given.env(**kwargs)
+    if kwargs and isinstance(objects.env, instances.Instance):
+        objects.env(**kwargs)
     if kwargs:
-        run = separated(replace(run, env_kwargs={**run.env_kwargs, **kwargs}), given)
+        run = separated(replace(run, env_kwargs={**run.env_kwargs, **kwargs}), objects)
     for name in KWARGS:
-        lacking = {k: v for k, v in getattr(run, name).items() if getattr(v, "key", None) not in given.arguments}
-        given.arguments |= arguments.read(checkpoint.home(directory), lacking)
+        lacking = {k: v for k, v in getattr(run, name).items() if getattr(v, "key", None) not in objects.arguments}
+        objects.arguments |= arguments.read(checkpoint.home(directory), lacking)
     return run
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import RunFailed
 from slipstream.rollout import identify
 from slipstream.store.counters import Counter
@@ -38,7 +38,7 @@ class WorkerContext:
     """
 
     run: Run
-    given: Given
+    objects: UserObjects
     index: int
     incarnation: int
     row: Any

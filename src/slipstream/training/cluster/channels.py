@@ -10,14 +10,12 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.experience.replay_buffer.buffer import HEAD, STEPS, TURNS, open_replay
 from slipstream.experience.replay_buffer.flags import WAITS
+from slipstream.rollout import Array
 from slipstream.store.layout import LINE, Layout
 from slipstream.store.parameters import Store
-
-Array = NDArray[Any]
 
 
 class Channel(Protocol):

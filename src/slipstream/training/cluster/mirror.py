@@ -15,8 +15,8 @@ from time import perf_counter, sleep
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
+from slipstream.rollout import Array
 from slipstream.store.counters import RING, Counter
 from slipstream.store.layout import Slot, Word
 from slipstream.store.named_numbers import NamedNumbers, names
@@ -24,7 +24,6 @@ from slipstream.store.parameters import Store
 from slipstream.training.cluster.channels import Channel, channel
 from slipstream.training.cluster.replicas import Changes, Replicas, put
 
-Array = NDArray[Any]
 NAP = 5e-4  # seconds between two looks
 PAUSES = 4  # times as long as an exchange of weights takes, none follows
 WORDS = [int(w) for w in (Word.PAUSE_STATE, Word.PAUSE_TICK, Word.PAUSE, Word.RESUME, Word.STOP)]  # in this order

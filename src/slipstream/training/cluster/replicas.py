@@ -10,16 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
+from slipstream.rollout import Array
 from slipstream.store.layout import Header, Slot, Word
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import difference_of_each, merge_each
-
-Array = NDArray[Any]
 
 
 @dataclass
@@ -87,10 +84,10 @@ class Replicas:
                 0, 0, np.zeros_like(self.moments), {worker: self.known[worker]}, state={worker: _state(slot, worker)}
             )
 
-    def adopt(self, worker: int, given: Changes | None) -> None:
+    def adopt(self, worker: int, provided: Changes | None) -> None:
         """The same, at that end."""
-        if given is not None:
-            self.take(given)
+        if provided is not None:
+            self.take(provided)
             self.away.discard(worker)
 
     def tell(self, whole: bool = False) -> Changes | None:

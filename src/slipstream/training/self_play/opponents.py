@@ -13,9 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs.board_games.positions import Position
 from slipstream.envs.board_games.programs import program
@@ -25,12 +24,12 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
+from slipstream.rollout import Array
 from slipstream.store import checkpoint
 from slipstream.training.assembly.network import by_value, make_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.self_play.pool import WINDOW, files, interval, score_of
 
-Array = NDArray[Any]
 SHORTLIST = 4  # opponents that new games of a rollout are played against
 FLOOR = 0.02  # least share of an opponent's even weight under pfsp: ratings need a game now and then
 
@@ -59,9 +58,9 @@ class Opponents:
         number: int32 `[B]`, the member opposite, from 1 on; 0: none.
     """
 
-    def __init__(self, run: Run, given: Given, env: Boards, room: Path, worker: int, incarnation: int) -> None:
+    def __init__(self, run: Run, objects: UserObjects, env: Boards, room: Path, worker: int, incarnation: int) -> None:
         """`room`: where the members are."""
-        self.run, self.given, self.env, self.room = run, given, env, room
+        self.run, self.objects, self.env, self.room = run, objects, env, room
         self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.OPPONENTS, worker, incarnation)))
         self.seat = np.full(env.copies, -1, np.int8)
         self.number = np.zeros(env.copies, np.int32)
@@ -96,7 +95,7 @@ class Opponents:
         """A past version with weights of its own."""
         run, env = self.run, self.env
         _, arrays = checkpoint.read_part(file)
-        network, normalizer = make_network(run, self.given, env), make_normalizer(run, env)
+        network, normalizer = make_network(run, self.objects, env), make_normalizer(run, env)
         weights, _ = flatten(network)
         weights[:] = arrays["weights"]
         normalizer.use(arrays["moments"])
@@ -190,9 +189,9 @@ def prioritized(scores: Array, weighting: str) -> Array:
     return even if total <= 0 else FLOOR * even + (1 - FLOOR) * weights / total
 
 
-def join(run: Run, given: Given, env: Any, room: Path, worker: int, incarnation: int) -> Opponents | None:
+def join(run: Run, objects: UserObjects, env: Any, room: Path, worker: int, incarnation: int) -> Opponents | None:
     """Give the games of `env` opponents out of the pool, if the run has one (`build.layout` has checked it)."""
     if run.self_play == "mirror":
         return None
-    env.rival = opponents = Opponents(run, given, env, room, worker, incarnation)
+    env.rival = opponents = Opponents(run, objects, env, room, worker, incarnation)
     return opponents

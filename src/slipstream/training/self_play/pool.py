@@ -73,9 +73,9 @@ class Pool:
         self.newest = max((n for n, _ in files(self.room)), default=-1)
         self.points = self.games = 0.0  # since the last metrics
         self.failed = False
-        self.look()
+        self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Let the present version join if its turn has come."""
         _, steps = self.store.progress()
         number = steps // self.every * self.every

@@ -17,16 +17,16 @@ from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.machine import usable_cores
 from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
 from slipstream.config.registry import spec_of, spelled_out
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import flat, nested
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
-from slipstream.training.assembly.user_objects import given_now, separated
+from slipstream.training.assembly.user_objects import separated, user_objects_of
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
 
-Examine = Callable[[Run, Given], Facts]
+Examine = Callable[[Run, UserObjects], Facts]
 
 
 @dataclass(frozen=True)
@@ -57,36 +57,36 @@ def chosen(settings: dict[str, Any]) -> str | None:
 
     A module stands for its name, by which every process of the run imports it; a2c leaves its rule among them.
     """
-    given = settings.pop("algorithm", None)
+    provided = settings.pop("algorithm", None)
     if isinstance(settings.get("algo"), str | ModuleType):
-        given = settings.pop("algo")
-    if given == "a2c":
-        settings.update(spelled_out({**settings, "algorithm": given}))
-        given = settings.pop("algorithm")
-    return spec_of(given) if isinstance(given, ModuleType) else given
+        provided = settings.pop("algo")
+    if provided == "a2c":
+        settings.update(spelled_out({**settings, "algorithm": provided}))
+        provided = settings.pop("algorithm")
+    return spec_of(provided) if isinstance(provided, ModuleType) else provided
 
 
-def request_of(env: Any, torso: Any, settings: dict[str, Any], base: Run | None) -> tuple[str, Given]:
+def request_of(env: Any, torso: Any, settings: dict[str, Any], base: Run | None) -> tuple[str, UserObjects]:
     """The name of an environment and what is given in Python; `settings` then name their algorithm as `algorithm`."""
     if algorithm := chosen(settings):
         settings["algorithm"] = algorithm
     options = {**(vars(base) if base is not None else {}), **settings}
     borrow = exists_once(options) and settings.get("backend") != "process"
-    given = given_now(env, torso, nested(settings).get("env_kwargs", options.get("env_kwargs")), borrow)
-    if given.env is not None:
-        return registry.name_of(given.env), given
-    return env or (Run.env if base is None else base.env), given
+    objects = user_objects_of(env, torso, nested(settings).get("env_kwargs", options.get("env_kwargs")), borrow)
+    if objects.env is not None:
+        return registry.name_of(objects.env), objects
+    return env or (Run.env if base is None else base.env), objects
 
 
 def configure(
-    name: str, given: Given, settings: dict[str, Any], *, preset: bool = True, base: Run | None = None,
+    name: str, objects: UserObjects, settings: dict[str, Any], *, preset: bool = True, base: Run | None = None,
     launcher: Launcher | None = None, examine: Examine | None = None,
 ) -> Configuration:  # fmt: skip
     """The configuration of a new run; it is not checked yet.
 
     Args:
         name: of the environment.
-        given: what the run is given in Python; large arguments of the environment are added to it.
+        objects: what the run is given in Python; large arguments of the environment are added to it.
         settings: the user's options, nested or by dotted names.
         preset: whether the environment's preset counts.
         base: a whole configuration, in the place of the preset or the derived one.
@@ -98,7 +98,7 @@ def configure(
         RunFailed: the environment cannot be made.
     """
     asked = {key.replace("-", "_"): value for key, value in flat(nested(settings)).items()}
-    known = preset and given.env is None and uses_preset(name, asked.get("algorithm"))
+    known = preset and objects.env is None and uses_preset(name, asked.get("algorithm"))
     if base is not None:
         first = run_from_dict(nested(asked), replace(base, env=name))
     elif known:
@@ -107,20 +107,20 @@ def configure(
             values.pop("workers", None)  # that are best on one machine
         first = run_from_dict(nested(asked), run_from_dict({"env": name, **values}))
     else:
-        asked = {**(left_to_derive(name) if preset and given.env is None else {}), **asked}
+        asked = {**(left_to_derive(name) if preset and objects.env is None else {}), **asked}
         first = run_from_dict(nested({**asked, "env": name, "algorithm": defaults.implied(asked)[0] or "ppo"}))
-    if given.env is None:
+    if objects.env is None:
         first = replace(first, env=registry.find(first.env))
-    first = separated(first, given)
-    constrained, reasons = _constraints(first, given, asked if base is None else {**vars(first), **asked}, asked)
+    first = separated(first, objects)
+    constrained, reasons = _constraints(first, objects, asked if base is None else {**vars(first), **asked}, asked)
     first = replace(first, **constrained).as_new()
     if base is not None or known:
         return Configuration(first, tuple(reasons))
     asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
-    limit = registry.family_of(given.env or first.env).copies
+    limit = registry.family_of(objects.env or first.env).copies
     plain = replace(first, copies=min(first.copies, limit or first.copies), observation_offset=(), observation_scale=())
-    facts = examine(plain, given) if examine is not None else probe.facts(plain, given, launcher)
-    return _derived(first, replace(facts, most_copies=limit), asked | constrained, given, reasons)
+    facts = examine(plain, objects) if examine is not None else probe.facts(plain, objects, launcher)
+    return _derived(first, replace(facts, most_copies=limit), asked | constrained, objects, reasons)
 
 
 def uses_preset(name: str, algorithm: Any) -> bool:
@@ -129,19 +129,19 @@ def uses_preset(name: str, algorithm: Any) -> bool:
 
 
 def _constraints(
-    run: Run, given: Given, options: dict[str, Any], asked: dict[str, Any]
+    run: Run, objects: UserObjects, options: dict[str, Any], asked: dict[str, Any]
 ) -> tuple[dict[str, Any], list[str]]:
     """The options that follow from an environment that exists once, or cannot be sent to another process."""
     found: dict[str, Any] = {"exclusive": exists_once(options)}
     reasons = []
-    if isinstance(given.env, instances.Instance) and given.env.borrowed:
-        why = given.env.why_borrowed or "it is an object, with workers=1 and copies=1"
+    if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
+        why = objects.env.why_borrowed or "it is an object, with workers=1 and copies=1"
         found |= {"exclusive": True, "backend": "thread"}
         for option, only in (("workers", 1), ("copies", 1), ("backend", "thread"), ("population", 1), ("cluster", "")):
             if asked.get(option, only) != only:
                 raise ConfigError(f"{option}: {asked[option]} needs several environments, and {why}; give its class")
         reasons.append(f"one environment, in a thread of this process: {why}")
-    elif run.backend == "process" and (why := _unsendable(given)):
+    elif run.backend == "process" and (why := _unsendable(objects)):
         if "backend" in asked or run.cluster:
             raise ConfigError(f"backend: process needs what can be sent to other processes, and {why}; use thread")
         found["backend"] = "thread"
@@ -151,9 +151,9 @@ def _constraints(
     return found, reasons
 
 
-def _unsendable(given: Given) -> str:
+def _unsendable(objects: UserObjects) -> str:
     """Why what was given cannot be pickled for a worker process; empty if it can."""
-    things = {"env": given.env, "torso": given.torso} | given.arguments
+    things = {"env": objects.env, "torso": objects.torso} | objects.arguments
     for name, thing in things.items():
         try:
             cloudpickle.dumps(thing)
@@ -162,7 +162,9 @@ def _unsendable(given: Given) -> str:
     return ""
 
 
-def _derived(first: Run, facts: Facts, asked: dict[str, Any], given: Given, reasons: list[str]) -> Configuration:
+def _derived(
+    first: Run, facts: Facts, asked: dict[str, Any], objects: UserObjects, reasons: list[str]
+) -> Configuration:
     """The user's options over the first derived configuration that they fit."""
     warnings = [f"{text}; see `slipstream check`" for text in facts.warnings]
     if facts.conflict and not {"workers", "copies", "population", "cluster"} & set(asked):
@@ -179,7 +181,7 @@ def _derived(first: Run, facts: Facts, asked: dict[str, Any], given: Given, reas
     }
     found = []
     for algorithm, why in defaults.algorithms(facts, typed):
-        values, said = defaults.derive(algorithm, facts, typed, usable_cores(), given.torso is not None)
+        values, said = defaults.derive(algorithm, facts, typed, usable_cores(), objects.torso is not None)
         own = preset_for("", algorithm)  # what the algorithm says of any environment
         below, above = (own, values) if algorithm in defaults.TUNED else (values, own)
         run = run_from_dict({"algorithm": algorithm})

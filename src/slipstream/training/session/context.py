@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.files import FORMAT, run_to_dict
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
-from slipstream.store.checkpoint import KeptPolicy, Loaded
+from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
 from slipstream.training.processes.supervisor import Supervisor
@@ -80,7 +80,7 @@ class Context:
     """
 
     run: Run
-    given: Given
+    objects: UserObjects
     directory: Path
     loaded: Loaded | None = None
     previous: Context | None = None
@@ -124,7 +124,7 @@ class Context:
         """Whether a second signal has arrived, after which nothing is waited for."""
         return len(self.signals) > 1
 
-    def current_policy(self) -> KeptPolicy:
+    def current_policy(self) -> SavedPolicy:
         """A copy of the newest weights and statistics."""
         layout = self.store.layout
         snapshot = Snapshot(np.zeros(layout.weights, np.float32), layout.moments)
@@ -132,7 +132,7 @@ class Context:
         version, steps = self.store.progress() if layout.in_place else (snapshot.version, snapshot.steps)
         state = {"format": FORMAT, "config": run_to_dict(self.run), "steps": steps, "version": version}
         state["parts"] = {"environment": self.parts["environment"]}
-        return KeptPolicy(self.directory, state, {"weights": snapshot.weights, "moments": snapshot.moments})
+        return SavedPolicy(self.directory, state, {"weights": snapshot.weights, "moments": snapshot.moments})
 
     def say(self, text: str, level: str = "info") -> None:
         """Show a line and log it."""

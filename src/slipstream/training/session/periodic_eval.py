@@ -9,7 +9,7 @@ from contextlib import suppress
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.store.checkpoint import KeptPolicy
+from slipstream.store.checkpoint import SavedPolicy
 from slipstream.training.processes.process_pool import Ended
 from slipstream.training.session.context import Context, Service
 from slipstream.training.workers.entry_points import evaluate
@@ -25,7 +25,7 @@ class PeriodicEvaluation(Service):
         self.context, workers = context, context.directory / "workers"
         self.policy_file, self.result_file = workers / "evaluated", workers / "evaluation.json"
         self.best_file = context.directory / "checkpoints" / checkpoint.BEST
-        self.running: KeptPolicy | None = None
+        self.running: SavedPolicy | None = None
         self.last = context.steps  # of the policy evaluated last
         self.failures = 0
         self.worse: int = 0  # evaluations since the best one
@@ -81,7 +81,7 @@ class PeriodicEvaluation(Service):
             context.log("error", f"no evaluation at step {self.last}: {e.strerror}")
             return
         self.running, seat = policy, len(context.supervisor.seats)
-        context.supervisor.pool.start(seat, evaluate, context.run, context.given, self.policy_file, self.result_file)
+        context.supervisor.pool.start(seat, evaluate, context.run, context.objects, self.policy_file, self.result_file)
 
     def _collect(self) -> None:
         context = self.context
@@ -116,7 +116,7 @@ class PeriodicEvaluation(Service):
         context.view.say(f"evaluation at step {result['steps']:,}: {figures} ({note})")
         return result
 
-    def _keep(self, policy: KeptPolicy, result: Json) -> None:
+    def _keep(self, policy: SavedPolicy, result: Json) -> None:
         policy.state["evaluation"] = result
         try:
             self.best_file.parent.mkdir(exist_ok=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.machine import free_memory
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
 from slipstream.store import checkpoint
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
@@ -21,13 +21,13 @@ WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (meas
 
 
 def prepare(
-    run: Run, given: Given, directory: Path, pool: ProcessPool | ThreadPool, asked: Callable[[], str | None]
+    run: Run, objects: UserObjects, directory: Path, pool: ProcessPool | ThreadPool, asked: Callable[[], str | None]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """What `describe` found, and the first weights.
 
     Args:
         run: its options.
-        given: what it is trained with in Python.
+        objects: what it is trained with in Python.
         directory: the run's.
         pool: starts the process.
         asked: why to stop, if it is to.
@@ -44,7 +44,7 @@ def prepare(
             f"memory, {free:,.0f} MiB are free here"
         )
     file = directory / "workers" / "layout.part"
-    pool.start(0, describe, run, given, file)
+    pool.start(0, describe, run, objects, file)
     wait_for(pool, directory, run.limits.hang_seconds, asked)
     found = checkpoint.read_part(file)
     file.unlink()

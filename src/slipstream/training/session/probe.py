@@ -14,7 +14,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.defaults import Facts
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import random_play
 from slipstream.envs.core.goals import outermost
@@ -35,20 +35,20 @@ CHEAP = 0.25  # seconds to make an environment and step it 100 times, below whic
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
 
-def opened(run: Run, given: Given) -> tuple[Run, Environment]:
+def opened(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     """One copy of the environment; agents whose spaces differ get a network for each kind, or for each agent."""
     *others, last = ("shared", "per-kind", "per-agent") if run.policies == "shared" else (run.policies,)
     for policies in others:
         try:
-            return _one(replace(run, policies=policies), given)
+            return _one(replace(run, policies=policies), objects)
         except ConfigError as e:
             if not str(e).startswith("policies: agents that share"):
                 raise
-    return _one(replace(run, policies=last), given)
+    return _one(replace(run, policies=last), objects)
 
 
-def _one(run: Run, given: Given) -> tuple[Run, Environment]:
-    return run, make_environment(run, given, 1, seeds(run, Role.EVALUATION, 3), training=True)
+def _one(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
+    return run, make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 3), training=True)
 
 
 def play(run: Run, env: Environment, seconds: float = SECONDS) -> RandomPlay:
@@ -57,11 +57,11 @@ def play(run: Run, env: Environment, seconds: float = SECONDS) -> RandomPlay:
     return random_play.play(env, min(STEPS, run.total_steps // 20), EPISODES, seconds, rng)
 
 
-def independence(run: Run, given: Given) -> random_play.Independence:
+def independence(run: Run, objects: UserObjects) -> random_play.Independence:
     """As `probe.independence`; a second copy is opened only where training would open one in the same process."""
     two = run.copies > 1 and not run.exclusive
     return random_play.independence(
-        lambda n: make_environment(run, given, n, seeds(run, Role.EVALUATION, 5), training=True), two
+        lambda n: make_environment(run, objects, n, seeds(run, Role.EVALUATION, 5), training=True), two
     )
 
 
@@ -117,14 +117,14 @@ def relabels(env: Environment) -> bool:
     return describe(env).relabels and outermost(env.envs[0], "compute_reward") is not None  # type: ignore[attr-defined]
 
 
-def examine(run: Run, given: Given, file: Path) -> None:
+def examine(run: Run, objects: UserObjects, file: Path) -> None:
     """In a worker process: write the facts, at first those of the spaces alone."""
 
     def write(played: RandomPlay, conflict: str = "") -> None:
         write_file(file, json.dumps(dataclasses.asdict(facts_of(run, played, goals, conflict))).encode())
 
     begun = time.perf_counter()
-    run, env = opened(run, given)
+    run, env = opened(run, objects)
     with closing(env):
         making, goals = time.perf_counter() - begun, relabels(env)
         write(RandomPlay(describe(env)))
@@ -132,10 +132,10 @@ def examine(run: Run, given: Given, file: Path) -> None:
     write(played)
     cheap = played.steps and making + 100 * played.seconds / played.steps < CHEAP
     if cheap and run.copies > 1 and not (run.exclusive or played.failures):
-        write(played, independence(run, given).conflict)
+        write(played, independence(run, objects).conflict)
 
 
-def facts(run: Run, given: Given, launcher: Launcher | None = None) -> Facts:
+def facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> Facts:
     """The facts of a run's environment. The environment is closed again when this returns.
 
     Raises:
@@ -147,7 +147,7 @@ def facts(run: Run, given: Given, launcher: Launcher | None = None) -> Facts:
         file, failed = room / "facts.json", []
         pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
         try:
-            pool.start(0, examine, run, given, file)
+            pool.start(0, examine, run, objects, file)
             wait_for(pool, room, run.limits.hang_seconds, lambda: None)
         except RunFailed as e:
             if not file.exists():  # a step that raises, crashes or hangs is left to training, which restarts workers

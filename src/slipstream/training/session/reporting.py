@@ -45,9 +45,9 @@ class Reporting:
 
     def measure(self) -> Json:
         """The metrics of the time since the last call."""
-        m, run, supervisor = self.context.meter.look(), self.context.run, self.context.supervisor
+        m, run, supervisor = self.context.meter.poll(), self.context.run, self.context.supervisor
         m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
-        m |= self.usage.look(supervisor.pool.pids())
+        m |= self.usage.poll(supervisor.pool.pids())
         m["restarts"] = sum(seat.restarts for seat in supervisor.seats)
         return m
 
@@ -68,7 +68,7 @@ class Reporting:
 
     def _alarms(self, metrics: Json) -> None:
         context = self.context
-        for name, text in self.health.look(metrics):
+        for name, text in self.health.poll(metrics):
             context.log("warning", text, alarm=name)
         full = bool(context.store.control[Word.DISK_FULL])
         if full and not self.disk_full:

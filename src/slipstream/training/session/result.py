@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.files import write_file
-from slipstream.config.run import Given
+from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
 from slipstream.training.session.context import Context
 
@@ -29,14 +29,14 @@ class Result:
     steps_per_second: float
     interrupted: str | None
     summary: dict[str, Any]
-    given: Given = dataclasses.field(default_factory=Given, repr=False, compare=False)
+    given: UserObjects = dataclasses.field(default_factory=UserObjects, repr=False, compare=False)
     """What it was trained with in Python: so `slipstream.evaluate` needs not be told again."""
 
     def __fspath__(self) -> str:
         return str(self.directory)
 
 
-def from_summary(summary: Json, given: Given, interrupted: str | None = None) -> Result:
+def from_summary(summary: Json, objects: UserObjects, interrupted: str | None = None) -> Result:
     """The result that a summary describes."""
     figures = {name: summary[name] for name in ("steps", "updates", "episodes", "solved_at", "seconds")}
     return Result(
@@ -46,7 +46,7 @@ def from_summary(summary: Json, given: Given, interrupted: str | None = None) ->
         steps_per_second=summary["steps_per_second"],
         interrupted=interrupted,
         summary=summary,
-        given=given,
+        given=objects,
     )
 
 
@@ -71,4 +71,4 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         summary |= service.summary()
     with suppress(OSError):
         write_file(context.directory / "summary.json", json.dumps(summary, indent=1).encode())
-    return from_summary(summary, context.given, context.signal)
+    return from_summary(summary, context.objects, context.signal)

@@ -26,13 +26,13 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
         ConfigError: the policy cannot act in the new environment.
     """
     before = loaded.state.get("parts", {})
-    was, now = description.stored(before), context.given.description
+    was, now = description.stored(before), context.objects.description
     if was is not None and now is not None and not was.fits(now):
         raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
     context.environment_changed = any(c.startswith(("env_kwargs:", "evaluate_env_kwargs:")) for c in changes)
     if context.previous is not None or context.environment_changed:
         return
-    objects = places(context.given)
+    objects = places(context.objects)
     unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
     if unknown or fingerprint.differ(before.get("fingerprint"), context.parts["fingerprint"]):
         context.environment_changed = True
@@ -61,7 +61,7 @@ def begin_recording(context: Context, states: dict[int, Path]) -> None:
     parts = [p for p in parts if p["entry"] <= entries]
     parts.append({
         "entry": entries, "config": run_to_dict(run), "parts": context.parts,
-        "callables": list(places(context.given)), "given": places(context.given), "machine": this_machine(),
+        "callables": list(places(context.objects)), "given": places(context.objects), "machine": this_machine(),
     })  # fmt: skip
     if loaded is not None and run.recorded:
         replicated = context.store.layout.replicas or "optimizer.replicas" in loaded.arrays

@@ -63,7 +63,7 @@ class OpponentPool(Service):
     def poll(self) -> None:
         """See `Service.poll`."""
         self.pool.take(self.context.meter.episodes.against)
-        self.pool.look()
+        self.pool.poll()
 
     def while_waiting(self) -> None:
         """A worker may be waiting for the next opponent."""

@@ -19,7 +19,7 @@ from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word, layout_from
 from slipstream.store.run_lock import claim, note_sigterm_handler
-from slipstream.training.assembly.user_objects import write_given
+from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.supervisor import Supervisor
 from slipstream.training.session import resumption
@@ -109,11 +109,13 @@ class Session:
     def _build(self, cleanup: ExitStack) -> tuple[str, dict[int, Path]]:
         """Create the parameter store; returns its path and the saved state of each process."""
         context, run, loaded = self.context, self.context.run, self.context.loaded
-        given = dataclasses.replace(context.given, description=None, reward_model=b"")
-        values, arrays = prepare(run, given, context.directory, self.pool, lambda: context.signal)
+        objects = dataclasses.replace(context.objects, description=None, reward_model=b"")
+        values, arrays = prepare(run, objects, context.directory, self.pool, lambda: context.signal)
         context.parts = values["parts"]
         model = arrays["reward_model"].tobytes() if "reward_model" in arrays else b""
-        context.given = dataclasses.replace(given, description=description.stored(context.parts), reward_model=model)
+        context.objects = dataclasses.replace(
+            objects, description=description.stored(context.parts), reward_model=model
+        )
         if loaded is not None:
             resumption.compare_environments(context, loaded, self.changes)
         layout = layout_from(values["layout"])
@@ -130,7 +132,7 @@ class Session:
             states = loaded.states(run.worker_count)
             resumption.refill_buffer(context, states)
             save_config(run, context.directory / "config.yaml")  # only now are these options known to work
-            write_given(context.directory, context.given, run)
+            write_user_objects(context.directory, context.objects, run)
         resumption.begin_recording(context, states)
         return segments[0].path, states
 
@@ -143,7 +145,7 @@ class Session:
             state = states.get(index) if context.supervisor.seats[index].restarts == 0 else None
             job = Job(
                 run,
-                context.given,
+                context.objects,
                 index=index,
                 incarnation=incarnation,
                 store_path=store_path,
@@ -210,7 +212,7 @@ class Session:
             raised = e.__cause__
         self.reporting.measure_memory()
         self.checkpointing.halt()
-        episodes.look(context.store, target)
+        episodes.poll(context.store, target)
         if failure is not None and self.configuration is not None and not self._has_stepped():
             raise failure
         saved = self.checkpointing.save(patience=1.0 if context.signal else 3.0 if failure else 60.0)
@@ -230,7 +232,7 @@ class Session:
         while context.supervisor.busy:
             time.sleep(POLL)
             context.supervisor.tick()
-            episodes.look(context.store, target)
+            episodes.poll(context.store, target)
             self.reporting.poll(self.checkpointing.saved)
             if self.checkpointing.due() and (path := self.checkpointing.checkpoint()) is not None:
                 for service in context.services:

@@ -12,24 +12,22 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import one_thread
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.demonstrations import Episodes
+from slipstream.rollout import Array
 from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import environment_given, with_arguments
 from slipstream.training.trained.policy import Policy as Policy
 from slipstream.training.trained.policy import load as load
 from slipstream.training.trained.policy import opened
 from slipstream.watch.iqm import bootstrap, iqm
-
-Array = NDArray[Any]
 
 
 @dataclass(frozen=True)
@@ -102,26 +100,36 @@ def evaluate(
             raise ConfigError(f"{name}: {value} is too small, the least is 1")
     if isinstance(run, Policy):
         policy, place = run, checkpoint.home(run.checkpoint)
-        given = replace(run.given, arguments=dict(run.given.arguments))
+        objects = replace(run.objects, arguments=dict(run.objects.arguments))
         if env is not None:
-            given.env = environment_given(env, borrow=bool(run.run.exclusive))
-        options = with_arguments(run.run, given, place, env_kwargs)
+            objects.env = environment_given(env, borrow=bool(run.run.exclusive))
+        options = with_arguments(run.run, objects, place, env_kwargs)
     else:
         policy, place = load(run, env=env, torso=torso, env_kwargs=env_kwargs), Path(run)
-        options, given = policy.run, policy.given
-    episodes = int(episodes or registry.family_of(given.env or options.env).episodes)
+        options, objects = policy.run, policy.objects
+    episodes = int(episodes or registry.family_of(objects.env or options.env).episodes)
     options = options if seed is None else run_from_dict({"seed": seed}, options)
-    return measure(policy, options, episodes, deterministic, copies, max_episode_steps, str(place), save, given=given)
+    return measure(
+        policy,
+        options,
+        episodes,
+        deterministic=deterministic,
+        copies=copies,
+        max_episode_steps=max_episode_steps,
+        run=str(place),
+        save=save,
+        objects=objects,
+    )
 
 
 def measure(
     policy: Policy, options: Run, episodes: int, deterministic: bool = True, copies: int = 16,
     max_episode_steps: int = 100_000, run: str = "", save: str | os.PathLike[str] | None = None, *,
-    given: Given | None = None,
+    objects: UserObjects | None = None,
 ) -> Evaluation:  # fmt: skip
-    """As `evaluate`, of a policy that is loaded, in the environment of `options` and `given`."""
+    """As `evaluate`, of a policy that is loaded, in the environment of `options` and `objects`."""
     copies = max(1, min(copies, episodes))
-    rows = opened(policy, options, given or policy.given, copies)
+    rows = opened(policy, options, objects or policy.objects, copies)
     how = policy, rows, episodes, deterministic, max_episode_steps
     with closing(rows):
         kept = None if save is None else _episodes(rows, options.env, Path(save))
@@ -135,10 +143,24 @@ def measure(
     policy.reset()
     low, high = bootstrap(returns)
     return Evaluation(
-        run, policy.checkpoint.name, policy.steps, len(returns), float(returns.mean()),
-        float(returns.std()), float(iqm(returns)), float(low), float(high), float(returns.min()), float(returns.max()),
-        float(lengths.mean()), deterministic, cut, [float(r) for r in returns], agents, succeeded,
-    )  # fmt: skip
+        run=run,
+        checkpoint=policy.checkpoint.name,
+        steps=policy.steps,
+        episodes=len(returns),
+        mean=float(returns.mean()),
+        std=float(returns.std()),
+        iqm=float(iqm(returns)),
+        iqm_low=float(low),
+        iqm_high=float(high),
+        minimum=float(returns.min()),
+        maximum=float(returns.max()),
+        length=float(lengths.mean()),
+        deterministic=deterministic,
+        cut=cut,
+        returns=[float(r) for r in returns],
+        agents=agents,
+        success_rate=succeeded,
+    )
 
 
 def _episodes(rows: Any, env: str, file: Path) -> Episodes:

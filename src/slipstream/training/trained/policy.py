@@ -12,10 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from slipstream.config.files import load_config, run_from_dict
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import description
 from slipstream.envs.core import infos
@@ -28,15 +27,13 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
 from slipstream.training.assembly.environment import description_of, indices, make_environment
 from slipstream.training.assembly.network import by_value, make_network
 from slipstream.training.assembly.normalization import make_normalizer
-from slipstream.training.assembly.user_objects import given_again, with_arguments
-
-Array = NDArray[Any]
+from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments
 
 
 class Policy:
@@ -45,13 +42,13 @@ class Policy:
     `act` takes one observation or a batch; recurrent state is kept between calls until `reset`.
     """
 
-    def __init__(self, run: Run, given: Given, loaded: checkpoint.Loaded | checkpoint.KeptPolicy) -> None:
-        self.run, self.given, self.checkpoint = run, given, loaded.path
+    def __init__(self, run: Run, objects: UserObjects, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> None:
+        self.run, self.objects, self.checkpoint = run, objects, loaded.path
         self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
         # a run of an older format has not stored it
-        self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, given)
+        self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, objects)
         self.env: Any = self.description if self.description.team is None else self.description.stand_in()
-        self.network: Any = make_network(run, given, self.description).eval()  # perhaps several in one
+        self.network: Any = make_network(run, objects, self.description).eval()  # perhaps several in one
         weights, _ = flatten(self.network)
         if loaded.arrays["weights"].shape != weights.shape:
             raise ConfigError(f"{loaded.path}: weights are of another network than config.yaml describes")
@@ -167,14 +164,14 @@ def _length(obs: Any, space: Any) -> int:
     return len(obs)
 
 
-def opened(policy: Policy, options: Run, given: Given, copies: int) -> Environment:
+def opened(policy: Policy, options: Run, objects: UserObjects, copies: int) -> Environment:
     """Environments for a policy to act in: `copies`, or the one that there is.
 
     Raises:
         ConfigError: they have other spaces than the policy was trained with.
     """
-    once = options.exclusive or (isinstance(given.env, Instance) and given.env.borrowed)
-    rows = make_environment(options, given, 1 if once else copies, seeds(options, Role.EVALUATION, 1))
+    once = options.exclusive or (isinstance(objects.env, Instance) and objects.env.borrowed)
+    rows = make_environment(options, objects, 1 if once else copies, seeds(options, Role.EVALUATION, 1))
     if not policy.description.fits(found := description.describe(rows)):
         rows.close()
         raise ConfigError(f"env: it has {found}, but the policy was trained with {policy.description}")
@@ -208,12 +205,12 @@ def load(
     options = run_from_dict(loaded.state["config"])
     if loaded.state.get("format", 1) < 3:
         options = _with_integer_keys(options, checkpoint.home(Path(run)))
-    given = given_again(run, env, torso, bool(options.exclusive))
+    objects = stored_user_objects(run, env, torso, bool(options.exclusive))
     if trainer(checkpoint.home(Path(run))) is not None:  # its own environments are open
-        given = replace(
-            given, first_index=indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"]
+        objects = replace(
+            objects, first_index=indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"]
         )
-    return Policy(with_arguments(options, given, Path(run), env_kwargs), given, loaded)
+    return Policy(with_arguments(options, objects, Path(run), env_kwargs), objects, loaded)
 
 
 def _with_integer_keys(options: Run, directory: Path) -> Run:

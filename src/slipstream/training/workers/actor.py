@@ -37,12 +37,12 @@ class Actor:
 
     def __init__(self, context: WorkerContext, learns: bool = False) -> None:
         """`learns`: its policy is learned with too, by the same worker."""
-        run, given, index, incarnation = context.run, context.given, context.index, context.incarnation
+        run, objects, index, incarnation = context.run, context.objects, context.index, context.incarnation
         self.context = context
         seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
-        self.env = make_environment(run, given, run.columns, seed, training=True, first=index * run.copies)
-        self.policy = PolicyCopy(run, given, self.env, learns)
-        self.opponents = join(run, given, self.env, context.pool, index, incarnation)
+        self.env = make_environment(run, objects, run.columns, seed, training=True, first=index * run.copies)
+        self.policy = PolicyCopy(run, objects, self.env, learns)
+        self.opponents = join(run, objects, self.env, context.pool, index, incarnation)
         envs = [self.env]
         if run.split.double_buffer:
             if not hasattr(self.env, "send"):
@@ -51,7 +51,7 @@ class Actor:
                     "Atari's vector form"
                 )
             seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
-            envs.append(make_environment(run, given, run.columns, seed, training=True))
+            envs.append(make_environment(run, objects, run.columns, seed, training=True))
         self.collectors = [make_collector(context, self.policy, env, i) for i, env in enumerate(envs)]
 
     @property

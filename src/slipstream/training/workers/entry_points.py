@@ -9,27 +9,27 @@ from pathlib import Path
 
 import numpy as np
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.store import checkpoint
 from slipstream.training.workers.job import Job
 
 LOW = 10  # how much lower the priority of evaluations is: beside busy workers they get a tenth of a core
 
 
-def describe(run: Run, given: Given, file: Path) -> None:
+def describe(run: Run, objects: UserObjects, file: Path) -> None:
     """In a worker process: what the store must hold, and the first weights."""
     from slipstream.envs.description import Description
     from slipstream.training.assembly import store_contents
     from slipstream.training.assembly.normalization import relabels
 
-    layout, weights, parts = store_contents.layout(run, given, file.parents[1])
+    layout, weights, parts = store_contents.layout(run, objects, file.parents[1])
     first: checkpoint.Arrays = {
         "weights": weights,
         "moments": store_contents.first_moments(run, parts, file.parents[1]),
     }
     described = Description.from_dict(parts["environment"]) if run.exclusive and run.has_learner else None
     if described is not None and relabels(run) and (described.relabels or run.hierarchy.every):
-        model = store_contents.reward_model(run, dataclasses.replace(given, description=described))
+        model = store_contents.reward_model(run, dataclasses.replace(objects, description=described))
         first["reward_model"] = np.frombuffer(model, np.uint8)
     checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts}, first)
 
@@ -72,7 +72,7 @@ def serve(job: Job) -> None:
     serve(job)
 
 
-def evaluate(run: Run, given: Given, policy: Path, into: Path) -> None:
+def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
     """In a process of its own: measure a policy, and write what came of it. Workers come first."""
     import json
 
@@ -84,9 +84,9 @@ def evaluate(run: Run, given: Given, policy: Path, into: Path) -> None:
     from slipstream.training.trained.evaluation import measure
     from slipstream.training.trained.policy import Policy
 
-    given = dataclasses.replace(given, first_index=given.first_index + indices(run)["evaluation"])
+    objects = dataclasses.replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
     options = dataclasses.replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
-    found = measure(Policy(run, given, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
+    found = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
     checkpoint.write_file(into, json.dumps(found.to_dict()).encode())
 
 

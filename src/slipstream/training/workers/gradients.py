@@ -83,10 +83,21 @@ class Gradients:
         self.left = max(0, self.left - 1)
         context.spans.add(Counter.T_GRADIENT, begun, snap.version)
         c = Contribution(
-            self.policy.gradient, finite, 0 if self.left else self.steps, snap.tick, snap.version, context.index,
-            context.incarnation, context.rollouts - 1, self.no_moments if fresh is None else fresh.moments,
-            self.loss, self.norm, rows, snap.weights if self.needs_read else None, fingerprint=mark,
-        )  # fmt: skip
+            gradient=self.policy.gradient,
+            finite=finite,
+            samples=0 if self.left else self.steps,
+            tick=snap.tick,
+            version=snap.version,
+            worker=context.index,
+            incarnation=context.incarnation,
+            rollout=context.rollouts - 1,
+            moments=self.no_moments if fresh is None else fresh.moments,
+            loss=self.loss,
+            norm=self.norm,
+            weight=rows,
+            read=snap.weights if self.needs_read else None,
+            fingerprint=mark,
+        )
         if self.compressor is not None and finite:
             c.payload = self.compressor.encode(self.policy.gradient, snap.steps)
         return c

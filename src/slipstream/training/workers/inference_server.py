@@ -10,7 +10,7 @@ from time import perf_counter
 
 import torch
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.experience.inference_client import Mailbox
 from slipstream.nets.acting import acting_on
 from slipstream.nets.device import select
@@ -94,10 +94,10 @@ class Desk:
         self.store.spans.add(Counter.T_COLLECT, begun, snap.version, total)
 
 
-def desk(run: Run, given: Given, store: Store) -> Desk:
+def desk(run: Run, objects: UserObjects, store: Store) -> Desk:
     """The server's parts."""
-    env = description_of(run, given)
-    policy = make_network(run, given, env)
+    env = description_of(run, objects)
+    policy = make_network(run, objects, env)
     weights, _ = flatten(policy, select(run.device))
     snapshot = Snapshot(weights, store.layout.moments)
     arrays = inference_shapes(run, env, policy)
@@ -115,7 +115,7 @@ def infer(job: Job) -> None:
     try:
         if run.trace:
             store.spans.keep(file_of(directory, index, incarnation), log)
-        answers = desk(run, job.given, store)
+        answers = desk(run, job.objects, store)
         log("info", "inference server started", incarnation=incarnation)
         while not control[Word.STOP]:
             row[Counter.BEAT] += 1

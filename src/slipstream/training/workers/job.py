@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 
-from slipstream.config.run import Given, Run
+from slipstream.config.run import Run, UserObjects
 
 
 @dataclass(frozen=True)
@@ -20,7 +20,7 @@ class Job:
     """
 
     run: Run
-    given: Given
+    objects: UserObjects
     _: KW_ONLY
     index: int
     incarnation: int

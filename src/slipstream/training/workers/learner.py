@@ -37,13 +37,13 @@ class Learner:
     """Gradients of what others have done: of rollouts as they come, or of batches from replay."""
 
     def __init__(self, context: WorkerContext, store: Store) -> None:
-        run, given = context.run, context.given
+        run, objects = context.run, context.objects
         self.context = context
-        self.env: Described = description_of(run, given)
+        self.env: Described = description_of(run, objects)
         self.opened: Environment | None = None
         if relabels(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
             self.env = self.opened = _for_rewards(context)
-        self.policy = PolicyCopy(run, given, self.env, learns=True)
+        self.policy = PolicyCopy(run, objects, self.env, learns=True)
         self.source: RolloutQueue | ReplayBatches = make_source(context, store, self.env, self.policy.network)
         self.gradients = Gradients(context, self.policy, self.env)
 
@@ -90,18 +90,18 @@ class Learner:
 
     def close(self) -> None:
         """Release what its environment holds, if that is still open."""
-        if self.opened is not None and not self.context.given.reward_model:
+        if self.opened is not None and not self.context.objects.reward_model:
             self.opened.close()
 
 
 def _for_rewards(context: WorkerContext) -> Environment:
     """An environment that is never stepped; where it exists once, a closed copy of it."""
-    run, given, index = context.run, context.given, context.index
-    if given.reward_model:
-        given = replace(given, env=lambda **_: instances.copy_of(context.given.reward_model))
+    run, objects, index = context.run, context.objects, context.index
+    if objects.reward_model:
+        objects = replace(objects, env=lambda **_: instances.copy_of(context.objects.reward_model))
     first = indices(run)["learners"] + index - run.worker_count
     sequence = seeds(run, Role.ENVIRONMENT, index, context.incarnation)
-    return make_environment(replace(run, time_limit=0), given, 1, sequence, training=True, first=first)
+    return make_environment(replace(run, time_limit=0), objects, 1, sequence, training=True, first=first)
 
 
 def learn(learner: Learner, store: Store, directory: Path) -> None:

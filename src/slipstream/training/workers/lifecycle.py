@@ -58,7 +58,7 @@ def live(life: Life, job: Job) -> None:
     def make(incarnation: int) -> Any:
         context = WorkerContext(
             run,
-            job.given,
+            job.objects,
             index,
             incarnation,
             row=store.row,

@@ -17,7 +17,7 @@ from slipstream.store.contribution import count
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Slot, Word
 from slipstream.store.messages import Message, Rings, ServerEnd, sending
-from slipstream.store.optimizer import Stepper
+from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import file_of
@@ -29,9 +29,11 @@ from slipstream.watch.log import Log
 class Server:
     """Averages `quorum` gradients into each update, in the order in which it saw them arrive."""
 
-    def __init__(self, store: Store, stepper: Stepper, rate: Any, decompress: Any, transport: ServerEnd) -> None:
-        self.store, self.stepper, self.rate, self.decompress = store, stepper, rate, decompress
-        self.transport, self.options = transport, stepper.options
+    def __init__(
+        self, store: Store, optimizer: SharedOptimizer, rate: Any, decompress: Any, transport: ServerEnd
+    ) -> None:
+        self.store, self.optimizer, self.rate, self.decompress = store, optimizer, rate, decompress
+        self.transport, self.options = transport, optimizer.options
         self.seen = [int(n) for n in store.current.applied]  # last message of each worker taken up or applied
         for worker, number in enumerate(self.seen):
             transport.acknowledge(worker, number)  # published by a server that died before it said so
@@ -39,7 +41,7 @@ class Server:
         self.queue: list[tuple[int, int]] = []  # (worker, number) that have arrived, in order
         self.buffers: dict[int, NDArray[np.float32]] = {}
 
-    def look(self) -> bool:
+    def poll(self) -> bool:
         """Note what has arrived; make an update if enough has. Returns whether anything was done."""
         for worker in range(len(self.seen)):
             while self.transport.arrived(worker, self.seen[worker]):
@@ -80,14 +82,14 @@ class Server:
             version = slot.version
             contributions = [m.contribution for m in messages]
             row[Counter.PULLED] = min((c.version for c in contributions), default=version)
-            self.stepper.apply(slot, contributions, self.rate)
+            self.optimizer.apply(slot, contributions, self.rate)
             for m in messages:
                 slot.applied[m.contribution.worker] = m.number
             store.note(slot, contributions)
             if contributions and contributions[0].gradient.size:
                 store.show(contributions[0].gradient)
         for c in contributions:
-            if c.finite and self.stepper.dropped(version, c):
+            if c.finite and self.optimizer.dropped(version, c):
                 row[Counter.DROPPED_STALE] += 1
             count(row, c, version - c.version)
         row[Counter.STEPS] = row[Counter.BYTES_UP] = 0.0  # the workers count their own
@@ -126,10 +128,10 @@ def serve(job: Job) -> None:
     row[Counter.PHASE], row[Counter.INCARNATION] = Phase.STARTING, incarnation
     try:
         a = run.algo
-        stepper = make_optimizer(run, store, job.moment_sizes)
+        optimizer = make_optimizer(run, store, job.moment_sizes)
         rate = partial(find_algorithm(run.algorithm).learning_rate, a, horizon=run.total_steps)
         packing = make_compressor(run, 0, 0, store.layout.weights)
-        server = Server(store, stepper, rate, packing.decode if packing else None, Rings(store))
+        server = Server(store, optimizer, rate, packing.decode if packing else None, Rings(store))
         if run.trace:
             store.spans.keep(file_of(directory, index, incarnation), log)
         log("info", "server started", incarnation=incarnation)
@@ -139,7 +141,7 @@ def serve(job: Job) -> None:
             log("warning", f"topk sends sums of many gradients, which {a.optimizer} takes for one; {advice}")
         while not control[Word.STOP]:
             row[Counter.BEAT] += 1
-            if server.look():
+            if server.poll():
                 continue
             row[Counter.PHASE] = Phase.WAIT
             if control[Word.PAUSE] > row[Counter.PAUSED] and not server.queue and not sending(store).any():

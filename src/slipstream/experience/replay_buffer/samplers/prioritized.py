@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.experience.replay_buffer.samplers._sum_tree import SumTree
+from slipstream.rollout import Array
 
 Cells = NDArray[np.int64]
 LEAST, MOST = 1e-6, 1e6  # priorities: none is 0, and none takes all draws for ever
@@ -53,11 +54,11 @@ class Sampler:
         self.tree.set(cells[good], weights)
         self.top = max(self.top, float(weights.max(initial=0.0)))
 
-    def save(self) -> dict[str, NDArray[Any]]:
+    def save(self) -> dict[str, Array]:
         """What `restore` goes on from."""
         return {"weights": self.tree.flat[0], "top": np.array([self.top])}
 
-    def restore(self, arrays: dict[str, NDArray[Any]]) -> None:
+    def restore(self, arrays: dict[str, Array]) -> None:
         """Go on from what `save` gave."""
         weights = arrays["weights"]
         self.tree.set(np.arange(len(weights)), weights)

@@ -7,6 +7,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.rollout import Array
+
 Cells = NDArray[np.int64]
 
 
@@ -43,11 +45,11 @@ class Sampler:
     def update(self, cells: Cells, errors: NDArray[np.float32]) -> None:
         """Nothing depends on errors."""
 
-    def save(self) -> dict[str, NDArray[Any]]:
+    def save(self) -> dict[str, Array]:
         """What `restore` goes on from."""
         return {"valid": self.valid, "filled": np.array([self.filled])}
 
-    def restore(self, arrays: dict[str, NDArray[Any]]) -> None:
+    def restore(self, arrays: dict[str, Array]) -> None:
         """Go on from what `save` gave."""
         self.valid[:], self.filled = arrays["valid"], int(arrays["filled"][0])
         self.size = int(self.valid.sum())
