@@ -15,7 +15,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-Array = NDArray[np.float64]
+from slipstream.rollout import Array
+
 SCALE = 400 / np.log(10)
 PRIOR = 1.0  # drawn games between each two players that were never played
 POINTS = np.arange(5) / 2  # what a pair of games can give a player
