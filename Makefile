@@ -1,15 +1,14 @@
-# make demo: train CartPole until solved and evaluate it.  make test: everything the project promises.
+# make demo: train CartPole until solved and evaluate it.  make test: lint, types and tests.  make docs: the manual.
 PYTHON ?= python3
-# Where it is set, each of a thousand processes compiles all that it imports.
+# Without bytecode caches, each of the tests' many processes would compile its imports.
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
 EXTRAS := dev,box2d,atari,mujoco,openspiel,pettingzoo,minari,minigrid,federated,sumo,robotics,mlflow,wandb
 
-.PHONY: demo test test-lowest evidence lint browser bench clean
+.PHONY: demo test test-lowest evidence docs lint browser bench clean
 
-# uv takes seconds where pip takes minutes. It reads none of pip's settings, so where it finds nothing pip is asked.
-# Nothing is compiled here: of 20,000 files most are never imported.
+# uv takes seconds where pip takes minutes, but ignores pip's configuration; so pip is the fallback.
 define install
 $(BIN)/pip install -q --disable-pip-version-check uv 2>/dev/null; \
 UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(BIN)/python $(1) 2>/dev/null || \
@@ -43,15 +42,19 @@ lint: $(VENV)/.dev
 	MYPY_NUM_WORKERS=2 $(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/lint-imports
 
-# One process more than there are cores, as tests wait, too. Many kill, stop and time processes on a machine that is busy
-# then: what failed must pass by itself.
+# One process more than there are cores, as tests wait, too. Tests that measure time run alone afterwards.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
 test: export OPENBLAS_NUM_THREADS := 1
 test: export OMP_NUM_THREADS := 1
 test: lint browser
-	@$(PYTEST) -n $(PROCESSES) --dist worksteal || \
-	{ [ $$? = 1 ] && $(PYTEST) --last-failed --last-failed-no-failures=none; }
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
+	$(PYTEST) -m "quiet and not slow"
+
+docs: $(VENV)/.core  # the manual as a site, in build/site
+	@$(call install,-e '.[docs]')
+	$(BIN)/python docs/build.py
+	$(BIN)/mkdocs build
 
 evidence: $(VENV)/.dev  # learning and compiling, which take longer
 	$(PYTEST) -m "slow or not slow" benchmarks/learning

@@ -1,8 +1,8 @@
 """Draw the learning curves of README.md: CartPole under each update rule, against steps and wall time.
 
-    python -m benchmarks.learning.picture --seeds 5 --out docs/cartpole.png
-    python -m benchmarks.learning.picture --runs runs/pong-0 runs/pong-1 --target 18 --out docs/pong.png  # of old runs
-    python -m benchmarks.learning.picture --runs runs/reach --video runs/reach/videos/a.mp4 --out docs/reach.png
+    python -m benchmarks.learning.picture --seeds 5 --out docs/images/cartpole.png
+    python -m benchmarks.learning.picture --runs runs/pong-0 runs/pong-1 --target 18 --out docs/images/pong.png
+    python -m benchmarks.learning.picture --runs runs/reach --video runs/reach/videos/a.mp4 --out docs/images/reach.png
 
 Every curve is of real runs made by this command (extra `plot`): the median over seeds of the mean return of
 the last 100 episodes, with the band from the worst to the best seed.
@@ -95,7 +95,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=5)
     parser.add_argument("--steps", type=int, default=150_000)
-    parser.add_argument("--out", default="docs/cartpole.png")
+    parser.add_argument("--out", default="docs/images/cartpole.png")
     parser.add_argument("--runs", type=Path, nargs="+", help="draw these instead of training")
     parser.add_argument("--target", type=float, help="with --runs: a dotted line at this return")
     parser.add_argument("--video", type=Path, help="with --runs: its last frame beside the curves")

@@ -19,6 +19,7 @@ import slipstream as ss
 from slipstream.commands import cli
 from slipstream.commands.train_options import train_options
 from slipstream.config.files import run_from_dict
+from slipstream.config.registry import names
 
 ROOT = Path(__file__).parents[2]
 TINY = ("--workers", "1", "--copies", "2", "--algo.rollout-steps", "5", "--backend", "thread", "--show", "none")
@@ -165,7 +166,7 @@ def test_doctor_says_whether_bfloat16_pays(
 def test_doctor_knows_every_extra() -> None:
     from slipstream.commands import doctor
 
-    extras = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]) - {"dev"}
+    extras = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]) - {"dev", "docs"}
     assert {c["name"].removeprefix("extra ") for c in doctor.examine() if c["name"].startswith("extra ")} == extras
 
 
@@ -383,3 +384,29 @@ def test_runs_of_one_second_have_their_own_directories(here: Path) -> None:
         thread.join()
     assert len({r.directory for r in results}) == 4
     assert len(list((here / "runs").iterdir())) == 4
+
+
+def test_help_fits_one_screen_and_names_every_algorithm(capsys: pytest.CaptureFixture[str]) -> None:
+    assert do("train", "--help") == 0
+    text = capsys.readouterr().out
+    assert len(text.splitlines()) <= 24
+    assert all(re.search(rf"\b{name}\b", text) for name in names("algorithm"))
+
+
+def test_help_of_a_group_has_the_values_of_the_algorithm(capsys: pytest.CaptureFixture[str]) -> None:
+    assert do("train", "Pendulum-v1", "--algo", "sac", "--help", "algo") == 0
+    text = capsys.readouterr().out
+    assert "--algo.tau" in text
+    assert "--algo.clip-range" not in text
+    assert "--net.hidden" not in text
+    assert do("train", "--help", "nett") == 2
+    assert "net" in capsys.readouterr().err
+
+
+def test_aliases_set_their_options(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    common = ("CartPole-v1", "--backend", "thread", "--show", "none", "--num-workers", 1, "--total-timesteps", 50)
+    assert do("train", *common, "--num-envs", 3, "--run", "a") == 0
+    stored = yaml.safe_load((here / "a/config.yaml").read_text())
+    assert (stored["workers"], stored["copies"], stored["total_steps"]) == (1, 3, 50)
+    with pytest.raises(ss.ConfigError, match="num_envs: is another name of copies"):
+        ss.train("CartPole-v1", num_envs=2, copies=3)

@@ -91,6 +91,7 @@ def test_a_killed_comparison_goes_on_with_what_is_missing(tmp_path: Path) -> Non
     ("number", "group", "code"),
     [(signal.SIGINT, True, 130), pytest.param(signal.SIGTERM, False, 143, marks=pytest.mark.slow)],
 )
+@pytest.mark.quiet
 def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, code: int, tmp_path: Path) -> None:
     out = tmp_path / "c"
     process = start("compare", *GRID, "--total-steps", 10_000_000, "--out", out)

@@ -126,6 +126,7 @@ def test_a_search_that_is_stopped(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_trials_that_were_cut_off_are_made_again(tmp_path: Path) -> None:
     asked = ["search", "CartPole-v1", "--algo", "a3c", "--trials", 2, "--out", "s", "--json", *QUICK]
     cut = command(*asked, "--max-seconds", 0.2, cwd=tmp_path)

@@ -35,6 +35,7 @@ def test_table_curve_and_recommendation(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_json_is_all_there_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     environment(tmp_path, monkeypatch)
     done = command(

@@ -272,8 +272,7 @@ def test_plain_output(cartpole: Path, tmp_path: Path, capsys: pytest.CaptureFixt
 def test_interrupted_video_is_whole(cartpole: Path, tmp_path: Path) -> None:
     """Ctrl-C, which a terminal sends to ffmpeg too, leaves what was played until then."""
     process = start("watch", cartpole, "--episodes", 100_000, "--out", "a.mp4", cwd=tmp_path)
-    until(lambda: os.listdir(tmp_path), 60, what="a file")
-    time.sleep(0.5)  # some frames
+    until(lambda: any(f.stat().st_size for f in tmp_path.iterdir()), 60, what="some frames in a file")
     os.killpg(process.pid, signal.SIGINT)
     done = finish(process)
     assert done.code == 130, done

@@ -36,6 +36,7 @@ PAST = {
 
 
 @pytest.mark.parametrize("name", PAST)
+@pytest.mark.quiet
 def test_past_a_limit(name: str, tmp_path: Path) -> None:
     text, message = PAST[name]
     (tmp_path / "run.yaml").write_text(text)

@@ -31,6 +31,7 @@ def assert_every_rollout_counts_once(outcome: Outcome, kills: int) -> None:
     assert s["policy_lag_max"] <= 64
 
 
+@pytest.mark.quiet
 def test_killed_and_stopped_actors_and_learners_are_replaced_and_nothing_is_lost(tmp_path: Path) -> None:
     times: list[float] = []
     slow = tmp_path / "slow"
@@ -119,6 +120,7 @@ def test_checkpoints_in_the_middle_leave_nothing_under_way(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_ctrl_c_and_resume_from_the_command_line(tmp_path: Path) -> None:
     process = start(
         "train", "CartPole-v1", "--algo", "appo", "--workers", 2, "--total-steps", 10**9, "--run", tmp_path / "r",

@@ -81,6 +81,7 @@ def disk(tmp_path: Path) -> SmallDisk:  # type: ignore[misc]
     made.close()
 
 
+@pytest.mark.quiet
 def test_disk_full(disk: SmallDisk, tmp_path: Path) -> None:
     place = tmp_path / "disk" / "r"
     seen, slow = disk.seen / "r", tmp_path / "slow"

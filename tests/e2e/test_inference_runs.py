@@ -28,6 +28,7 @@ ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_killed_and_stopped_servers_and_actors_hold_nobody_up(tmp_path: Path) -> None:
     def script(live: Live) -> bool:
         live.steps_reach(200)

@@ -28,6 +28,7 @@ def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:
     )  # fmt: skip
 
 
+@pytest.mark.quiet
 def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(tmp_path: Path) -> None:
     options = ["--workers", 2, "--update", "sync", "--trace", "--target-return", None, "--watch.checkpoint-every", 0.5]
     process = like_macos(tmp_path, "train", "CartPole-v1", "--run", "r", "--total-steps", 10**9, *options)

@@ -25,6 +25,7 @@ def assert_acknowledged(outcome: Outcome) -> None:
     assert_counts_agree(outcome, kills=outcome.summary["restarts"])
 
 
+@pytest.mark.quiet
 def test_a_killed_and_a_stopped_server_is_replaced_and_nothing_is_lost(slow: Path) -> None:  # noqa: F811
     times: list[float] = []
 
@@ -131,6 +132,7 @@ def test_with_one_worker_resuming_is_not_having_stopped(way: dict[str, Any], tmp
         assert np.array_equal(a[name], b[name]), name
 
 
+@pytest.mark.quiet
 def test_a_worker_at_a_loss_for_a_server_is_seen_to_live(slow: Path) -> None:  # noqa: F811
     """Workers that wait for a stopped server are not taken for hung."""
 

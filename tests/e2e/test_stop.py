@@ -101,6 +101,7 @@ def test_while_saving(tmp_path: Path) -> None:
     at_once(one, [(n, *kind) for n, kind in enumerate(KINDS[1:3])])
 
 
+@pytest.mark.quiet
 def test_while_a_step_takes_long(tmp_path: Path) -> None:
     """A rollout would last a minute: it is not waited for, but what was trained is kept."""
 

@@ -95,6 +95,7 @@ def stop_where(live: Live, pid: int, there: Callable[[], bool], what: str) -> No
 
 
 @pytest.mark.parametrize("rule", ["lock", pytest.param("sync", marks=pytest.mark.slow)])
+@pytest.mark.quiet
 def test_killed_and_stopped_workers_are_replaced_and_nothing_is_lost(rule: str, slow: Path) -> None:
     times: list[float] = []
 
@@ -135,6 +136,7 @@ def test_killed_and_stopped_workers_are_replaced_and_nothing_is_lost(rule: str, 
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_whole_run_stopped_and_continued_loses_no_worker(slow: Path) -> None:
     """Ctrl-Z and fg: the time in between is nobody's fault."""
     process = start(
@@ -163,6 +165,7 @@ def test_whole_run_stopped_and_continued_loses_no_worker(slow: Path) -> None:
 # -- environments that hang, raise or end the process ------------------------------------------------
 
 
+@pytest.mark.quiet
 def test_hanging_environment(tmp_path: Path) -> None:
     run = train(
         tmp_path / "r", **BAD, env_kwargs={"fault": "hang"}, total_steps=10_000,
@@ -179,6 +182,7 @@ def test_hanging_environment(tmp_path: Path) -> None:
     assert len(run.log("replaced")) == 1
 
 
+@pytest.mark.quiet
 def test_hanging_construction(tmp_path: Path) -> None:
     run = train(
         tmp_path / "r", **BAD, env_kwargs={"fault": "hang in construction"}, total_steps=10_000,

@@ -237,6 +237,7 @@ def test_a_partial_batch_is_taken_when_nobody_will_send_more(table):
     assert t.learner.ready(t.version) == 0
 
 
+@pytest.mark.quiet
 def test_an_empty_ring_is_waited_for_and_a_stop_is_heard(table):
     t = table(workers=1)
     stop = []

@@ -208,7 +208,7 @@ def reads(tree: ast.AST) -> Iterator[tuple[str, str]]:
 def test_options_reach_the_command_line() -> None:
     """Each field of a run is an option with its help."""
     done = subprocess.run(
-        [sys.executable, "-m", "slipstream", "train", "--help"],
+        [sys.executable, "-m", "slipstream", "train", "--help", "all"],
         capture_output=True,
         text=True,
         timeout=60,
@@ -218,9 +218,11 @@ def test_options_reach_the_command_line() -> None:
     for cls, (group, _) in OPTIONS.items():
         for name, text in fields_of(cls):
             flag = f"--{group}{name}".replace("_", "-")
-            if name != "env" and f"{name}." not in {g for g, _ in OPTIONS.values()}:
+            if cls.__dataclass_fields__[name].metadata.get("compatibility"):
+                assert flag not in done.stdout, f"{flag} is for stored runs, and is not hidden"
+            elif name != "env" and f"{name}." not in {g for g, _ in OPTIONS.values()}:
                 assert re.search(rf"{re.escape(flag)}\b", done.stdout), flag
-                assert text.split(";")[0].split(" `")[0] in done.stdout, f"the help of {flag}"
+                assert " ".join(text.split()) in done.stdout, f"the help of {flag}"
 
 
 # -- the path of one transition ----------------------------------------------------------------------
@@ -234,7 +236,7 @@ def path_in(page: Path) -> list[set[str]]:
 
 
 def test_one_transition_passes_through_the_files_named(entered: list[str]) -> None:
-    stops = path_in(ROOT / "docs" / "architecture.md")
+    stops = path_in(ROOT / "docs/reference/architecture.md")
     passed = [name for name in entered if name in set().union(*stops)]
     for stop in stops:
         assert set(passed[: len(stop)]) == stop, f"architecture.md says {stops}, it was {passed}"

@@ -12,6 +12,7 @@ import functools
 import json
 import os
 import re
+import runpy
 import shlex
 import shutil
 import subprocess
@@ -35,6 +36,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Rule, Split, Watch
 from slipstream.config.registry import hyperparameters, names
 from slipstream.config.run import Run
+from slipstream.config.values import ALIASES
 from slipstream.config.yaml_files import read_yaml
 from slipstream.store.counters import RING, Counter
 from slipstream.store.layout import Layout
@@ -46,7 +48,8 @@ from slipstream.watch.usage import Usage
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
-PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").glob("*.md"))]
+PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
+WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md")  # these pages have tests of their own
 STEPS = 1200
 LATER = {
     "demonstrations.npz",
@@ -62,6 +65,7 @@ LATER = {
     "best.yaml",
     "population.json",
     "members/",
+    "pool/",
     "checks/",
     "options.png",
     "trials/0007/",
@@ -150,16 +154,14 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 # -- what runs ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(("algorithm.md", "debugging.md"))])
+@pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(WORKED_EXAMPLES)])
 def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for command in commands(page):
         assert cli.run(short(command, "thread")) == 0, f"{command}\n{capsys.readouterr().err}"
         assert capsys.readouterr().out.strip(), f"{command} said nothing"
 
 
-@pytest.mark.parametrize(
-    "page", [p for p in PAGES if blocks(p, "python") and not p.endswith(("algorithm.md", "debugging.md"))]
-)
+@pytest.mark.parametrize("page", [p for p in PAGES if blocks(p, "python") and not p.endswith(WORKED_EXAMPLES)])
 def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = ss.train
 
@@ -177,7 +179,7 @@ def test_the_algorithms_of_the_worked_examples(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """They are files of a user's; every name that the page lists is in the contract, and the other way round."""
-    page = "docs/adding-an-algorithm.md"
+    page = "docs/guides/custom-algorithms.md"
     monkeypatch.chdir(tmp_path)
     for block in blocks(page, "python"):
         Path(re.match(r"# (\w+\.py)\n", block)[1]).write_text(block)
@@ -190,7 +192,7 @@ def test_the_algorithms_of_the_worked_examples(
     assert config["algo"]["learning_rate"] == 3e-3  # its own, not the preset's
     lines = [json.loads(line) for line in (tmp_path / "runs/soft/metrics.jsonl").read_text().splitlines()]
     assert max(line.get("soft_value", 0) for line in lines) > 0  # the last may tell of a moment without an update
-    listed = {re.match(r"\w+", row[0])[0] for row in table(page, "What an algorithm offers")}
+    listed = {re.match(r"\w+", row[0])[0] for row in table(page, "The algorithm interface")}
     assert listed == {f.name for f in fields(Algorithm)} - {"name"}
 
 
@@ -198,7 +200,7 @@ def test_faults_are_found_as_the_page_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Every command says what stands under it, where … is anything; one with … in it is the command said before."""
-    page = "docs/debugging.md"
+    page = "docs/guides/debugging.md"
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     module, look = blocks(page, "python")
@@ -224,15 +226,15 @@ def fits(text: str, pattern: str) -> bool:
 
 
 def test_hyperparameters_that_every_algorithm_needs_are_named() -> None:
-    text = (ROOT / "docs/adding-an-algorithm.md").read_text()
-    sentence = text.split("Six hyper-parameters are read outside the algorithm: ")[1].split(".")[0]
+    text = (ROOT / "docs/guides/custom-algorithms.md").read_text()
+    sentence = text.split("Six hyperparameters are read outside the algorithm: ")[1].split(".")[0]
     assert tuple(re.findall(r"`(\w+)`", sentence)) == Algorithm.REQUIRED
 
 
 # -- what is named -----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md", "benchmarks/RESULTS.md", "benchmarks/README.md"])
 def test_links_lead_somewhere(page: str) -> None:
     for target in re.findall(r"\]\(([^)\s]+)\)", prose(page)):
         if target.startswith(("http://", "https://")):
@@ -259,7 +261,7 @@ def test_files_named_exist(page: str, old: Path) -> None:
 def test_options_named_exist(page: str) -> None:
     from slipstream.commands.train_options import flags
 
-    every = set(flags(Run)) | {f"--{name.replace('_', '-')}" for name in options()}
+    every = set(flags(Run)) | {f"--{name.replace('_', '-')}" for name in (*options(), *ALIASES)}
     every |= {
         f"--{n}"
         for n in ("config", "run", "show", "notify", "json", "help", "episodes", "sample", "until-update", "live")
@@ -269,7 +271,7 @@ def test_options_named_exist(page: str) -> None:
     every |= {f"--{name.replace('_', '-')}" for name in Searching.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
     every |= {"--run-config", "--insecure", "--head", "--address"}  # of Flower's and Ray's commands
-    every |= {f"--{n}" for n in ("from", "worker", "dump", "pdb", "stochastic")}
+    every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic")}
     every |= {f"--no-{f[2:]}" for f in flags(Run)} | {"--shm-size", "--logdir"}
     for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):
         assert option in every, f"{page}: {option}"
@@ -312,12 +314,12 @@ def test_names_of_code_exist(page: str) -> None:
 def table(page: str, heading: str) -> list[list[str]]:
     """Rows of the first table under a heading, without the head; cells without backticks."""
     section = (ROOT / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    rows = [line for line in section.splitlines() if line.startswith("|")][2:]
+    rows = re.search(r"(^\|.*\n?)+", section, re.M)[0].splitlines()[2:]
     return [[cell.strip().strip("`") for cell in row.strip().removeprefix("|").split("|")] for row in rows]
 
 
 def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
-    rows = table("docs/runs.md", "Metrics")
+    rows = table("docs/guides/logging.md", "Metrics")
     described = [row[0] for row in rows]
     assert len(described) == len(set(described))
 
@@ -354,19 +356,19 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
 
 
 def test_the_run_directory_is_as_described(old: Path) -> None:
-    described = [row[0] for row in table("docs/runs.md", "The run directory")]
+    described = [row[0] for row in table("docs/guides/runs.md", "The run directory")]
     there = {p.name + ("/" if p.is_dir() else "") for p in old.iterdir() if not p.name.startswith(".")}
     assert set(described) - LATER == there
 
 
 def test_alarms_are_those_of_the_code() -> None:
-    rows = table("docs/seeing.md", "Alarms")
+    rows = table("docs/guides/profiling.md", "Alarms")
     run = check_run(run_from_dict({"workers": 2}))
     assert [row[0] for row in rows] == list(Health(run, {"kind": "categorical", "sizes": [2]}).alarms)
 
 
 def test_limits_are_those_of_the_code() -> None:
-    rows = table("docs/runs.md", "Limits")
+    rows = table("docs/guides/runs.md", "Limits")
     said = {row[0]: 0.0 if row[1] == "none" else float(row[1]) for row in rows}
     assert said == {f"limits.{k}": float(v) for k, v in vars(Limits()).items()}
 
@@ -374,12 +376,12 @@ def test_limits_are_those_of_the_code() -> None:
 def test_seeds_are_those_of_the_code() -> None:
     from slipstream.config.seeding import Role
 
-    rows = table("docs/architecture.md", "Seeds")
+    rows = table("docs/reference/architecture.md", "Seeds")
     assert [int(re.match(r"\((\d)", row[1])[1]) for row in rows] == [int(r) for r in Role]
 
 
 def test_the_tree_of_the_package_is_true() -> None:
-    (tree,) = blocks("docs/architecture.md", "text")
+    (tree,) = blocks("docs/reference/architecture.md", "text")
     described = [word for line in tree.splitlines()[1:] for word in re.findall(r"^  (?:\w+\.py  )*\w+(?:\.py|/)", line)]
     described = sorted(word for group in described for word in group.split())
     there = {f.name for f in PACKAGE.glob("*.py")} | {f"{d.name}/" for d in PACKAGE.iterdir() if d.is_dir()}
@@ -387,6 +389,17 @@ def test_the_tree_of_the_package_is_true() -> None:
 
 
 def test_questions_are_answered_by_files_that_exist() -> None:
-    rows = table("docs/architecture.md", "Where to look")
+    rows = table("docs/reference/architecture.md", "Where to look")
     assert len(rows) == 10
     assert all((PACKAGE / row[1]).is_file() for row in rows)
+
+
+def test_generated_pages_are_current() -> None:
+    for page, text in runpy.run_path(str(ROOT / "docs/build.py"))["generated"]().items():
+        assert page.read_text(encoding="utf-8") == text, f"{page.name} is out of date: run `python docs/build.py`"
+
+
+@pytest.mark.parametrize("algorithm", names("algorithm"))
+def test_algorithm_pages_have_the_same_sections(algorithm: str) -> None:
+    headings = re.findall(r"^## (.*)$", prose(f"docs/algorithms/{algorithm}.md"), re.M)
+    assert headings == ["Supported spaces", "Example", "Results", "Hyperparameters"]

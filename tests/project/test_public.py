@@ -22,6 +22,8 @@ from typing import Any
 import pytest
 
 import slipstream as ss
+from slipstream.commands.train_options import _check_names, _options_class
+from slipstream.config.registry import hyperparameters
 
 RELEASED = {
     f.stem[7:]: json.loads(f.read_text()) for f in sorted((Path(__file__).parents[1] / "data").glob("public-*"))
@@ -128,9 +130,13 @@ def test_fields_keep_their_positions(name: str, before: list[str]) -> None:
 
 @offered_in("flags")
 def test_flags(name: str, before: list[str]) -> None:
-    """Each field of a configuration is one of `train`."""
+    """The help of `train` shows only some of its flags, so its parser is asked."""
     assert before
-    assert set(before) <= set(flags(name))
+    unlisted = sorted(set(before) - set(flags(name)))
+    if not name.startswith("train "):
+        assert not unlisted
+        return
+    _check_names(unlisted, _options_class(hyperparameters(name.split()[-1])), "train")
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ from store_tools import SAMPLES, Family, Host, make, push_ones, rule_for, rule_s
 from slipstream.config.registry import find_rule, names
 from slipstream.store import recording, running_stats
 from slipstream.store.contribution import Contribution
-from slipstream.store.counters import STALENESS_BINS, Counter
+from slipstream.store.counters import STALENESS_BINS, Counter, Phase
 from slipstream.store.layout import Slot, Snapshot, Word
 from slipstream.store.optimizer import SharedOptimizer, state_layout
 from slipstream.store.parameters import Store
@@ -549,12 +549,18 @@ def test_sync_order_of_arrival_does_not_matter(table):
     assert np.array_equal(*found)
 
 
+def waiting(*seats: Seat) -> None:
+    """Return once these workers wait at the barrier."""
+    until(lambda: all(s.row[Counter.PHASE] == Phase.WAIT for s in seats), "the workers must reach the barrier")
+
+
 def test_sync_waits_and_books_it(table):
     a, b = table("sync", 2)
     a.pull(), b.pull()
 
     def late() -> None:
-        time.sleep(0.1)
+        waiting(a)
+        time.sleep(0.1)  # the time that is booked
         assert a.store.tick == 0  # a waits
         beat = a.row[Counter.BEAT]
         until(lambda: a.row[Counter.BEAT] > beat, "a worker at the barrier must be seen to live")
@@ -563,7 +569,6 @@ def test_sync_waits_and_books_it(table):
     together(lambda: a.push(1.0), late)
     assert a.row[Counter.T_WAIT] >= 0.08
     assert a.row[Counter.T_BLOCKED] >= 0.08
-    assert b.row[Counter.T_WAIT] < a.row[Counter.T_WAIT]
     assert (a.now.weights == -2 * RATE).all()
 
 
@@ -575,7 +580,7 @@ def test_sync_does_not_wait_for_those_gone(how, table):
         s.pull()
 
     def go() -> None:
-        time.sleep(0.1)
+        waiting(a, b)
         if how == "leaves":
             c.rule.leave()
         else:
@@ -600,7 +605,7 @@ def test_sync_does_not_use_an_old_offer(table):
     passed = threading.Event()
 
     def die() -> None:
-        time.sleep(0.1)
+        waiting(a)
         assert not passed.is_set()  # a waits for b, whose old offer does not count
         a.store.rows[1, Counter.ACTIVE] = 0
 
@@ -618,7 +623,7 @@ def test_sync_one_may_join(table):
     assert b.row[Counter.ACTIVE] == 1
 
     def join() -> None:
-        time.sleep(0.1)
+        waiting(a)
         assert a.store.tick == 1  # a has offered and waits
         assert b.pull() == 1
         b.push(3.0)

@@ -13,7 +13,7 @@ from test_rules import RATE, Seat, table, together  # noqa: F401  (table is a fi
 
 from slipstream.errors import ConfigError
 from slipstream.rules import compression
-from slipstream.store.counters import Counter
+from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Snapshot, Word
 from slipstream.store.messages import Ring, Rings
 from slipstream.store.optimizer import SharedOptimizer
@@ -202,6 +202,7 @@ def test_a_worker_goes_on_while_one_gradient_is_on_the_way(bench):
     assert Rule().under_way(1) == 1  # then it is `lock`, bit for bit
 
 
+@pytest.mark.quiet
 def test_an_empty_ring_is_waited_for_without_turning_round(bench):
     """An idle server sleeps: some 200 looks a second at the most."""
     b = bench(1)
@@ -249,7 +250,8 @@ def test_nobody_runs_further_ahead_than_allowed(table):  # noqa: F811
     t = threading.Thread(target=run, daemon=True)
     t.start()
     until(lambda: len(made) == 2, "two pushes are allowed")
-    time.sleep(0.1)
+    until(lambda: fast.store.progress()[0] == 3 and fast.row[Counter.PHASE] == Phase.WAIT, "the third push waits")
+    time.sleep(0.1)  # the time that is booked
     assert len(made) == 2  # the third is applied, and waits
     assert fast.store.progress()[0] == 3
     for n in (3, 4, 5):

@@ -100,6 +100,7 @@ def test_a_hook_changes_options_and_stops(tmp_path: Path) -> None:
     assert ss.replay(tmp_path / "r").identical
 
 
+@pytest.mark.quiet
 def test_a_change_of_options_gives_a_run_no_more_time(tmp_path: Path) -> None:
     changed: list[float] = []
 

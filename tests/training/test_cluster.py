@@ -322,7 +322,9 @@ def test_a_run_goes_on_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
         log = tmp_path / "r" / "log.jsonl"
         while "replaced" not in log.read_text():
             time.sleep(0.1)
-        time.sleep(2)  # it learns on
+        lines = counts.read_text().count("\n")
+        while counts.read_text().count("\n") < lines + 3:  # training continues
+            time.sleep(0.1)
         os.kill(os.getpid(), signal.SIGINT)
 
     thread = threading.Thread(target=lose, daemon=True)

@@ -36,38 +36,38 @@ SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of A3C."""
+    """Hyperparameters of A3C."""
 
     rollout_steps: int = 16
-    """T: steps of each environment copy in a rollout (the paper's t_max)."""
+    """Steps of each environment in a rollout."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     gae_lambda: float = 1.0
-    """1 gives the paper's n-step returns."""
+    """Lambda of generalized advantage estimation (GAE); 1 gives n-step returns."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """Statistics are shared by all workers."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 7e-4
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     epsilon: float = 1e-5
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     entropy: float = 0.01
-    """beta: weight of the entropy bonus."""
+    """Entropy coefficient."""
     entropy_schedule: Shape = "constant"
-    """How it falls over global environment steps."""
+    """Decay of the entropy coefficient over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     value_coefficient: float = 0.5
-    """c_v: weight of the value loss."""
+    """Value loss coefficient."""
     max_gradient_norm: float = 0.5
-    """Each worker's gradient is clipped to this global norm before it is pushed; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
     normalize_advantages: bool = False
-    """Subtract the rollout's mean advantage and divide by its standard deviation."""
+    """Standardize the advantages."""
     hindsight: int = 0
-    """Times each rollout is learned from again, with goals that were reached in it."""
+    """Number of HER-relabelled copies that are added to each rollout."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -96,7 +96,7 @@ def loss(
     with A and R by GAE).
 
     Args:
-        hyper: hyper-parameters.
+        hyper: hyperparameters.
         policy: the network, holding the weights the rollout was acted with.
         rollout: `[T, B, ...]`.
         steps: global environment steps, for the entropy schedule.

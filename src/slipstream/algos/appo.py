@@ -31,18 +31,18 @@ SEARCH = {**ppo.SEARCH, "rollout_steps": [16, 32, 64], "epochs": [1, 2, 4], "min
 
 @dataclass(frozen=True)
 class Hyperparameters(ppo.Hyperparameters):
-    """Hyper-parameters of asynchronous PPO: PPO's, and those of V-trace."""
+    """Hyperparameters of asynchronous PPO: PPO's, and those of V-trace."""
 
     rollout_steps: int = 32
-    """T: steps of each environment copy in a rollout."""
+    """Steps of each environment in a rollout."""
     epochs: int = 1
-    """Times a batch is gone over."""
+    """Number of passes over each rollout or batch."""
     minibatches: int = 1
-    """Parts of a batch in each epoch; with a recurrent core whole columns of copies."""
+    """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
     rho_bar: float = 1.0
-    """Bound of V-trace's importance weights of temporal differences."""
+    """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
     c_bar: float = 1.0
-    """Bound of V-trace's importance weights in the trace."""
+    """V-trace's bound on the importance weights of the trace."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""

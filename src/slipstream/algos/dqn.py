@@ -40,52 +40,52 @@ SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of DQN."""
+    """Hyperparameters of DQN."""
 
     rollout_steps: int = 4
-    """T: steps of each environment copy between two looks of an actor at the weights."""
+    """Steps of each environment between an actor's weight updates."""
     n_step: int = 1
-    """Steps of the return before the target network's value; never beyond the end of an episode."""
+    """Length of the n-step returns."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     double: bool = True
-    """Choose the next action by the online network, value it by the target network (van Hasselt et al. 2016)."""
+    """Use double Q-learning (van Hasselt et al. 2016)."""
     dueling: bool = False
-    """Value and advantages in place of values of actions (Wang et al. 2016)."""
+    """Use the dueling architecture (Wang et al. 2016)."""
     quantiles: int = 0
-    """Quantiles of each action's return to learn, not its mean alone (QR-DQN, Dabney et al. 2018); 0: none."""
+    """Number of quantiles for distributional Q-learning (QR-DQN, Dabney et al. 2018); 0: none."""
     huber: bool = True
-    """Errors beyond 1 count linearly; with quantiles, those within 1 quadratically."""
+    """Use the Huber loss; otherwise the squared error, or plain quantile regression with quantiles."""
     target_every: int = 500
-    """Updates after which the target network follows the online network."""
+    """Number of updates between target network updates."""
     tau: float = 1.0
-    """How far it goes then: 1: a copy; less, with target_every 1: a moving average."""
+    """Polyak averaging coefficient of the target network; 1 is a hard copy."""
     explore: Literal["linear", "ladder"] = "linear"
-    """Random actions: their share falls for all alike, or each copy has one of its own for ever (Ape-X)."""
+    """Epsilon-greedy schedule: linear decay, or a fixed epsilon for each environment (Ape-X's ladder)."""
     explore_start: float = 1.0
-    """`linear`: share of random actions at first."""
+    """Initial epsilon of the linear schedule."""
     explore_end: float = 0.05
-    """`linear`: share of random actions after explore_steps."""
+    """Final epsilon of the linear schedule."""
     explore_steps: int = 10_000
-    """`linear`: environment steps until then."""
+    """Environment steps over which epsilon decays."""
     ladder_base: float = 0.4
-    """`ladder`: epsilon of the most random copy; copy i of N has epsilon^(1 + alpha i / (N - 1))."""
+    """Base of the ladder: environment i of N has epsilon = base^(1 + alpha i / (N - 1))."""
     ladder_alpha: float = 7.0
-    """`ladder`: its alpha."""
+    """Alpha of the ladder."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """Kind of the learner's optimizer."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 5e-4
     """Initial learning rate."""
     learning_rate_schedule: Shape = "constant"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     epsilon: float = 1e-5
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     max_gradient_norm: float = 10.0
-    """The gradient is clipped to this global norm; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -135,7 +135,7 @@ def loss(
     With an ensemble (`policy.ensemble`) each member has a Q and a Q' of its own, and chooses by them.
 
     Args:
-        hyper: hyper-parameters.
+        hyper: hyperparameters.
         policy: the online network.
         batch: `N` transitions; or sequences of them, whose steps count alike.
         steps: global environment steps.

@@ -35,40 +35,40 @@ SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of IMPALA."""
+    """Hyperparameters of IMPALA."""
 
     rollout_steps: int = 20
-    """T: steps of each environment copy in a rollout."""
+    """Steps of each environment in a rollout."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     rho_bar: float = 1.0
-    """Bound of the importance weights of temporal differences and of the policy gradient."""
+    """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
     c_bar: float = 1.0
-    """Bound of the importance weights in the trace."""
+    """V-trace's bound on the importance weights of the trace."""
     trace_lambda: float = 1.0
-    """lambda of V-trace; 1 is the paper's."""
+    """V-trace's lambda; 1 is the paper's."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """What makes steps of gradients."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 5e-4
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     epsilon: float = 1e-5
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     entropy: float = 0.01
-    """Weight of the entropy bonus."""
+    """Entropy coefficient."""
     entropy_schedule: Shape = "constant"
-    """How it falls over global environment steps."""
+    """Decay of the entropy coefficient over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     value_coefficient: float = 0.5
-    """Weight of the value loss."""
+    """Value loss coefficient."""
     max_gradient_norm: float = 0.5
-    """The gradient is clipped to this global norm; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
     hindsight: int = 0
-    """Times each rollout is learned from again, with goals that were reached in it."""
+    """Number of HER-relabelled copies that are added to each rollout."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -94,7 +94,7 @@ def loss(
     (Espeholt et al. 2018, sec. 4.2).
 
     Args:
-        hyper: hyper-parameters.
+        hyper: hyperparameters.
         policy: the network, holding the newest weights.
         rollout: `[T, B, ...]`, with the behaviour policy's log-probabilities.
         steps: global environment steps, for the entropy schedule.

@@ -35,38 +35,38 @@ SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of asynchronous n-step Q-learning."""
+    """Hyperparameters of asynchronous n-step Q-learning."""
 
     rollout_steps: int = 8
-    """T: steps of each environment copy in a rollout; returns reach to its end (the paper's t_max)."""
+    """Steps of each environment in a rollout."""
     sarsa: bool = False
-    """Value what follows by the policy that acts, random actions and all, not by its best action (expected Sarsa)."""
+    """Use expected Sarsa's target, the expectation under the epsilon-greedy policy, instead of the maximum."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     dueling: bool = False
-    """Value and advantages in place of values of actions (Wang et al. 2016)."""
+    """Use the dueling architecture (Wang et al. 2016)."""
     target_every: int = 100
-    """Updates after which the target network follows the online network."""
+    """Number of updates between target network updates."""
     tau: float = 1.0
-    """How far it goes then: 1: a copy; less, with target_every 1: a moving average."""
+    """Polyak averaging coefficient of the target network; 1 is a hard copy."""
     explore_steps: int = 20_000
-    """Environment steps over which random actions become rarer: from all to 10, 1 or 50 % of a copy's."""
+    """Environment steps over which epsilon decays."""
     explore_end: float | None = None
-    """Share of random actions after that; none: 10, 1 or 50 % by turns of the copies, as in the paper."""
+    """Final epsilon; none: 0.1, 0.01 or 0.5 by environment, as in the paper."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """Statistics are shared by all workers."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 1e-3
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     epsilon: float = 1e-5
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     max_gradient_norm: float = 10.0
-    """Each worker's gradient is clipped to this global norm before it is pushed; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -108,7 +108,7 @@ def loss(
     the rollout or of the episode, and the target network's value there.
 
     Args:
-        hyper: hyper-parameters.
+        hyper: hyperparameters.
         policy: the online network, holding the weights the rollout was acted with.
         rollout: `[T, B, ...]`.
         steps: global environment steps.

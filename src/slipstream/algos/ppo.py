@@ -38,51 +38,50 @@ SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of PPO."""
+    """Hyperparameters of PPO."""
 
     rollout_steps: int = 128
-    """T: steps of each environment copy in a rollout."""
+    """Steps of each environment in a rollout."""
     epochs: int = 4
-    """Times a rollout is gone over."""
+    """Number of passes over each rollout or batch."""
     minibatches: int = 4
-    """Parts of a worker's rollout in each epoch; with a recurrent core whole columns of copies."""
+    """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     gae_lambda: float = 0.95
-    """lambda of generalized advantage estimation."""
+    """Lambda of generalized advantage estimation (GAE); 1 gives n-step returns."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """Statistics are shared by all workers."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 3e-4
     """Initial learning rate."""
     learning_rate_schedule: Shape = "linear"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     epsilon: float = 1e-5
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     clip_range: float = 0.2
-    """The ratio of probabilities is clipped to 1 - this … 1 + this."""
+    """PPO's clipping parameter: the probability ratio is clipped to [1 - clip_range, 1 + clip_range]."""
     clip_schedule: Shape = "constant"
-    """How the clip range falls over global environment steps."""
+    """Decay of the clip range over environment steps."""
     value_clip: float = 0.0
-    """Values may move so far from those at collection before their loss stops falling; 0: no limit."""
+    """Clipping range of the value function; 0: no clipping."""
     target_kl: float = 0.0
-    """A rollout is left when its policy has moved 1.5 times so far (nats); 0: never."""
+    """Stop the epochs early when the approximate KL divergence exceeds 1.5 times this value; 0: never."""
     entropy: float = 0.0
-    """Weight of the entropy bonus."""
+    """Entropy coefficient."""
     entropy_schedule: Shape = "constant"
-    """How it falls over global environment steps."""
+    """Decay of the entropy coefficient over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     value_coefficient: float = 0.5
-    """Weight of the value loss."""
+    """Value loss coefficient."""
     max_gradient_norm: float = 0.5
-    """Each worker's gradient is clipped to this global norm before it is pushed; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
     normalize_advantages: bool = True
-    """Subtract the mean advantage and divide by the standard deviation."""
+    """Standardize the advantages."""
     normalize_over: Literal["minibatch", "rollout"] = "minibatch"
-    """Whose mean and deviation. Where rewards are rare a small minibatch often has none: normalized by itself it is
-    noise as large as what is to be learned."""
+    """Whether advantages are standardized in each minibatch or over the rollout, which suits sparse rewards."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -194,7 +193,7 @@ def loss(
     2020, "Approximating KL divergence", k3).
 
     Args:
-        hyper: hyper-parameters.
+        hyper: hyperparameters.
         policy: the network, holding the newest weights pulled.
         batch: what `minibatch` returned, `[T, M, ...]`.
         steps: global environment steps, for the schedules.

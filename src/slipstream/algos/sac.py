@@ -56,52 +56,52 @@ SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of SAC."""
+    """Hyperparameters of SAC."""
 
     rollout_steps: int = 8
-    """T: steps of each environment copy between two looks of an actor at the weights."""
+    """Steps of each environment between an actor's weight updates."""
     n_step: int = 1
-    """Steps of the return before the critics' value; never beyond the end of an episode."""
+    """Length of the n-step returns."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     tau: float = 0.005
-    """Part of its way to the online network that the target network goes after each update."""
+    """Polyak averaging coefficient of the target network; 1 is a hard copy."""
     critics: int = 2
-    """Critics; the least of their values counts."""
+    """Number of Q-networks."""
     chosen: int = 0
-    """Of the critics, how many are drawn for each target (REDQ, Chen et al. 2021); 0: all."""
+    """Number of Q-networks that are sampled for each target (REDQ, Chen et al. 2021); 0: all."""
     layer_norm: bool = False
-    """Normalize the features of the critics' layers: steadier with many updates a step (DroQ, Hiraoka et al. 2022)."""
+    """Use layer normalization in the Q-networks, which stabilizes high replay ratios (Hiraoka et al. 2022)."""
     temperature: float = 0.0
-    """Weight of the entropy in the return; 0: found by itself, so that the entropy is that of `target_entropy`."""
+    """A fixed entropy coefficient alpha; 0: learn it from `target_entropy`."""
     initial_temperature: float = field(default=1.0, kw_only=True)
-    """Where the learned temperature starts; it should be about the size of a reward."""
+    """Initial value of the learned entropy coefficient; about the size of a reward."""
     target_entropy: float | None = None
-    """What the entropy is led to; none: less one for each component of an action."""
+    """Target entropy; none: minus the dimension of the action."""
     random_steps: int = 1_000
-    """Environment steps in which actions are drawn evenly."""
+    """Environment steps with uniformly random actions at the start."""
     random_share: float = 0.0
-    """Share of actions that are drawn evenly after these, as with robot arms that have to find what to push."""
+    """Fraction of uniformly random actions after random_steps."""
     lowest_reward: float | None = None
-    """The lowest reward that is learned from, where it is known: no value is taken for less than always getting it."""
+    """The lowest reward, if known: target Q-values are clipped below at min(it, 0) / (1 - gamma)."""
     highest_reward: float | None = None
-    """Its highest, likewise: 0 where each step costs 1 until a goal is reached."""
+    """The highest reward, if known: target Q-values are clipped above at max(it, 0) / (1 - gamma)."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """Kind of the learner's optimizer."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 3e-4
     """Initial learning rate."""
     learning_rate_schedule: Shape = "constant"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     epsilon: float = 1e-8
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     max_gradient_norm: float = 0.0
-    """The gradient is clipped to this global norm; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
     weight_decay: float = 0.0
-    """Times the learning rate, the share of themselves that the layers' weights lose at an update (AdamW)."""
+    """Decoupled weight decay of the layers' weights (AdamW)."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -163,7 +163,7 @@ def loss(
     with a' drawn from the policy, Q' the target networks (eq. 5 to 7).
 
     Args:
-        hyper: hyper-parameters.
+        hyper: hyperparameters.
         policy: the online network.
         batch: `N` transitions.
         steps: global environment steps.

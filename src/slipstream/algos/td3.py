@@ -38,54 +38,54 @@ FLAT = 4.0  # beyond which the slope of tanh is about a thousandth, or less
 
 @dataclass(frozen=True)
 class Hyperparameters:
-    """Hyper-parameters of TD3."""
+    """Hyperparameters of TD3."""
 
     rollout_steps: int = 8
-    """T: steps of each environment copy between two looks of an actor at the weights."""
+    """Steps of each environment between an actor's weight updates."""
     n_step: int = 1
-    """Steps of the return before the critics' value; never beyond the end of an episode."""
+    """Length of the n-step returns."""
     gamma: float = 0.99
-    """Discount."""
+    """Discount factor."""
     tau: float = 0.005
-    """Part of its way to the online network that the target network goes when it does."""
+    """Polyak averaging coefficient of the target network; 1 is a hard copy."""
     critics: int = 2
-    """Critics; the least of their values counts."""
+    """Number of Q-networks."""
     layer_norm: bool = False
-    """Normalize the features of the critics' layers: steadier with many updates a step."""
+    """Use layer normalization in the Q-networks, which stabilizes high replay ratios (Hiraoka et al. 2022)."""
     noise: float = 0.1
-    """Standard deviation of what actors add to actions, which lie between -1 and 1."""
+    """Standard deviation of the Gaussian exploration noise; actions lie in [-1, 1]."""
     target_noise: float = 0.2
-    """The same of what is added to the actions that targets are of."""
+    """Standard deviation of the target policy smoothing noise."""
     target_noise_clip: float = 0.5
-    """The most that is."""
+    """Bound of the target policy smoothing noise."""
     policy_every: int = 2
-    """Updates after which the policy and the target networks follow."""
+    """Number of critic updates for each update of the actor and the target networks."""
     random_steps: int = 1_000
-    """Environment steps in which actions are drawn evenly."""
+    """Environment steps with uniformly random actions at the start."""
     random_share: float = 0.0
-    """Share of actions that are drawn evenly after these, as with robot arms that have to find what to push."""
+    """Fraction of uniformly random actions after random_steps."""
     action_cost: float = 0.0
-    """What the policy pays for the mean square of its outputs before tanh: so actions do not stick to their bounds."""
+    """Penalty on the mean square of the actor's outputs before tanh, against saturation."""
     lowest_reward: float | None = None
-    """The lowest reward that is learned from, where it is known: no value is taken for less than always getting it."""
+    """The lowest reward, if known: target Q-values are clipped below at min(it, 0) / (1 - gamma)."""
     highest_reward: float | None = None
-    """Its highest, likewise: 0 where each step costs 1 until a goal is reached."""
+    """The highest reward, if known: target Q-values are clipped above at max(it, 0) / (1 - gamma)."""
     optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
-    """Kind of the learner's optimizer."""
+    """The optimizer; all workers share its state."""
     learning_rate: float = 1e-3
     """Initial learning rate."""
     learning_rate_schedule: Shape = "constant"
-    """How it falls over global environment steps."""
+    """Decay of the learning rate over environment steps."""
     schedule_steps: int = 0
-    """Steps at which falling schedules reach 0; 0: the run's total_steps."""
+    """The step at which decaying schedules reach 0; 0: total_steps."""
     epsilon: float = 1e-8
-    """Added to the square root by the optimizer."""
+    """The optimizer's epsilon."""
     rmsprop_decay: float = 0.99
-    """Decay of RMSProp's statistics."""
+    """RMSProp's decay rate."""
     max_gradient_norm: float = 0.0
-    """The gradient is clipped to this global norm; 0: never."""
+    """Global norm to which each gradient is clipped; 0: no clipping."""
     weight_decay: float = 0.0
-    """Times the learning rate, the share of themselves that the layers' weights lose at an update (AdamW)."""
+    """Decoupled weight decay of the layers' weights (AdamW)."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""

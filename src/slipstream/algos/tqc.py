@@ -46,12 +46,12 @@ SEARCH = {**sac.SEARCH, "dropped": [0, 2, 5]}
 
 @dataclass(frozen=True)
 class Hyperparameters(sac.Hyperparameters):
-    """Hyper-parameters of TQC."""
+    """Hyperparameters of TQC."""
 
     quantiles: int = 25
-    """Quantiles of the return that each critic gives."""
+    """Number of quantiles of each critic."""
     dropped: int = 2
-    """Of the quantiles of each critic how many, the greatest of all together, are left out of the target."""
+    """Number of top quantiles per critic that are dropped from the pooled target."""
     mean_of_critics: bool | None = on_in_new_runs()
     """The actor maximizes the mean of all quantiles of all critics (eq. 12), not the smallest critic's mean."""
 

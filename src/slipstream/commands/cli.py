@@ -19,10 +19,10 @@ from slipstream.commands.json_output import put
 from slipstream.commands.train_options import (
     Mapping,
     asked_for,
+    canonical,
     first_named,
     named,
     parse,
-    rule_option,
     train_options,
     without_env,
 )
@@ -34,39 +34,39 @@ from slipstream.version import __version__
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
-  slipstream check ENV              problems of an environment, and the configuration it would be trained with
+  slipstream check ENV              check an environment, and show the configuration it would be trained with
   slipstream train ENV [options]    train a policy (ENV: a Gymnasium id, file.py:Class, openspiel:NAME, ...)
-  slipstream resume RUN [options]   go on with a run from its newest checkpoint
-  slipstream eval RUN               measure a trained policy
-  slipstream watch RUN              a video of a trained policy at play, or a window
-  slipstream export RUN             a trained policy as a file for other programs: ONNX, torch, NumPy
-  slipstream replay RUN             execute a recorded run again, bit for bit
-  slipstream trace RUN              where the time went, what holds a run up, and a timeline
-  slipstream report RUN [RUN ...]   one HTML page that shows a run, or several
-  slipstream dashboard [RUNS_DIR]   all runs in a browser, live; stop them, or save a checkpoint
-  slipstream diff RUN RUN           where two recorded runs part, and why
-  slipstream compare ENV            algorithms and update rules against each other: speed, cost, staleness
-  slipstream search ENV             good settings of an algorithm, found by trying
-  slipstream tune-workers ENV       how many workers and environment copies: measured here
-  slipstream federate ENV           many devices learn one policy, and keep their experience
-  slipstream arena PLAYER PLAYER    board games between trained policies and programs, and ratings
-  slipstream play RUN               a board game against a trained policy, in the terminal
-  slipstream envs [WORD]            environments installed here
-  slipstream algos [ALGORITHM]      algorithms, update rules, and an algorithm's hyper-parameters
-  slipstream doctor                 what works on this machine, and what an extra would add
+  slipstream resume RUN [options]   continue a run from its newest checkpoint
+  slipstream eval RUN               evaluate a trained policy
+  slipstream watch RUN              record a video of a trained policy, or show it in a window
+  slipstream export RUN             export a policy to ONNX, torch or NumPy
+  slipstream replay RUN             deterministic replay: execute a recorded run again, bit for bit
+  slipstream trace RUN              profile a run: time per phase, the bottleneck, and a timeline
+  slipstream report RUN [RUN ...]   write an HTML report of one or several runs
+  slipstream dashboard [RUNS_DIR]   serve live reports of all runs; stop or checkpoint them
+  slipstream diff RUN RUN           find where two recorded runs diverge
+  slipstream compare ENV            compare algorithms and update rules over several seeds
+  slipstream search ENV             hyperparameter tuning with Optuna
+  slipstream tune-workers ENV       measure the best numbers of workers and parallel environments
+  slipstream federate ENV           federated learning with Flower, on simulated devices
+  slipstream arena PLAYER PLAYER    a board game tournament with Elo ratings
+  slipstream play RUN               play a board game against a trained policy
+  slipstream envs [WORD]            list the installed environments
+  slipstream algos [ALGORITHM]      list algorithms and update rules, or one algorithm's hyperparameters
+  slipstream doctor                 check this machine and the installed extras
 
 Each takes --help, and --json for one JSON object on standard output.
 """
 
 RESUME = """usage: slipstream resume RUN [options]
 
-Go on with a run from its newest whole checkpoint, with its own options. Those given here take their place from now on:
+Continue a run from its newest intact checkpoint, with its own options. Options given here replace them:
 
-  slipstream resume RUN --total-steps 2_000_000    further than it was to go
+  slipstream resume RUN --total-steps 2_000_000    with a larger budget
   slipstream resume RUN --workers 4                with other workers
   slipstream resume RUN --env-kwargs '{level: 2}'  in a changed environment; --env FILE.py:NAME names another
 
-All options are those of `slipstream train`; `slipstream resume RUN --help` lists them with the run's values.
+All options are those of `slipstream train`; `slipstream resume RUN --help all` lists them with the run's values.
 The spaces, the algorithm, the network and whatever else the weights were trained with stay as they are.
 """
 
@@ -148,7 +148,7 @@ def _resume(arguments: list[str], launcher: Launcher | None) -> int:
     if {"-h", "--help"} & set(arguments) and arguments[0].startswith("-"):
         print(RESUME, end="")
         return 0
-    env, arguments = without_env([rule_option(argument) for argument in arguments])
+    env, arguments = without_env([canonical(argument) for argument in arguments])
     arguments = first_named(arguments, "resume: which run? Such as: slipstream resume runs/CartPole-v1-a3c-…")
     directory = Path(arguments[0])
     if not is_run(directory):

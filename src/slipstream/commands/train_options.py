@@ -6,6 +6,7 @@ import dataclasses
 import functools
 import json
 import re
+import sys
 import typing
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,13 +15,14 @@ from typing import Annotated, Any
 import tyro
 
 from slipstream.commands.arguments import OptionalEnvName
+from slipstream.commands.train_help import help_text
 from slipstream.config import defaults
 from slipstream.config.arguments import External, read, stored_form
 from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.presets import has_preset, preset_for
 from slipstream.config.registry import hyperparameters, names, spelled_out
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, OTHER_NAMES, flat
+from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, flat
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, nearest
 
@@ -52,6 +54,10 @@ Mapping = Annotated[dict[str, Any], yaml_option(dict, "a YAML mapping is needed,
 
 def parse(options: Run, arguments: list[str], prog: str) -> Any:
     """`arguments` over `options`, by tyro: errors name the nearest options and exit with code 2."""
+    if asks := [i for i, a in enumerate(arguments) if a in ("-h", "--help")]:
+        group = next((a for a in arguments[asks[0] + 1 :][:1] if not a.startswith("-") and a != options.env), None)
+        print(help_text(options, prog, group), end="")
+        sys.exit(0)
     hyper = type(options.algo)
     cls = _options_class(hyper)
     _check_names(arguments, cls, prog)
@@ -63,25 +69,14 @@ def parse(options: Run, arguments: list[str], prog: str) -> Any:
 def _options_class(hyper: type) -> type:
     """The command line of a run whose algorithm has the hyper-parameters `hyper`."""
 
-    class Options(Run):  # the strings under Run's fields are found through it
-        """Train a policy. Defaults are those of the environment's preset; without one they are derived from it.
-
-        Nested options are written with a dot, as in --algo.learning-rate 1e-3.
-        """
+    class Options(Run):
+        pass
 
     hints = typing.get_type_hints(Run)
     Options.__annotations__ = {
         **hints, "env": OptionalEnvName, "env_kwargs": Mapping, "evaluate_env_kwargs": Mapping, "algo": hyper,
-        "preset": Annotated[bool, tyro.conf.arg(help="Use the environment's preset; else derive the configuration.")],
-        "run": Annotated[str | None, tyro.conf.arg(help="Its directory; default runs/<env>-<algorithm>-<time>.")],
-        "config": Annotated[str | None, tyro.conf.arg(help="YAML file of options; options given here go over it.")],
-        "show": Annotated[
-            typing.Literal["auto", "plain", "none"], tyro.conf.arg(help="Live view, plain lines, or nothing.")
-        ],
-        "notify": Annotated[
-            str, tyro.conf.arg(help="Web address or command that gets the figures as JSON when the run ends.")
-        ],
-        "json": Annotated[bool, tyro.conf.arg(help="Print one JSON object on standard output and nothing else there.")],
+        "preset": bool, "run": str | None, "config": str | None, "show": typing.Literal["auto", "plain", "none"],
+        "notify": str, "json": bool,
     }  # fmt: skip
     for f in dataclasses.fields(Run):
         missing = f.default is dataclasses.MISSING
@@ -123,12 +118,14 @@ def _check_names(arguments: list[str], cls: type, prog: str) -> None:
         last = name.rpartition(".")[2]
         same = [k for k in known if k.rpartition(".")[2] == last]
         others = (OTHER_NAMES.get(word.replace("-", "_"), "").replace("_", "-") for word in (name, last))
-        other = next((word for word in others if word not in ("", "hooks", "net", name)), None)
+        other = next((word for word in others if word not in ("", "callbacks", "net", name)), None)
         near = (
             [other] if other else same or nearest(name, known) or nearest(last, [k.rpartition(".")[2] for k in known])
         )
         hint = f" Did you mean {' or '.join(n if ' ' in n else f'--{n}' for n in near)}?" if near else ""
-        raise ConfigError(f"--{name}: {prog} has no such option.{hint} `{prog.rsplit(' RUN')[0]} --help` lists them")
+        raise ConfigError(
+            f"--{name}: {prog} has no such option.{hint} `{prog.rsplit(' RUN')[0]} --help all` lists them"
+        )
 
 
 def flags(cls: type) -> set[str]:
@@ -237,7 +234,7 @@ def _shown(arguments: list[str], env: str | None, values: dict[str, Any], preset
 
 def asked_for(arguments: list[str], prog: str = "slipstream train") -> Asked:
     """What the options of `slipstream train` ask for."""
-    arguments = _spelled_out([re.sub(r"^--algo(?==|$)", "--algorithm", rule_option(a)) for a in arguments])
+    arguments = _spelled_out([re.sub(r"^--algo(?==|$)", "--algorithm", canonical(a)) for a in arguments])
     env, arguments = without_env(arguments)  # as other tools have it
     if env is not None:
         arguments = [env, *arguments]
@@ -295,8 +292,11 @@ def _spelled_out(arguments: list[str]) -> list[str]:
     return arguments if rule is not None else [*arguments, "--update", meant["update"]]
 
 
-def rule_option(argument: str) -> str:
-    """`--update.quorum` is written where the rule is chosen; its options are those of `rule`."""
+def canonical(argument: str) -> str:
+    """An argument with an alias replaced by its option; `--update.quorum` stands for `--rule.quorum`."""
+    flag, equals, value = argument.partition("=")
+    if flag.startswith("--") and (name := ALIASES.get(flag[2:].replace("-", "_"))):
+        return f"--{name.replace('_', '-')}{equals}{value}"
     return f"--rule.{argument[9:]}" if argument.startswith("--update.") else argument
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from slipstream.config import arguments
 from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, coerce, flat, overlay
+from slipstream.config.values import KWARGS, coerce, flat, overlay, without_aliases
 from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError
 
@@ -30,7 +30,7 @@ def run_from_dict(values: dict[str, Any], base: Run | None = None) -> Run:
     Raises:
         ConfigError: an unknown key (with the nearest valid one) or a value of the wrong type.
     """
-    base, values = base or Run(), spelled_out(values)
+    base, values = base or Run(), spelled_out(without_aliases(values))
     algorithm = coerce(values.get("algorithm", base.algorithm), str, "algorithm")
     values = {**values, "algorithm": whole_name(algorithm)}
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
@@ -97,7 +97,7 @@ def read_config(path: str | Path) -> dict[str, Any]:
     of_a_run = Path(path).name == "config.yaml" and Path(path).with_name("log.jsonl").exists()
     values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
     check_format(values.pop("format", 1), path)
-    return values
+    return without_aliases(values)
 
 
 def check_format(number: Any, where: str | Path) -> None:

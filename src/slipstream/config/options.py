@@ -27,107 +27,101 @@ def switched_on(options: Group) -> Group:
 
 @dataclass(frozen=True)
 class Net:
-    """The network: torso, core, heads."""
+    """Network architecture: a feature extractor (torso), an optional recurrent core, and the heads."""
 
     torso: str = "auto"
-    """`mlp`, `nature`, `nips`, `a3c`, `impala` (convolutions), `small` (for pictures below 36 pixels a side), `codes`
-    (for those whose bytes are codes, as MiniGrid's), or `package.module.Torso`: a callable from observation shape to
-    nn.Module with `out_features`. auto: nature or small for images, else mlp."""
+    """The feature extractor: `mlp`; the CNNs `nature`, `nips`, `a3c`, `impala`; `small`, `codes` or `board` for small
+    grids; or `package.module.Torso`, a callable from observation shape to an nn.Module with `out_features`. auto: a CNN
+    for images, else mlp."""
     parts: bool | None = on_in_new_runs()
-    """Pictures among the parts of an observation go through convolutions, and the rest through the MLP; small pictures
-    go through small ones. no: all are joined as numbers, as in runs that were begun without this option. none: yes,
-    for new runs."""
+    """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
     centre: bool = True
-    """Convolutions take images less each channel's own mean, so that what moves is not drowned by a bright ground."""
+    """The CNN subtracts each channel's mean from an image."""
     background: bool | None = on_in_new_runs()
-    """Convolutions take images less the picture that a run begins with; so they learn from what changes. no: as in runs
-    that were begun without this option. none: yes, for new runs."""
+    """The CNN subtracts a fixed background, taken from the run's first observations, from every image."""
     hidden: tuple[int, ...] = (64, 64)
-    """Widths of the MLP's layers."""
+    """Widths of the MLP's hidden layers."""
     activation: Literal["tanh", "relu", "silu"] = "tanh"
-    """Activation of the MLP. With silu small networks learn by autograd, which is slower; not so in sac, td3, tqc."""
+    """Activation function of the MLP. Except in sac, td3 and tqc, silu needs autograd, which is slower."""
     sparse: bool | None = on_in_new_runs()
-    """In sac, td3 and tqc the products of an MLP skip ReLUs that are off; `slipstream doctor` says whether they can.
-    no: dense products, as in runs that were begun without this option. none: yes, for new runs."""
+    """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
     standardize_rnd: bool | None = on_in_new_runs()
     """RND standardizes its inputs by running statistics of its own, where observations are not normalized."""
     relative_goals: bool = field(default=False, kw_only=True)
-    """With goals: in the place of `achieved_goal` the MLP sees the way from it to `desired_goal`."""
+    """Replace `achieved_goal` by the offset from it to `desired_goal` in the MLP's input."""
     core: Literal["none", "lstm", "attention"] = "none"
-    """Memory between torso and heads; attention: over the LSTM's last outputs."""
+    """The recurrent core: an LSTM, or self-attention over the LSTM's recent outputs."""
     core_size: int = 64
-    """Units of the core."""
+    """Hidden size of the recurrent core."""
     fast_lstm: bool | None = on_in_new_runs()
-    """An LSTM computes in NumPy on the CPU where that is faster; above all where episodes begin within rollouts. no: in
-    torch, as in runs that were begun without this option, whose records so replay bit for bit. none: yes, for new
-    runs."""
+    """The LSTM is computed in NumPy where that is faster than torch."""
     window: int = 16
-    """`attention`: steps looked back to, this one included."""
+    """Number of timesteps that the attention core attends to, the current one included."""
     heads: int = 4
-    """`attention`: heads."""
+    """Number of attention heads."""
     critic: Literal["auto", "shared", "separate", "central"] = "auto"
-    """Whether the value has its own torso. auto: separate for a plain MLP, else shared; central, with many agents: its
-    own, which sees what all agents of the copy observe (MAPPO, Yu et al. 2022); what acts sees its own only."""
+    """Whether the value function shares the feature extractor. auto: separate for a plain MLP, else shared. central: a
+    centralized critic over all agents' observations (MAPPO)."""
     log_std: float = 0.0
-    """Initial log standard deviation of Gaussian actions, in units of half the action range."""
+    """Initial log standard deviation of continuous actions, in units of half the action range."""
 
 
 @dataclass(frozen=True)
 class Hierarchy:
-    """An agent of two levels, in environments with goals."""
+    """Hierarchical RL in goal-conditioned environments: a high-level policy sets subgoals for a low-level policy."""
 
     every: int = 0
-    """Steps after which the upper level sets the lower one another sub-goal; 0: there is one level."""
+    """Steps between the subgoals of the high-level policy; 0: no hierarchy."""
     reach: float = 1.0
-    """How far a sub-goal may be in each direction, in the units of achieved_goal."""
+    """Largest distance of a subgoal along each axis, in the units of achieved_goal."""
     lower: str = ""
-    """A run of two levels, or a checkpoint of one, whose lower level this one begins with."""
+    """A hierarchical run or checkpoint whose low-level policy initializes this run's."""
     frozen: bool = False
-    """`lower`: it stays as it is, and only the upper level learns."""
+    """Freeze the low-level policy that `lower` names, and train only the high-level one."""
 
 
 @dataclass(frozen=True)
 class Limits:
-    """When to give up, and how long to wait."""
+    """Timeouts and failure limits."""
 
     max_restarts: int = 5
-    """Times a dead or hung worker is replaced before the run fails."""
+    """Number of times a dead or hung worker is restarted before the run fails."""
     max_env_failures: int = 20
-    """Times a worker replaces an environment copy that raised before it gives up."""
+    """Number of times a worker recreates an environment that raised before the run fails."""
     max_nonfinite: int = 20
-    """Gradients in a row that may be NaN or Inf in one worker before the run stops."""
+    """Number of consecutive NaN or infinite gradients in one worker before the run fails."""
     hang_seconds: float = 120.0
-    """A worker without a heartbeat for so long is replaced."""
+    """Seconds without a heartbeat after which a worker is restarted."""
     lock_seconds: float = 5.0
-    """A worker that holds the lock, a server or a learner is replaced when it has been stopped for so long."""
+    """Seconds for which a lock holder, server or learner may be suspended before it is restarted."""
     max_seconds: float = 0.0
-    """Stop after so many seconds of training; 0: never."""
+    """Stop after this many seconds of training; 0: never."""
     stop_seconds: float = 6.0
-    """Time workers get to finish their rollout when the run stops."""
+    """Seconds that workers get to finish their rollouts when the run stops."""
 
 
 @dataclass(frozen=True)
 class Watch:
-    """What is written while the run goes on."""
+    """Logging, checkpoints and videos."""
 
     every: float = 1.0
     """Seconds between lines of metrics.jsonl and TensorBoard."""
     tensorboard: bool = True
     """Write TensorBoard events."""
     wandb: str = ""
-    """Send the same numbers to this project of Weights & Biases."""
+    """The Weights & Biases project that gets the metrics."""
     mlflow: str = ""
-    """Send the same numbers to this experiment of MLflow."""
+    """The MLflow experiment that gets the metrics."""
     histograms_every: float = 30.0
     """Seconds between weight and gradient histograms; 0: none."""
     checkpoint_every: float = 60.0
     """Seconds between checkpoints; 0: only at the end."""
     keep_checkpoints: int = 3
-    """Checkpoints kept."""
+    """Number of checkpoints to keep."""
     video_every: int = field(default=0, kw_only=True)
-    """Environment steps between videos of an episode, in videos/; 0: none."""
+    """Environment steps between videos of one episode, written to videos/; 0: none."""
     max_staleness: float = 0.0
-    """Mean staleness above which an alarm is raised; 0: four times the gradients that may be under way."""
+    """Mean staleness above which an alarm is raised; 0: four times the gradients that can be in flight."""
 
     def check(self) -> None:
         """Raise ConfigError where a tracker is not installed."""
@@ -140,30 +134,29 @@ class Watch:
 
 @dataclass(frozen=True)
 class Rule:
-    """What is done with gradients, stale ones above all; on the command line also `--update.NAME`."""
+    """Options of the update rule; on the command line also `--update.NAME`."""
 
     quorum: int = 1
-    """`server`: gradients averaged into an update (fewer where fewer workers can send one)."""
+    """Number of gradients that the parameter server averages into one update."""
     max_staleness: int | None = None
-    """`server`: rollouts by which a worker may be ahead of the slowest before it waits; none: any number."""
+    """Under `server`, the rollouts by which a worker may lead the slowest one; none: unbounded."""
     stale: Literal["accept", "scale", "drop"] = "accept"
-    """`server`: what becomes of a gradient older than the version it would be averaged into; scale: weighs
-    1/(1 + staleness)."""
+    """What the parameter server does with a stale gradient: accept it, scale it by 1 / (1 + staleness), or drop it."""
     pipeline: int = 0
-    """`server`: gradients a worker may have sent that are not applied; 1: it waits for each; 0: 2 where workers do
-    not wait for one another (a quorum of 1, no max_staleness, several workers), else 1."""
+    """Number of a worker's gradients that may be in flight to the parameter server. 0: 2 if several workers run fully
+    asynchronously, else 1."""
     neighbours: Literal["random", "ring"] = field(default="random", kw_only=True)
-    """`gossip`: whose weights a worker averages with its own: anybody's, or those beside it by turns."""
+    """Gossip topology: average with a random worker, or with the two ring neighbours in turn."""
     every: int = field(default=1, kw_only=True)
-    """`gossip`: updates of a worker from one average to the next."""
+    """Number of a worker's updates between gossip averages."""
     staleness_scaling: bool = False
-    """Divide the step by 1 + staleness (Zhang et al. 2015, arXiv 1511.05950)."""
+    """Divide the learning rate by 1 + staleness (Zhang et al. 2015, arXiv 1511.05950)."""
     delay_compensation: Literal["none", "constant", "adaptive"] = "none"
-    """Correct a stale gradient by its first-order change since (DC-ASGD, Zheng et al. 2017, arXiv 1609.08326)."""
+    """First-order correction of stale gradients (DC-ASGD, Zheng et al. 2017, arXiv 1609.08326)."""
     delay_lambda: float = 0.04
-    """lambda (constant) or lambda_0 (adaptive) of the delay compensation."""
+    """DC-ASGD's lambda (constant) or lambda_0 (adaptive)."""
     delay_momentum: float = 0.95
-    """m of the adaptive delay compensation's mean square."""
+    """Decay of the mean square in adaptive DC-ASGD."""
 
     def under_way(self, workers: int) -> int:
         """Gradients that each of so many workers may have sent and not applied: `pipeline`, or what 0 stands for."""
@@ -183,24 +176,24 @@ class Rule:
 
 @dataclass(frozen=True)
 class Split:
-    """Actors and a learner: options of the algorithms that have one (`impala`, `appo`)."""
+    """Actor-learner options, for the algorithms with a separate learner."""
 
     queue: int = 1
-    """Rollouts of each actor that wait for the learner, or that it learns from, while the actor collects the next."""
+    """Number of rollouts of each actor that may wait for the learner while the actor collects the next."""
     batch: int = 1
-    """Rollouts in each batch of the learner."""
+    """Number of rollouts in each batch of the learner."""
     max_lag: int = 64
-    """Updates by which the learner may be ahead of the policy that collected a rollout; it waits for slow actors."""
+    """Largest policy lag, in updates; the learner waits for slow actors to keep it."""
     threads: int = 1
-    """Threads of the learner."""
+    """Number of threads of the learner and of the inference server."""
     double_buffer: bool = False
-    """Actors choose actions for half their copies while the other half steps, where environments can do that."""
+    """Select actions for half of an actor's environments while the other half steps (Atari only)."""
     inference: Literal["local", "server"] = "local"
-    """Who computes an actor's network: itself; or a process that does it for all actors at once, on `device`."""
+    """Where actors' forward passes run: in each actor, or batched in an inference server on `device`."""
     inference_batch: int = 0
-    """`server`: observations in each forward pass, at most; 0: all there are. Those of one actor stay together."""
+    """Largest number of observations in a forward pass of the inference server; 0: no limit."""
     inference_wait: float = 0.001
-    """`server`: seconds that observations wait for those of other actors, at most; 0: not at all."""
+    """Seconds for which the inference server waits for more observations."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range, or meant for an inference server and there is none."""
@@ -216,18 +209,18 @@ class Split:
 
 @dataclass(frozen=True)
 class Pool:
-    """Past versions as opponents: options of `self_play` other than mirror."""
+    """The opponent pool of self-play, for `self_play` other than mirror."""
 
     every: int = 0
-    """Environment steps between versions that join; 0: a 32nd of `total_steps`."""
+    """Environment steps between snapshots that join the pool; 0: total_steps / 32."""
     share: float = 0.5
-    """Share of the games that are against the pool; in the others the policy plays itself."""
+    """Fraction of the games that are played against the pool; the rest are mirror games."""
     weighting: Literal["hard", "even"] = "hard"
-    """`pfsp`: an opponent against which the policy scores p is drawn by (1-p)^2 (hard) or by p(1-p) (even)."""
+    """PFSP weight of an opponent against which the policy scores p: (1-p)^2 (hard) or p(1-p) (even)."""
     anchors: tuple[str, ...] = ("random",)
-    """Programs that are in the pool from the start: `random` (rating 0), `greedy`, `mcts:K`, `perfect`."""
+    """Fixed opponents in the pool: `random` (rating 0), `greedy`, `mcts:K`, `perfect`."""
     epsilon: float = 0.05
-    """Share of random moves of past versions, where actions are chosen by their values (`dqn`, `nstep_q`)."""
+    """Epsilon-greedy rate of pool opponents under value-based algorithms."""
 
     def check(self, self_play: str) -> None:
         """Raise ConfigError where a value is out of range, or meant for a run with a pool."""
@@ -262,51 +255,48 @@ class Chain:
 
 @dataclass(frozen=True)
 class Replay:
-    """Experience that is drawn from again and again: options of the algorithms that learn from replay (`dqn`)."""
+    """The replay buffer, hindsight experience replay (HER) and demonstrations, for off-policy algorithms."""
 
     kind: str = "prioritized"
-    """How transitions are drawn: a file in experience/replay_buffer/samplers/ (`uniform`, `prioritized`)."""
+    """How transitions are sampled: `uniform`, `prioritized`, or a sampler of your own."""
     capacity: int = 100_000
-    """Transitions kept, of all actors together."""
+    """Size of the replay buffer, in transitions of all actors."""
     place: str = ""
-    """Directory on a disk to keep them in, where memory is too small for them; empty: memory."""
+    """A directory on disk for a replay buffer that is larger than RAM; empty: shared memory."""
     batch: int = 64
-    """Transitions in each update."""
+    """Batch size, in transitions."""
     sequence: int = 16
-    """Steps in a row that are learned from together, where `net.core` gives the network a memory."""
+    """Length of the training sequences of a recurrent policy."""
     burn_in: int = 4
-    """Steps before those from which the memory alone is brought up to date."""
+    """Steps before each sequence that only update the hidden state."""
     start: int = 1_000
-    """Environment steps before the first update."""
+    """Environment steps before learning starts."""
     samples_per_insert: float = 8.0
-    """Times each transition is learned from, on average: the faster of actors and learner waits. 0: nobody waits."""
+    """Replay ratio: times each transition is sampled, on average. The faster side waits; 0: neither does."""
     updates_per_step: float = field(default=0.0, kw_only=True)
-    """Updates for each environment step, however many actors there are; 0: as samples_per_insert says."""
+    """Gradient updates for each environment step; 0: use samples_per_insert."""
     alpha: float = 0.6
-    """`prioritized`: exponent of priorities; 0: all are drawn alike."""
+    """Priority exponent of prioritized replay; 0 is uniform."""
     beta: float = 0.4
-    """`prioritized`: exponent of importance weights at the start; it grows to 1 over the run."""
+    """Initial importance-sampling exponent of prioritized replay, annealed to 1."""
     hindsight: Literal["none", "auto", "future", "final", "episode"] = field(default="none", kw_only=True)
-    """Environments with goals: learn as if what was reached had been wanted; later in the episode, at its end, or
-    anywhere in it (Andrychowicz et al. 2017). auto: future where there are goals."""
+    """HER's goal selection strategy (Andrychowicz et al. 2017). auto: future if the environment is goal-conditioned."""
     relabelled: float = field(default=0.8, kw_only=True)
-    """`hindsight`: that share; 0.8 are four with another goal for each with its own."""
+    """Fraction of each batch that HER relabels; 0.8 gives four relabelled transitions per original one."""
     moved: bool = field(default=False, kw_only=True)
-    """`hindsight`: seldom draw from episodes that end with what was reached at first; an arm that never touched what it
-    should push has little to tell."""
+    """With HER, undersample episodes whose achieved goal ends where it started, as when the object never moved."""
     filtered: bool = field(default=False, kw_only=True)
-    """`hindsight`: seldom draw steps that begin at their goal, their own or another; an arm that has learned spends
-    most of an episode there."""
+    """With HER, undersample transitions that start at their goal."""
     demonstrations: str = field(default="", kw_only=True)
-    """Episodes to learn from besides: a file of `slipstream eval --save`, or the name of a Minari data set."""
+    """Demonstrations to mix into each batch: a file of `slipstream eval --save`, or a Minari dataset."""
     demonstrated: float = field(default=0.25, kw_only=True)
-    """`demonstrations`: that share of each batch."""
+    """Fraction of each batch that comes from the demonstrations."""
     clip_demonstrations: bool | None = on_in_new_runs()
     """The rewards of demonstrations are clipped where the environment's are."""
     learners: int = 1
-    """Processes that learn, each from its own draws; 0: two, where there are two cores."""
+    """Number of learner processes; 0: two if there are two cores."""
     save_mib: int = 1024
-    """Replay up to this size (MiB) is part of a checkpoint; larger, it is empty after a resume."""
+    """Largest replay buffer, in MiB, that is saved in checkpoints; a larger one starts empty after a resume."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""

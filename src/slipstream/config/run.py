@@ -1,6 +1,6 @@
 """A run as data: environment, algorithm, rule and limits; YAML in and out; every cross-check.
 
-The hyper-parameters of an algorithm live beside it (`algos/NAME.py`); here they are one nested
+The hyperparameters of an algorithm live beside it (`algos/NAME.py`); here they are one nested
 dataclass whose type depends on `algorithm`.
 """
 
@@ -25,122 +25,114 @@ from slipstream.config.registry import find_algorithm, find_rule, hyperparameter
 
 @dataclass(frozen=True)
 class Run:
-    """Everything that determines a run."""
+    """The whole configuration of a run."""
 
     env: str = "CartPole-v1"
-    """Gymnasium id; `file.py:Name` or `module:Name` of a class or function; `module:Id` where that registers it."""
+    """The environment: a Gymnasium id, `file.py:Name` or `module:Name` of a class or function, or `module:Id`."""
     env_kwargs: dict[str, Any] = field(default_factory=dict)
-    """Arguments of the environment's constructor."""
+    """Keyword arguments of the environment's constructor."""
     algorithm: str = "a3c"
-    """Name of a file in algos/. Without a preset it is chosen for the environment, usually ppo."""
+    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, or a file of your own."""
     update: str = "lock"
-    """How gradients become a new version: a file in rules/ (`lock`, `hogwild`, `sync`, `server`, `gossip`)."""
+    """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
     compress: str = "none"
-    """`server`: how gradients are compressed: a file in rules/compression/ with its options, as in `topk:0.01`."""
+    """Gradient compression under the rule `server`: float16, bfloat16, int8, `qsgd:BITS` or `topk:FRACTION`."""
     workers: int | Literal["auto"] = 0
-    """Worker processes; 0: one for each usable core; auto: measure for a few seconds and pick."""
+    """Number of workers, or of actors where there is a learner. 0: one for each core; auto: measure and choose."""
     copies: int = 8
-    """Environment copies stepped inside each worker."""
+    """Number of parallel environments in each worker."""
     exclusive: bool | None = field(default=None, kw_only=True)
-    """The environment can be open only once, as a robot can; evaluations and videos take turns with training. none:
-    yes, where workers and copies are both given as 1."""
+    """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
+    1."""
     backend: Literal["process", "thread"] = "process"
-    """Run workers as processes or as threads of this one."""
+    """Whether workers are processes or threads."""
     cluster: str = field(default="", kw_only=True)
-    """A Ray cluster with more cores for workers: `auto` (the one of this machine), HOST:PORT or ray://HOST:PORT."""
+    """Address of a Ray cluster for the workers: `auto`, HOST:PORT or ray://HOST:PORT."""
     self_play: Literal["mirror", "latest", "uniform", "pfsp"] = "mirror"
-    """Board games: against whom; mirror: itself, both sides are learned from; else versions of a pool: the latest,
-    any, or by how hard they are to beat (prioritized fictitious self-play)."""
+    """The opponent in board games: the policy itself (mirror), or past versions from a pool: the latest, uniformly, or
+    by prioritized fictitious self-play (pfsp)."""
     policies: str = "shared"
-    """Many agents: who shares a network: `shared` (all), `per-kind` (adversary_0 and adversary_1), `per-agent`, or
-    NAME=PATTERN,... of agents' names."""
+    """Parameter sharing among agents: `shared`, `per-kind`, `per-agent`, or NAME=PATTERN,... over the agents' names."""
     agent_id: bool = False
-    """Many agents: append to each observation which agent it is, one-hot."""
+    """Append a one-hot agent id to each observation of a multi-agent environment."""
     seed: int = 0
-    """Seed from which every other seed is derived."""
+    """The seed from which all other seeds are derived."""
     total_steps: int = 1_000_000
-    """Environment steps, all workers together."""
+    """Environment steps to train for, over all workers."""
     time_limit: int = field(default=0, kw_only=True)
-    """Steps after which an episode of training is cut off; those of evaluations stay whole. 0: none but its own."""
+    """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
     target_return: float | None = None
-    """Stop when the mean return of the last `target_window` episodes reaches this."""
+    """Stop when the mean return of the last `target_window` episodes reaches this value."""
     target_window: int = 100
-    """Episodes in that mean."""
+    """Number of episodes in the mean return."""
     population: int = field(default=1, kw_only=True)
-    """Members that learn side by side with options of their own; the weakest go on from the strongest."""
+    """Number of members for population-based training (PBT); 1: none."""
     population_every: int = field(default=0, kw_only=True)
-    """Environment steps of each member from one comparison to the next; 0: a tenth of total_steps."""
+    """Environment steps of each PBT member between selections; 0: a tenth of total_steps."""
     evaluate_every: int = field(default=0, kw_only=True)
-    """Environment steps between evaluations of the policy on environments of their own; the best one is kept as
-    checkpoints/best. 0: none."""
+    """Environment steps between evaluations; the best policy is kept as checkpoints/best. 0: none."""
     evaluate_episodes: int = field(default=10, kw_only=True)
-    """Whole episodes in each evaluation."""
+    """Number of episodes in each evaluation."""
     evaluate_env_kwargs: dict[str, Any] = field(default_factory=dict, kw_only=True)
-    """Arguments that go over env_kwargs in these evaluations, such as test data."""
+    """Arguments that override env_kwargs in evaluations, such as test data."""
     evaluate_target: float | None = field(default=None, kw_only=True)
-    """Stop when the mean return of an evaluation reaches this."""
+    """Stop when the mean return of an evaluation reaches this value."""
     evaluate_patience: int = field(default=0, kw_only=True)
-    """Stop after so many evaluations without a better one; 0: never."""
+    """Stop after this many evaluations without a new best; 0: never."""
     normalize_observations: bool = False
-    """Subtract the running mean and divide by the running standard deviation."""
+    """Standardize observations by their running mean and standard deviation."""
     normalize_epsilon: float = field(default=0.0, kw_only=True)
-    """Added to that deviation, in squares, so that what hardly varies stays small."""
+    """Epsilon of observation normalization, which divides by sqrt(variance + epsilon^2)."""
     observation_offset: tuple[float, ...] = field(default=(), kw_only=True)
-    """Subtracted from each feature in float64, before observations become float32; it is derived for features that
-    float32 would round, and for features beside images."""
+    """Offset subtracted from each feature in float64, before the conversion to float32."""
     observation_scale: tuple[float, ...] = field(default=(), kw_only=True)
-    """Multiplies each feature after observation_offset is subtracted."""
+    """Factor of each feature, applied after observation_offset."""
     normalize_rewards: bool = False
     """Divide rewards by the running standard deviation of the discounted return."""
     unit_invariant: bool = field(default=False, kw_only=True)
-    """Normalization does not depend on units; it has no absolute threshold, and covers the first rollout and the first
-    reward too."""
+    """Normalize without absolute thresholds, and from the first rollout on, so that units have no effect."""
     reward_scale: float = 1.0
-    """Rewards are multiplied by this for learning, beside any clipping and normalization; returns are reported as they
-    were. Where returns are large, a critic of tanh units saturates on its way to them."""
+    """Factor of the rewards that are learned from, after clipping and normalization. Reported returns stay raw."""
     explore: Literal["none", "counts", "rnd", "ucb"] = field(default="none", kw_only=True)
-    """How rare rewards are looked for: by a reward for what is new, told by `counts` of visited states or by what a
-    network cannot foretell (`rnd`), or by the actions of which an ensemble hopes for most (`ucb`, for dqn)."""
+    """Exploration method for sparse rewards: visit counts, random network distillation (rnd), or an ensemble's upper
+    confidence bound (ucb, for dqn)."""
     explore_bonus: float = field(default=0.0, kw_only=True)
-    """`explore`: how much it counts; 0: as usual. What a first visit is worth (usually 0.1), weight of errors beside
-    rewards (0.5), or the ensemble's deviations that are added to values (1)."""
+    """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
     hindsight_info: bool | None = on_in_new_runs()
-    """HER passes each step's info to compute_reward; no: an empty one, as in runs that were begun without this option.
-    none: yes, for new runs."""
+    """HER passes each step's info to compute_reward, not an empty one."""
     record: bool = True
-    """Write schedule.bin, from which the run can be executed again bit for bit."""
+    """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False
-    """Write where every worker's time goes, to be seen as a timeline: `slipstream trace RUN`."""
+    """Record a timeline of every worker, for `slipstream trace`."""
     check_reads: bool = False
     """Verify a checksum of the weights at every read."""
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
-    """Arithmetic of the learner's network; bfloat16 pays with images where the processor has AMX or avx512_bf16
-    (`slipstream doctor` says). auto: bfloat16 there, else float32."""
+    """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, else float32."""
     compile: bool = False
-    """Compile the learner's network with torch.compile; its start-up cost is in the log."""
+    """Compile the learner's network with torch.compile."""
     device: str = "cpu"
-    """Where learning and the inference server compute: `cpu`, `cuda` or `cuda:N`; weights stay in shared memory."""
+    """Device for learning and the inference server: `cpu`, `cuda` or `cuda:N`."""
     net: Net = Net()  # noqa: RUF009
-    """The network."""
+    """Network architecture."""
     algo: Any = None
-    """Hyper-parameters of the algorithm."""
+    """Hyperparameters of the algorithm."""
     rule: Rule = Rule()  # noqa: RUF009
-    """What is done with gradients, stale ones above all."""
+    """Options of the update rule."""
     split: Split = Split()  # noqa: RUF009
-    """Actors and a learner: options of the algorithms that have one (`impala`, `appo`)."""
+    """Actor-learner options."""
     replay: Replay = Replay()  # noqa: RUF009
-    """Experience that is drawn from again and again: options of the algorithms that learn from replay (`dqn`)."""
+    """Replay buffer, HER and demonstrations."""
     pool: Pool = Pool()  # noqa: RUF009
-    """Past versions as opponents: options of `self_play` other than mirror."""
+    """Opponent pool of self-play."""
     hierarchy: Hierarchy = field(default=Hierarchy(), kw_only=True)
-    """An agent of two levels."""
+    """Hierarchical RL."""
     limits: Limits = Limits()  # noqa: RUF009
-    """When to give up."""
+    """Timeouts and failure limits."""
     watch: Watch = Watch()  # noqa: RUF009
-    """What is written while the run goes on."""
+    """Logging, checkpoints and videos."""
 
     def __reduce__(self) -> Any:
-        """Hyper-parameters travel as values: another process finds their class by the algorithm's name."""
+        """Hyperparameters travel as values: another process finds their class by the algorithm's name."""
         values = {f.name: getattr(self, f.name) for f in fields(self)}
         return _rebuilt, ({**values, "algo": None if self.algo is None else vars(self.algo)},)
 
@@ -186,12 +178,12 @@ class Run:
 
     @property
     def n_step(self) -> int:
-        """Steps of the returns that are learned from replay: a hyper-parameter that an algorithm may have."""
+        """Steps of the returns that are learned from replay: a hyperparameter that an algorithm may have."""
         return int(vars(self.algo).get("n_step", 1))
 
     @property
     def dueling(self) -> bool:
-        """Whether the network's outputs are a value and advantages: a hyper-parameter, likewise."""
+        """Whether the network's outputs are a value and advantages: a hyperparameter, likewise."""
         return bool(vars(self.algo).get("dueling", False))
 
     @property

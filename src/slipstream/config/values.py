@@ -13,20 +13,41 @@ from slipstream.errors import ConfigError, unknown
 
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 KWARGS = ("env_kwargs", "evaluate_env_kwargs")  # mappings of the user's, not groups of options
-OTHER_NAMES = {  # what other libraries call an option -> what it is here
-    "steps": "total_steps", "timesteps": "total_steps", "total_timesteps": "total_steps", "num_steps": "total_steps",
+ALIASES = {  # other libraries' names that are accepted
+    "num_envs": "copies", "n_envs": "copies", "num_workers": "workers", "total_timesteps": "total_steps",
+    "buffer_size": "replay.capacity", "learning_starts": "replay.start", "n_eval_episodes": "evaluate_episodes",
+}  # fmt: skip
+OTHER_NAMES = {  # names that are answered with a suggestion, as their meaning may differ
+    "steps": "total_steps", "timesteps": "total_steps", "num_steps": "total_steps",
     "max_steps": "total_steps", "lr": "algo.learning_rate", "run_dir": "run", "log_dir": "run", "logdir": "run",
-    "output": "run", "output_dir": "run", "save_dir": "run", "num_envs": "copies", "n_envs": "copies",
-    "num_workers": "workers", "n_workers": "workers", "n_steps": "algo.rollout_steps", "horizon": "algo.rollout_steps",
+    "output": "run", "output_dir": "run", "save_dir": "run",
+    "n_workers": "workers", "n_steps": "algo.rollout_steps", "horizon": "algo.rollout_steps",
     "ent_coef": "algo.entropy", "vf_coef": "algo.value_coefficient", "max_grad_norm": "algo.max_gradient_norm",
-    "batch_size": "replay.batch", "buffer_size": "replay.capacity", "net_arch": "net.hidden", "rule": "update",
+    "batch_size": "replay.batch", "net_arch": "net.hidden", "rule": "update",
     "hidden_sizes": "net.hidden", "track": "watch.wandb", "cuda": "device", "checkpoint_freq": "watch.checkpoint_every",
-    "verbose": "show", "reward_threshold": "target_return", "callback": "hooks", "callbacks": "hooks",
-    "policy_kwargs": "net", "policy": "net", "n_epochs": "algo.epochs", "learning_starts": "replay.start",
+    "verbose": "show", "reward_threshold": "target_return", "callback": "callbacks",
+    "policy_kwargs": "net", "policy": "net", "n_epochs": "algo.epochs",
     "tensorboard_log": "run", "progress_bar": "show", "eval_freq": "evaluate_every", "discount": "algo.gamma",
-    "n_eval_episodes": "evaluate_episodes", "eval_env": "evaluate_env_kwargs", "max_episode_steps": "time_limit",
+    "eval_env": "evaluate_env_kwargs", "max_episode_steps": "time_limit",
     "epochs": "algo.epochs", "clip_range": "algo.clip_range", "tau": "algo.tau", "target_kl": "algo.target_kl",
 }  # fmt: skip
+
+
+def without_aliases(settings: Json) -> Json:
+    """Settings with each alias replaced by its option.
+
+    Raises:
+        ConfigError: an option is given under two names.
+    """
+    aliases = {key: ALIASES[name] for key in settings if (name := str(key).replace("-", "_")) in ALIASES}
+    if not aliases:
+        return settings
+    out = {key: value for key, value in settings.items() if key not in aliases}
+    for alias, name in aliases.items():
+        if name in flat(nested(out)):
+            raise ConfigError(f"{alias}: is another name of {name}, which is given too")
+        out[name] = settings[alias]
+    return nested(out)
 
 
 def overlay(base: Any, values: dict[str, Any], where: str) -> Any:

@@ -37,7 +37,7 @@ OTHER_NAMES = {  # what an option is called in ale-py and Gymnasium
 
 @dataclass(frozen=True)
 class Options:
-    """What `env_kwargs` may say; see docs/environments.md."""
+    """The allowed `env_kwargs`; see docs/guides/atari.md."""
 
     frame_skip: int = 4
     size: int = 84

@@ -1,6 +1,6 @@
 """Gymnasium environments as rows: the environment's own vector form where it has one, else copies
 stepped inside this process. Never a process and a pipe for each environment: that is slower (see
-docs/architecture.md).
+docs/reference/architecture.md).
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ def _warm_up(pid: int) -> None:
     """Make one larger product.
 
     Until then many of up to 320 rows and columns run at a third of their speed with OpenBLAS 0.3.31 on an AMD EPYC, in
-    a process that was forked from a warm one, too (`python benchmarks/blas.py`).
+    a process that was forked from a warm one, too.
     """
     square = np.ones((384, 384), np.float32)
     square @ square

@@ -11,7 +11,7 @@ from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import load_config, save_config
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS
+from slipstream.config.values import KWARGS, without_aliases
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
@@ -123,6 +123,7 @@ def begin(
     preset: bool = True,
 ) -> Pending:
     """The session of a new run, as `train` is asked for it; nothing is trained yet."""
+    settings = without_aliases(settings)
     name, objects = request_of(env, torso, settings, options)
     made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
     ready = check_run(on_cluster(made.run))
@@ -155,7 +156,7 @@ def resume(
     Raises:
         ConfigError: no checkpoint, or settings that do not fit it.
     """
-    directory = Path(run)
+    directory, settings = Path(run), without_aliases(settings)
     called = Callbacks(
         callbacks,
         hooks,

@@ -12,7 +12,7 @@ from slipstream.commands.federate.settings import Federation
 from slipstream.config import defaults
 from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import flat, nested
+from slipstream.config.values import flat, nested, without_aliases
 from slipstream.errors import RunFailed, SlipstreamError
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.session.configure import configure, request_of, uses_preset
@@ -81,7 +81,7 @@ def federate(
         timeout=timeout,
     )
     asked.check()
-    settings |= {"total_steps": rounds * local_steps, "exclusive": False}
+    settings = without_aliases(settings) | {"total_steps": rounds * local_steps, "exclusive": False}
     name, objects = request_of(env, None, settings, options)
     if options is None and not (preset and objects.env is None and uses_preset(name, settings.get("algorithm"))):
         settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has

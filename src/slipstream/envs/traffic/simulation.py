@@ -19,7 +19,7 @@ from slipstream.rollout import Array
 AGENTS = ("vehicles", "signals")
 ACTIONS = ("acceleration", "speed")
 STANDING = 0.1  # metres a second below which SUMO, too, says that a vehicle waits
-RATES = ("speed", "flow", "delay", "waiting", "fuel", "co2", "gentle")  # what a reward is made of: docs/traffic.md
+RATES = ("speed", "flow", "delay", "waiting", "fuel", "co2", "gentle")  # reward terms; see docs/guides/traffic.md
 
 
 @dataclass(frozen=True)

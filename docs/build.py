@@ -1,0 +1,96 @@
+"""The generated parts of the manual (`python docs/build.py` writes them), and the hooks of its MkDocs site."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import slipstream as ss
+from slipstream.config.files import run_from_dict
+from slipstream.config.reference import Option, groups, options_in
+from slipstream.config.registry import hyperparameters, names
+from slipstream.config.values import ALIASES
+
+DOCS = Path(__file__).parent
+NOTE = "<!-- Generated from the source by docs/build.py. -->\n"
+
+
+def table(options: Iterable[Option]) -> str:
+    """Options as a Markdown table."""
+    lines = ["| option | type | default | meaning |", "| --- | --- | --- | --- |"]
+    for o in options:
+        value = " ".join(map(str, o.value)) if isinstance(o.value, tuple) else str(o.value)
+        lines.append(f"| `{o.name}` | {o.kind.lower().replace('|', ', ')} | {value and f'`{value}`'} | {o.text} |")
+    return "\n".join(lines) + "\n"
+
+
+def options_page() -> str:
+    """Every option."""
+    parts = [
+        f"{NOTE}\n# Options\n",
+        "A preset or the derived configuration overrides these defaults. On the command line `net.core_size` is "
+        '`--net.core-size`, and in Python `net={"core_size": 128}`. Each [algorithm\'s page](../algorithms/index.md) '
+        "lists its hyperparameters, the group `algo`.\n",
+    ]
+    for name, (title, options) in groups(run_from_dict({})).items():
+        if name != "algo":
+            parts += [f"## {name}\n", f"{title}\n", table(options)]
+    parts += ["## Aliases\n", "| alias | option |\n| --- | --- |"]
+    return "\n".join([*parts, *(f"| `{alias}` | `{name}` |" for alias, name in ALIASES.items())]) + "\n"
+
+
+def documented(name: str, thing: Any) -> str:
+    """The signature and docstring of a function, or the docstring of anything else."""
+    text = re.sub(r"^(Args|Returns|Raises|Attributes):$", r"**\1**\n", inspect.getdoc(thing) or "", flags=re.M)
+    text = re.sub(r"^    ([\w*, ]+): ", r"- `\1`: ", text, flags=re.M)
+    text = re.sub(r"^ {4,}", "  ", text, flags=re.M)
+    if not inspect.isfunction(thing):
+        return f"{text}\n"
+    plain = [p.replace(annotation=p.empty) for p in inspect.signature(thing).parameters.values() if p.name != "self"]
+    return f"```text\n{name}{inspect.Signature(plain)}\n```\n\n{text}\n"
+
+
+def api_page() -> str:
+    """Everything in `slipstream.__all__`."""
+    parts = [f"{NOTE}\n# Python API\n", "```text\nimport slipstream as ss\n```\n"]
+    for name in sorted(ss.__all__, key=lambda name: (name[0].isupper(), name)):
+        thing = getattr(ss, name)
+        title = f"{name}()" if name.capitalize() in ss.__all__ and name.islower() else name
+        parts += [f"## {title}\n", documented(f"ss.{name}", thing)]
+        if name == "Run":
+            parts.append("Its fields are [the options](options.md).\n")
+        for member, value in vars(thing).items() if inspect.isclass(thing) and name != "Run" else ():
+            if not member.startswith("_") and (inspect.isfunction(value) or isinstance(value, property)):
+                parts += [f"### {name}.{member}\n", documented(member, value)]
+    return "\n".join(parts)
+
+
+def generated() -> dict[Path, str]:
+    """The text that each page with generated content should have."""
+    pages = {DOCS / "reference" / "options.md": options_page(), DOCS / "reference" / "api.md": api_page()}
+    for algorithm in names("algorithm"):
+        page = DOCS / "algorithms" / f"{algorithm}.md"
+        head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
+        pages[page] = f"{head}{mark}\n{table(options_in(hyperparameters(algorithm)(), 'algo.'))}\n<!-- end -->\n"
+    return pages
+
+
+def on_files(files: Any, config: Any) -> None:
+    """Add the results, which lie outside this folder, to the site."""
+    from mkdocs.structure.files import File
+
+    text = (DOCS.parent / "benchmarks" / "RESULTS.md").read_text(encoding="utf-8")
+    files.append(File.generated(config, "results.md", content=text.replace("](../docs/", "](")))
+
+
+def on_page_markdown(markdown: str, **_: Any) -> str:
+    """Point the links to the results at that page."""
+    return markdown.replace("../benchmarks/RESULTS.md", "results.md")
+
+
+if __name__ == "__main__":
+    for file, content in generated().items():
+        file.write_text(content, encoding="utf-8")

@@ -1,0 +1,59 @@
+site_name: Slipstream
+site_description: Asynchronous deep reinforcement learning in Python
+site_dir: build/site
+strict: true
+use_directory_urls: false
+hooks: [docs/build.py]
+exclude_docs: |
+  build.py
+  __pycache__/
+validation: {anchors: warn, omitted_files: warn, unrecognized_links: warn}
+theme:
+  name: material
+  font: false  # the site loads nothing from elsewhere
+  features: [navigation.sections, content.code.copy, search.highlight]
+markdown_extensions: [tables, pymdownx.highlight, pymdownx.superfences, {toc: {permalink: true}}]
+nav:
+  - index.md
+  - getting-started.md
+  - Guides:
+      - guides/custom-environments.md
+      - guides/environments.md
+      - guides/runs.md
+      - guides/callbacks.md
+      - guides/logging.md
+      - guides/hyperparameter-tuning.md
+      - guides/comparing.md
+      - guides/distributed-training.md
+      - guides/update-rules.md
+      - guides/ray-cluster.md
+      - guides/federated-learning.md
+      - guides/replay-buffer.md
+      - guides/goal-conditioned.md
+      - guides/exploration.md
+      - guides/hierarchical.md
+      - guides/multi-agent.md
+      - guides/self-play.md
+      - guides/atari.md
+      - guides/traffic.md
+      - guides/exporting.md
+      - guides/profiling.md
+      - guides/debugging.md
+      - guides/custom-algorithms.md
+  - Algorithms:
+      - algorithms/index.md
+      - algorithms/ppo.md
+      - algorithms/a3c.md
+      - algorithms/impala.md
+      - algorithms/appo.md
+      - algorithms/dqn.md
+      - algorithms/nstep_q.md
+      - algorithms/sac.md
+      - algorithms/td3.md
+      - algorithms/tqc.md
+  - Reference:
+      - reference/options.md
+      - reference/api.md
+      - reference/platforms.md
+      - reference/architecture.md
+      - results.md

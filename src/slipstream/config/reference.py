@@ -1,0 +1,90 @@
+"""Every option with its type, default and description, read from the source: for `--help` and the manual."""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import functools
+import inspect
+import itertools
+import textwrap
+import types
+import typing
+from collections.abc import Iterator
+from contextlib import suppress
+
+from slipstream.config.run import Run
+
+GROUPS = {  # of the options that are not nested; the rest of them are "general"
+    "environment": (
+        "env", "env_kwargs", "copies", "exclusive", "time_limit", "policies", "agent_id", "self_play",
+        "normalize_observations", "normalize_epsilon", "observation_offset", "observation_scale", "normalize_rewards",
+        "unit_invariant", "reward_scale",
+    ),
+    "evaluation": (
+        "target_return", "target_window", "evaluate_every", "evaluate_episodes", "evaluate_env_kwargs",
+        "evaluate_target", "evaluate_patience",
+    ),
+}  # fmt: skip
+TITLES = {
+    "general": "Algorithm, budget, workers, devices and exploration.",
+    "environment": "The environment, its agents and normalization.",
+    "evaluation": "Evaluation during training, and early stopping.",
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class Option:
+    """One option by its dotted name; `kind` is its type in words, and `value` what the described run has."""
+
+    name: str
+    kind: str
+    value: object
+    text: str
+
+
+@functools.cache
+def descriptions(cls: type) -> dict[str, str]:
+    """The string under each field of a dataclass and of its bases."""
+    found: dict[str, str] = {}
+    for base in reversed(cls.__mro__[:-1]):
+        with suppress(OSError, TypeError):  # a class without a source file
+            (definition,) = ast.parse(textwrap.dedent(inspect.getsource(base))).body
+            for field, below in itertools.pairwise(typing.cast(ast.ClassDef, definition).body):
+                if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
+                    found[ast.unparse(field.target)] = " ".join(ast.literal_eval(below.value).split())
+    return found
+
+
+def kind_of(hint: object) -> str:
+    """A type in the words of the command line."""
+    origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    if origin is typing.Literal:
+        return "|".join(map(str, arguments))
+    if origin in (typing.Union, types.UnionType):
+        return "|".join(kind_of(a) for a in arguments if a is not type(None))
+    if origin is tuple:
+        return f"{kind_of(arguments[0])} ..."
+    return "YAML" if origin is dict else hint.__name__.upper() if isinstance(hint, type) else "VALUE"
+
+
+def options_in(group: object, prefix: str = "") -> Iterator[Option]:
+    """The options of one dataclass, without nested groups and without the switches that only stored runs need."""
+    cls: type = type(group)
+    hints, texts = typing.get_type_hints(cls), descriptions(cls)
+    for field in dataclasses.fields(group):  # type: ignore[arg-type]
+        value = vars(group)[field.name]
+        if not dataclasses.is_dataclass(value) and not field.metadata.get("compatibility"):
+            yield Option(prefix + field.name, kind_of(hints[field.name]), value, texts.get(field.name, ""))
+
+
+def groups(run: Run) -> dict[str, tuple[str, list[Option]]]:
+    """Each group's title and options."""
+    home = {name: group for group, names in GROUPS.items() for name in names}
+    found = {
+        g: (title, [o for o in options_in(run) if home.get(o.name, "general") == g]) for g, title in TITLES.items()
+    }
+    for name, value in vars(run).items():
+        if dataclasses.is_dataclass(value):
+            found[name] = descriptions(Run)[name], list(options_in(value, f"{name}."))
+    return found
