@@ -1,4 +1,4 @@
-"""Slipstream: asynchronous deep reinforcement learning. Many actors, one policy, never a torn weight.
+"""Slipstream: asynchronous deep reinforcement learning.
 
 import slipstream as ss
 run = ss.train("CartPole-v1", update="lock", total_steps=200_000)
@@ -80,7 +80,7 @@ __all__ = [  # not client_app and server_app, which need Flower
 
 
 def __getattr__(name: str) -> Any:
-    """Import a public name when it is first used: starting must not cost what is not needed."""
+    """Import a public name on first use, to keep start-up fast."""
     if name not in _PLACES:
         raise AttributeError(f"module 'slipstream' has no attribute {name!r}")
     import importlib

@@ -13,7 +13,7 @@ from slipstream.commands.json_output import keep_apart
 
 
 def _leave(number: int, frame: Any) -> None:
-    """Ctrl-C while modules are imported: nothing has begun."""
+    """Exit quietly on Ctrl-C during the imports."""
     os._exit(128 + number)
 
 
@@ -31,19 +31,20 @@ def main() -> None:
         sys.exit(2)
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, _leave)
-    gc.set_threshold(50_000, 20, 100)  # looking for garbage among what is imported takes 0.3 s
+    gc.set_threshold(50_000, 20, 100)  # garbage collection during the imports would take 0.3 s
     arguments = sys.argv[1:]
-    with suppress(OSError):  # a directory that is gone
-        sys.path.append(os.getcwd())  # `mypackage:MyEnv-v0` is found where the command is given, as by `python -m`
+    with suppress(OSError):  # the working directory may have been deleted
+        sys.path.append(os.getcwd())  # finds `mypackage:MyEnv-v0` in the working directory, as `python -m` does
     if "--json" in arguments:
         keep_apart()
     for stream in (sys.stdout, sys.stderr):
         stream.reconfigure(errors="replace")  # type: ignore[union-attr]  # a terminal that lacks a letter shows `?`
     launcher = None
-    if arguments[:1] in (["replay"], ["eval"], ["watch"], ["play"], ["arena"], ["export"]):  # few rows at a time
+    # these commands use small batches
+    if arguments[:1] in (["replay"], ["eval"], ["watch"], ["play"], ["arena"], ["export"]):
         from slipstream.config.machine import SINGLE_THREADED
 
-        # before NumPy and torch are loaded: as in workers; threads that wait for each other starve on a busy machine
+        # Set before NumPy and torch load: spinning BLAS threads starve each other on a busy machine.
         os.environ.update(SINGLE_THREADED)
     elif arguments[:1] in (["train"], ["resume"]) and not {"-h", "--help"} & set(arguments):
         from slipstream.errors import SlipstreamError
@@ -63,9 +64,9 @@ def main() -> None:
         code = run(arguments, launcher)
         sys.stdout.flush()
         sys.stderr.flush()
-    except KeyboardInterrupt as e:  # in the moment before `run` looks after it, or after
+    except KeyboardInterrupt as e:  # just before or after `run` handles it
         code = 128 + signal.Signals[str(e)]
-    os._exit(code)  # everything is closed; taking down the imported libraries costs half a second
+    os._exit(code)  # everything is closed, and unloading the libraries would take half a second
 
 
 if __name__ == "__main__":

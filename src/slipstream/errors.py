@@ -21,7 +21,7 @@ class ConfigError(SlipstreamError):
 
 
 class ArgumentError(ConfigError, ValueError):
-    """An object can't be made with such an argument; programs may catch it as the ValueError that it is in Python."""
+    """An invalid constructor argument; also a ValueError."""
 
 
 class RunFailed(SlipstreamError):

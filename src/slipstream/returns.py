@@ -41,14 +41,14 @@ def gae(
         has_bootstrap: `[T, B]`.
         gamma: discount.
         lam: lambda.
-        flip: `[T, B]`, the opponent of who acted sees what follows: gamma is negative there, as what is good for them
-            is bad for who acted (zero-sum games of two).
-        waits: `[T, B]`, who acts waits for its next turn: a step lasts until then, and has the rewards of all its rows.
+        flip: `[T, B]`, the next observation is the opponent's, so gamma is negative (two-player zero-sum games).
+        waits: `[T, B]`, the agent waits for its next turn: a step lasts until then, and has the rewards of all its
+            rows.
     """
     if value.shape != (len(reward) + 1, *reward.shape[1:]):
         raise ValueError(f"values {value.shape} do not fit rewards {reward.shape}")
     for other in (terminated, truncated, valid, bootstrap, has_bootstrap):
-        if other.shape != reward.shape:  # would be broadcast without a word
+        if other.shape != reward.shape:  # it would be broadcast silently
             raise ValueError(f"an array {other.shape} does not fit rewards {reward.shape}")
     next_value = np.where(has_bootstrap, bootstrap, value[1:]) if has_bootstrap.any() else value[1:]
     if waits is not None:
@@ -68,10 +68,10 @@ def gae(
 def by_turns(
     reward: Array, next_value: Array, terminated: Array, truncated: Array, waits: Array
 ) -> tuple[Array, Array, Array, Array]:
-    """The same `[T, B]` as if each step lasted until the next turn of who acted, as long as episode and rows go on.
+    """The arrays `[T, B]` as if each step lasted until the agent's next turn, within the episode and the rollout.
 
-    A row gets all that comes of those after it in which who acted `waits`: their rewards, what follows the last of
-    them, and whether it ended.
+    A step collects the rewards, final next observation and termination of the following steps in which its agent
+    `waits`.
     """
     reward, next_value, terminated, truncated = (a.copy() for a in (reward, next_value, terminated, truncated))
     for t in range(len(reward) - 2, -1, -1):
@@ -128,7 +128,7 @@ def n_step_returns(rollout: Rollout, following: Array, gamma: float) -> Array:
 
 
 def onward(gamma: float, flip: Array | None) -> Any:
-    """What the value of what follows counts for who acted: the discount, negative where the opponent sees it."""
+    """The discount of the next value for the acting player; negative where the next observation is the opponent's."""
     return gamma if flip is None else np.where(flip, np.float32(-gamma), np.float32(gamma))
 
 
@@ -150,11 +150,11 @@ def vtrace(
     rollout: Rollout, value: Array, log_prob: Array, gamma: float, lam: float = 1.0, rho_bar: float = 1.0,
     c_bar: float = 1.0,
 ) -> Traced:  # fmt: skip
-    """V-trace (Espeholt et al. 2018, arXiv 1802.01561, sec. 4.1): targets for experience of another policy.
+    """V-trace (Espeholt et al. 2018, arXiv 1802.01561, sec. 4.1): value targets for off-policy rollouts.
 
     With rho_t = min(rho_bar, pi/mu), c_t = lam min(c_bar, pi/mu) and delta_t = rho_t (r_t + gamma V(x_{t+1}) - V(x_t)):
     v_t - V(x_t) = delta_t + gamma c_t (v_{t+1} - V(x_{t+1})). Termination stops bootstrapping; truncation only cuts the
-    trace. Rows that are not valid have no target and pass none on, but for those of who waits: see `by_turns`.
+    trace. Rows that are not valid have no target and pass none on, but for those of waiting agents: see `by_turns`.
 
     Args:
         rollout: with `log_prob`, of the behaviour policy mu.
@@ -162,15 +162,15 @@ def vtrace(
         log_prob: `[T, B]`, of the actions under the target policy pi.
         gamma: discount.
         lam: lambda (remark 2).
-        rho_bar: bound of the ratio in the temporal differences: what the fixed point is.
-        c_bar: bound of the ratios in the trace: how fast it is reached.
+        rho_bar: bound of the ratio in the temporal differences, which determines the fixed point.
+        c_bar: bound of the ratios in the trace, which determines the speed of convergence.
     """
     r = rollout
     if r.log_prob is None:
         raise ValueError("V-trace needs the behaviour policy's log-probabilities")
     if value.shape != (len(r.reward) + 1, *r.reward.shape[1:]) or log_prob.shape != r.reward.shape:
         raise ValueError(f"values {value.shape} or probabilities {log_prob.shape} do not fit rewards {r.reward.shape}")
-    # rows that are not valid hold anything: 0 there; beyond 20 every bound has been reached
+    # Invalid steps hold arbitrary values, so they get 0; a log-ratio of 20 exceeds every bound.
     ratio = np.exp(np.clip(np.where(r.valid, log_prob - r.log_prob, 0), -20, 20)).astype(np.float32)
     rho, c = np.minimum(rho_bar, ratio), lam * np.minimum(c_bar, ratio)
     next_value, waits = np.where(r.has_bootstrap, r.bootstrap, value[1:]), r.waits

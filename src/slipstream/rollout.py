@@ -22,11 +22,11 @@ Shapes = dict[str, tuple[tuple[int, ...], np.dtype[Any]]]
 
 
 class Step(NamedTuple):
-    """What one step of B rows gave.
+    """The result of one step of B rows.
 
     Attributes:
-        obs: `[B, *shape]`, the observation to act on next (the final one in the row an episode ended,
-            unless `final` holds it).
+        obs: `[B, *shape]`, the observation to act on next (the final one in the row an episode ended, unless `final`
+            holds it).
         reward: float32 `[B]`.
         terminated: bool `[B]`, the environment ended: nothing follows.
         truncated: bool `[B]`, a time limit cut the episode: bootstrap.
@@ -34,14 +34,14 @@ class Step(NamedTuple):
         starts: bool `[B]`, the next observation begins an episode.
         final: where the environment resets in the same step: (row ids, their final observations).
         mask: bool `[B, actions]`, actions allowed next, or None.
-        failures: a sentence for each copy that raised and was replaced.
-        lost: bool `[B]`, terminated by a lost life only: the game and its return go on; None where that cannot be.
-        flip: bool `[B]`, the opponent of who acted sees the next observation (a zero-sum game of two players, where
-            `reward` is that of who acted); None where there is no opponent.
+        failures: a sentence for each environment that raised and was replaced.
+        lost: bool `[B]`, terminated by a lost life only: the game and its return continue; None where that cannot be.
+        flip: bool `[B]`, the next observation is the opponent's (in a two-player zero-sum game, where `reward` is the
+            acting player's); None where there is no opponent.
         over: where rows are agents, whose ends are no ends of an episode (`lost`): what each episode that ended came
             to, as (return, steps, who, success): of all agents together (who 0), then of each (from 1 on).
-        success: float32 `[B]`, 1 where what was to be done is done now, NaN where the environment does not say.
-        info: numbers that the environments said of themselves, each with its sum over rows and how many they were.
+        success: float32 `[B]`, 1 where the task is solved, NaN where the environment does not report it.
+        info: numeric entries of `info`, each with its sum and count.
         kept_info: float32 `[B, width]`, the entries of each environment's `info` that `compute_reward` may read.
     """
 
@@ -73,22 +73,22 @@ class Environment(Protocol):
     max_restarts: int
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin an episode in every copy: (obs `[B, *shape]`, mask)."""
+        """Begin an episode in every environment: (obs `[B, *shape]`, mask)."""
 
     def step(self, action: Array) -> Step:
-        """Step every copy with raw actions `[B, ...]`."""
+        """Step every environment with raw actions `[B, ...]`."""
 
     def replace(self, row: int) -> None:
-        """Begin a new episode in one copy at its next step, without stepping it."""
+        """Begin a new episode in one environment at its next step, without stepping it."""
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
         """State as (JSON values, arrays), or None where it cannot be had."""
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave; raises ValueError where that is impossible."""
+        """Continue from what `save` gave; raises ValueError where that is impossible."""
 
     def close(self) -> None:
-        """Release what the copies hold outside this process (simulators, windows); never raises."""
+        """Release what the environments hold outside this process (simulators, windows); never raises."""
 
 
 @dataclass
@@ -107,12 +107,12 @@ class Rollout:
     state: Array  # [B, S], recurrent state before row 0
     mask: Array | None = None  # [T, B, actions]
     mask_after: Array | None = None  # [B, actions], what is allowed after the last row
-    flip: Array | None = None  # [T, B], the opponent of who acted sees obs[t + 1]
-    epsilon: Array | None = None  # [B], share of random actions, where actions are chosen by their values
+    flip: Array | None = None  # [T, B], obs[t + 1] is the opponent's
+    epsilon: Array | None = None  # [B], for epsilon-greedy actions
     log_prob: Array | None = None  # [T, B], of the action under the behaviour policy, where that is wanted
-    # [T, B], what followed had been seen before in the episode
+    # [T, B], the next state was visited earlier in the episode
     again: Array | None = field(default=None, kw_only=True)
-    # [T, B], to be added to advantages: what is new in what followed
+    # [T, B], the exploration bonus that is added to the advantages
     bonus: Array | None = field(default=None, kw_only=True)
     # [T, B, width], see `Step.kept_info`
     kept_info: Array | None = field(default=None, kw_only=True)
@@ -133,7 +133,7 @@ class Rollout:
 
     @property
     def waits(self) -> Array | None:
-        """Rows `[T, B]` in which who acts has waited for its next turn; None if there are none."""
+        """The steps `[T, B]` in which the agent waited for its turn; None if there are none."""
         found: Array = ~(self.valid | self.starts[1:])
         return found if found.any() else None
 
@@ -161,7 +161,7 @@ def fingerprint(r: Any) -> int:
 
 
 def identify(r: Any, about: tuple[int, int, int, int], marked: bool) -> int:
-    """Note on a rollout or batch whence it is (see `Source`); returns its fingerprint, 0 if its parts are `marked`."""
+    """Set the `Source` of a rollout or batch; returns its fingerprint, or 0 if its parts are `marked`."""
     mark = 0 if marked else fingerprint(r)
     r.source = Source(*about, mark)
     return mark
@@ -237,25 +237,25 @@ def aligned(shape: tuple[int, ...], dtype: np.dtype[Any]) -> Array:
 
 
 class Source(NamedTuple):
-    """A rollout of an actor: whose it is and what determines it."""
+    """The identity of an actor's rollout, and what determines it."""
 
     worker: int
     incarnation: int
     rollout: int  # its number in the incarnation
     tick: int  # whose weights it was collected with
     fingerprint: int = 0
-    early: int = 0  # with replay: 1 if the learner saw it before the errors of the batch before became priorities
+    early: int = 0  # 1 if the learner polled it before the previous batch's priorities were updated
 
 
 @dataclass
 class Batch:
-    """Transitions for a learner, `N` of them: `reward + discount * (value of following)` is the target.
+    """`N` transitions for a learner; the target is `reward + discount * V(next_obs)`.
 
     Attributes:
         obs: `[N, *shape]`.
         action: `[N, ...]`.
         reward: `[N]`, the n-step return up to `following`.
-        discount: `[N]`: of what follows; 0 where nothing does, negative where it is the opponent's to move.
+        discount: `[N]`: of the next value; 0 where nothing does, negative where it is the opponent's to move.
         following: `[N, *shape]`, the observation n steps later, or where the episode ended or was cut.
         mask: `[N, actions]`, what is allowed there.
         weight: `[N]`, in the loss.
@@ -263,7 +263,7 @@ class Batch:
         version: of the weights it is learned from with.
         steps: environment steps that are counted with this batch.
         seeds: what `rng` is made of.
-        bonus: `[N, actions]`, what they are hoped to be worth there besides, as they were seldom tried.
+        bonus: `[N, actions]`, the exploration bonus of each next action.
     """
 
     obs: Array
@@ -278,13 +278,13 @@ class Batch:
     steps: int = 0
     moments: Array = field(default_factory=lambda: np.zeros(0))
     failures: tuple[str, ...] = ()
-    source: Source | None = None  # whose draw it is, for the record
+    source: Source | None = None  # for the record
     seeds: tuple[int, ...] = (0,)
     bonus: Array | None = None
 
     @cached_property
     def rng(self) -> np.random.Generator:
-        """What a loss draws its noise from: the same whenever the batch is learned from with these weights."""
+        """The generator of a loss's noise; the same for this batch and version in every replay."""
         entropy, *key = self.seeds
         return np.random.Generator(np.random.PCG64(np.random.SeedSequence(entropy, spawn_key=key)))
 
@@ -300,7 +300,7 @@ class Batch:
 
     @property
     def seen(self) -> tuple[Array, ...]:
-        """Observations, each a row."""
+        """All observations, one per row."""
         return self.obs, self.following
 
     @property
@@ -314,11 +314,11 @@ class Batch:
         return self.following
 
     def set_errors(self, error: Array) -> None:
-        """Note the errors `[N]`."""
+        """Store the TD errors `[N]`."""
         self.error[:] = error
 
     def cut(self, part: slice) -> Batch:
-        """Some of them, in the same memory."""
+        """A view of some transitions."""
         return Batch(
             obs=self.obs[part],
             action=self.action[part],
@@ -331,7 +331,7 @@ class Batch:
         )
 
 
-MOST = 0.9  # share of the largest error in a sequence's priority; the rest is that of their mean (sec. 2.3)
+MOST = 0.9  # priority = MOST * max |TD error| + (1 - MOST) * mean |TD error| (R2D2, sec. 2.3)
 
 
 @dataclass
@@ -344,7 +344,7 @@ class Sequences:
         state: `[N, S]`, of the policy before the first row, as it was for the actor.
         action: `[L, N, ...]`.
         reward: `[L, N]`, n-step returns up to `then`.
-        discount: `[L, N]`, of what follows; 0 where nothing does, negative where it is the opponent's to move.
+        discount: `[L, N]`, of the next value; 0 where nothing does, negative where it is the opponent's to move.
         then: `[L, N]`, the row of `obs` that follows.
         mask: `[L, N, actions]`, what is allowed there.
         weight: `[N]`, in the loss.
@@ -370,7 +370,7 @@ class Sequences:
     steps: int = 0
     moments: Array = field(default_factory=lambda: np.zeros(0))
     failures: tuple[str, ...] = ()
-    source: Source | None = None  # whose draw it is, for the record
+    source: Source | None = None  # for the record
     bonus: Array | None = None
 
     @property
@@ -394,7 +394,7 @@ class Sequences:
         return self.obs[self.then, np.arange(self.then.shape[1])].reshape(-1, *self.obs.shape[2:])
 
     def set_errors(self, error: Array) -> None:
-        """Note the errors of all steps `[L * N]`: of each sequence nine parts of the largest, one of their mean."""
+        """Store each sequence's priority from the TD errors `[L * N]`: 0.9 x their maximum + 0.1 x their mean."""
         size = np.where(self.valid, np.abs(error.reshape(self.valid.shape)), 0)
         mean = size.sum(0) / np.maximum(self.valid.sum(0), 1)
         self.error[:] = MOST * size.max(0) + (1 - MOST) * mean

@@ -30,8 +30,8 @@ def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
 
 
 def learning_rate(hyper: Any, steps: int, horizon: int) -> float:
-    """Learning rate of an update made at `steps` global environment steps, by the hyper-parameters `learning_rate`
-    and, where an algorithm has them, `learning_rate_schedule` and `schedule_steps`."""
+    """Learning rate of an update made at `steps` global environment steps, by the hyperparameters `learning_rate` and,
+    where an algorithm has them, `learning_rate_schedule` and `schedule_steps`."""
     options = vars(hyper)
     shape, end = options.get("learning_rate_schedule", "constant"), options.get("schedule_steps", 0)
     return scheduled(options["learning_rate"], shape, steps, end or horizon)

@@ -190,7 +190,7 @@ def test_the_flat_gradient_is_the_sum_over_steps_and_the_concatenation_over_para
 
 @settings(max_examples=20)
 @given(st.sampled_from(CASES), st.integers(0, 1000))
-def test_what_stands_in_invalid_rows_changes_neither_loss_nor_gradient(case, seed):
+def test_values_in_invalid_steps_change_neither_loss_nor_gradient(case, seed):
     head, core, masks = case
     policy, gradient, rollout = made(head, core, masks, seed=seed)
     # an invalid row's own observation is what the row before it bootstraps from; here nothing does
@@ -215,7 +215,7 @@ def test_what_stands_in_invalid_rows_changes_neither_loss_nor_gradient(case, see
     np.testing.assert_allclose(changed, expected, rtol=1e-5, atol=1e-7)
 
 
-def test_a_final_observation_counts_only_where_a_time_limit_cut():
+def test_a_final_observation_is_bootstrapped_only_at_a_truncation():
     """Row 2 is a reset; its observation is the final one of the episode that ended in row 1."""
     policy, gradient, r = made("categorical", T=4, B=1)
     for flags in (r.terminated, r.truncated, r.has_bootstrap):

@@ -108,7 +108,7 @@ def fits(name, head, core="none"):
     return core == "none" or not getattr(module, "REPLAY", False)
 
 
-def test_hyper_parameters_are_a_small_frozen_dataclass_that_can_be_checked(name):
+def test_hyperparameters_are_a_small_frozen_dataclass_that_can_be_checked(name):
     hyper = hyperparameters(name)
     assert dataclasses.is_dataclass(hyper)
     assert 0 < len(dataclasses.fields(hyper)) <= 30
@@ -124,7 +124,7 @@ def test_hyper_parameters_are_a_small_frozen_dataclass_that_can_be_checked(name)
     check_run(run_from_dict({"algorithm": name}))
 
 
-def test_values_out_of_range_are_refused_by_name(name):
+def test_values_out_of_range_are_rejected_by_name(name):
     hyper = hyperparameters(name)
     for f in dataclasses.fields(hyper):
         if isinstance(f.default, bool) or not isinstance(f.default, int | float):
@@ -204,13 +204,13 @@ def test_the_learning_rate_is_a_function_of_global_steps(name):
     assert rates[1] == module.learning_rate(hyper, 500, HORIZON)
 
 
-def test_the_supervising_process_reads_hyper_parameters_without_torch(name):
+def test_the_supervising_process_reads_hyperparameters_without_torch(name):
     code = f"import sys, slipstream.algos.{name}; print('torch' in sys.modules)"
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert out.stdout == "False\n"
 
 
-def test_it_imports_no_rule_no_environment_and_says_what_it_is(name):
+def test_an_algorithm_imports_no_rule_or_environment_and_has_a_docstring(name):
     module = importlib.import_module(f"slipstream.algos.{name}")
     source = Path(module.__file__).read_text()
     assert "slipstream.rules" not in source

@@ -140,7 +140,7 @@ def test_sparse_layers_have_the_gradient_of_autograd(
 @pytest.mark.parametrize("algorithm", [sac, td3])
 @pytest.mark.parametrize("hidden", [(224, 200), (16, 200, 224)])
 @pytest.mark.parametrize(("off", "on"), SETTLED)
-def test_units_that_are_always_on_or_off_share_their_work(
+def test_always_active_and_dead_units_share_their_computation(
     algorithm: Any, hidden: tuple[int, ...], off: float, on: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """And the gradient is autograd's."""
@@ -161,7 +161,7 @@ def test_units_that_are_always_on_or_off_share_their_work(
 
 
 @pytest.mark.parametrize("algorithm", [sac, td3, tqc])
-def test_values_keep_to_what_rewards_can_come_to(algorithm: Any) -> None:
+def test_targets_are_clipped_to_the_range_of_possible_returns(algorithm: Any) -> None:
     """With rewards of -1 and 0 and a discount of 0.9 no return is below -10 or above 0."""
     free, bound = algorithm.Hyperparameters(), algorithm.Hyperparameters(gamma=0.9, lowest_reward=-1, highest_reward=0)
     values = np.array([-30.0, -10.0, -4.0, 3.0], np.float32)
@@ -227,7 +227,7 @@ def test_log_prob_is_that_of_the_density() -> None:
     assert torch.trapezoid(log_prob.double().exp(), action[:, 0].double()).item() == pytest.approx(1, abs=1e-3)
 
 
-def test_tqc_leaves_the_greatest_quantiles_out() -> None:
+def test_tqc_drops_the_largest_quantiles() -> None:
     """Errors are those of targets computed by hand, from the least 10 - 2 * dropped of all quantiles."""
     for dropped in (0, 2, 4):
         hyper = tqc.Hyperparameters(quantiles=5, dropped=dropped, temperature=0.1)
@@ -245,7 +245,7 @@ def test_tqc_leaves_the_greatest_quantiles_out() -> None:
         np.testing.assert_allclose(b.error, np.abs(now - y).mean(0), rtol=1e-4, atol=1e-5)
 
 
-def test_td3_follows_with_its_policy_at_every_second_update() -> None:
+def test_td3_delays_its_policy_update() -> None:
     hyper = td3.Hyperparameters()
     policy, target = network(td3, hyper), network(td3, hyper)
     _, gradient = flatten(policy)
@@ -289,18 +289,22 @@ class Endless(Choices):
 @pytest.mark.parametrize(
     ("env", "options", "words"),
     [
-        (Choices, {}, "needs a Box of actions.*dqn"),
+        (Choices, {}, "needs continuous actions.*dqn"),
         (Endless, {}, "needs actions with finite bounds"),
         (Silent, {"replay": {"hindsight": "auto"}}, "no compute_reward"),
-        ("Pendulum-v1", {"replay": {"hindsight": "future"}}, "for environments with goals"),
-        (Reach, {"replay": {"hindsight": "auto"}, "algo": {"n_step": 3}}, "n_step: 3 does not go with"),
-        (Reach, {"replay": {"filtered": True}, "hierarchy": {"every": 5}}, "filtered: true is for agents of one level"),
+        ("Pendulum-v1", {"replay": {"hindsight": "future"}}, "for goal-conditioned environments"),
+        (Reach, {"replay": {"hindsight": "auto"}, "algo": {"n_step": 3}}, "n_step: 3 is incompatible with"),
+        (
+            Reach,
+            {"replay": {"filtered": True}, "hierarchy": {"every": 5}},
+            "filtered: true is for non-hierarchical agents",
+        ),
         ("Pendulum-v1", {"normalize_epsilon": -1.0}, "normalize_epsilon: -1.0 is negative"),
         ("Pendulum-v1", {"net": {"core": "lstm"}}, "core"),
-        ("Pendulum-v1", {"device": "cuda"}, "learns on the processor"),
+        ("Pendulum-v1", {"device": "cuda"}, "learns on the CPU"),
         ("Pendulum-v1", {"algo": {"chosen": 3}}, "chosen: 3 is more than the 2 critics"),
     ],
 )
-def test_refusals(env: Any, options: dict[str, Any], words: str, tmp_path: Path) -> None:
+def test_invalid_requests(env: Any, options: dict[str, Any], words: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=words):
         ss.train(env, run=tmp_path / "r", algorithm="sac", total_steps=100, workers=1, show="none", **options)

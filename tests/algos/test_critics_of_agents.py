@@ -77,7 +77,7 @@ def test_each_agent_learns_its_own_task(algorithm: str, policies: str, tmp_path:
     assert ss.evaluate(run, episodes=20, env=Aims).mean > -8
 
 
-def test_actions_without_bounds_are_refused(tmp_path: Path) -> None:
+def test_actions_without_bounds_are_rejected(tmp_path: Path) -> None:
     class Free(Aims):
         def action_space(self, agent: str) -> spaces.Space[Any]:
             return spaces.Box(-np.inf, np.inf, (self.sizes[agent],), np.float32)
@@ -87,7 +87,7 @@ def test_actions_without_bounds_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["adam", "rmsprop", "sgd"])
-def test_spans_at_rest_stay_as_they_are(kind: Any) -> None:
+def test_spans_with_zero_gradient_are_not_updated(kind: Any) -> None:
     """Weights and what the optimizer remembers of them; the others step as if alone."""
     spans = ((0, 5), (9, 14))
     size, found = 20, {}

@@ -25,7 +25,7 @@ def trained(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return run
 
 
-def test_the_spread_of_other_algorithms_is_said_to_change_nothing(trained: Path) -> None:
+def test_log_std_is_reported_as_unused(trained: Path) -> None:
     assert "net.log_std: -2.0 changes nothing, as algo.noise" in (trained / "log.jsonl").read_text()
 
 
@@ -41,7 +41,7 @@ def test_other_noise_and_weight_decay_count(trained: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(("name", "value"), [("critics", 3), ("layer_norm", True)])
-def test_other_critics_are_refused_and_the_run_stays_as_it_was(trained: Path, name: str, value: Any) -> None:
+def test_other_critics_are_rejected_and_the_run_stays_as_it_was(trained: Path, name: str, value: Any) -> None:
     before = (trained / "config.yaml").read_text()
     with pytest.raises(ss.ConfigError, match=f"algo.{name}: the run's state belongs to"):
         ss.resume(trained, env=Reach, total_steps=400, algo={name: value}, show="none")

@@ -69,7 +69,7 @@ def test_targets_by_hand(options: dict, discount: float, mask: tuple, expected: 
 
 
 @pytest.mark.parametrize(("double", "best"), [(True, 3.0 + 2.0), (False, 7.0)])
-def test_what_was_seldom_tried_is_hoped_to_be_worth_more(double: bool, best: float) -> None:
+def test_rarely_tried_actions_get_an_optimistic_q_value(double: bool, best: float) -> None:
     """By the network that chooses the last action is the best then, not the one before; by the target the first is."""
     b = batch(0.9, 2)
     b.bonus = np.array([[0.0, 0.0, 2.0]], np.float32)
@@ -86,7 +86,7 @@ def test_huber_is_linear_beyond_one() -> None:
         assert b.error[0] == pytest.approx(error)
 
 
-def test_nothing_follows_an_end_even_where_the_network_says_infinity() -> None:
+def test_a_termination_is_not_bootstrapped_even_from_an_infinite_q_value() -> None:
     b = batch(0.0)
     total, _ = dqn.loss(dqn.Hyperparameters(), Table(ONLINE), b, 0, 1, Table([[1.0] * 3, [float("inf")] * 3]))
     assert np.isfinite(total.item())
@@ -184,13 +184,13 @@ def test_one_quantile_is_plain_q_learning(dueling: bool) -> None:
     assert made[1][2][: len(made[0][2])] == pytest.approx(made[0][2], abs=1e-6)  # what is after it is of the quantile
 
 
-def test_target_follows() -> None:
+def test_target_network_update() -> None:
     hard, soft = dqn.Hyperparameters(target_every=3), dqn.Hyperparameters(target_every=1, tau=0.25)
     assert [dqn.target_update(hard, n) for n in (1, 2, 3)] == [0.0, 0.0, 1.0]
     assert dqn.target_update(soft, 1) == 0.25
 
 
-def test_ladder_is_that_of_ape_x() -> None:
+def test_epsilon_ladder_is_that_of_ape_x() -> None:
     hyper = dqn.Hyperparameters(explore="ladder")
     found = dqn.explore(hyper, 10**9, 1, np.arange(8), 8)
     assert found == pytest.approx([0.4 ** (1 + 7 * i / 7) for i in range(8)])
@@ -200,14 +200,14 @@ def test_ladder_is_that_of_ape_x() -> None:
     )
 
 
-def test_final_shares_of_random_actions_are_those_of_the_paper() -> None:
+def test_final_epsilons_are_those_of_the_paper() -> None:
     shares = nstep_q.explore(nstep_q.Hyperparameters(), 10**9, 1, np.arange(10_000), 10_000)
     for share, part in ((0.1, 0.4), (0.01, 0.3), (0.5, 0.3)):
         assert np.isclose(shares, share).mean() == pytest.approx(part, abs=0.01)
 
 
 @pytest.mark.parametrize("epsilon", [0.0, 0.3, 1.0])
-def test_random_actions_are_allowed_and_as_many_as_said(epsilon: float) -> None:
+def test_random_actions_respect_the_mask_and_epsilon(epsilon: float) -> None:
     rng, n = np.random.default_rng(0), 100_000
     mask = rng.random((n, 5)) < 0.4
     mask[np.arange(n), rng.integers(5, size=n)] = True
@@ -258,7 +258,7 @@ def test_n_step_returns_are_their_definition(T: int, B: int, seed: int, game: bo
     assert found[r.valid] == pytest.approx(expected[r.valid], abs=1e-4)
 
 
-def test_sarsa_expects_what_is_played() -> None:
+def test_sarsa_uses_the_expected_q_value() -> None:
     policy, *_ = helpers.network(HEAD)
     r = helpers.random_rollout(policy, 2, 1, 0)
     r.epsilon, r.mask, r.mask_after = np.array([0.3], np.float32), None, np.array([[True, False, True]])

@@ -170,7 +170,7 @@ def test_a_rollout_joined_at_an_end_equals_its_two_halves(data, rates, cut):
 
 
 @given(experience(), RATES)
-def test_what_stands_in_invalid_rows_is_irrelevant(data, rates):
+def test_values_in_invalid_steps_are_irrelevant(data, rates):
     changed = [x.copy() for x in data]
     invalid = ~data[4]
     for i in (0, 5):
@@ -184,7 +184,7 @@ def test_what_stands_in_invalid_rows_is_irrelevant(data, rates):
 
 @pytest.mark.parametrize("wrong", range(7))
 @pytest.mark.parametrize("shape", ["column", "short", "flat"])
-def test_shapes_that_would_be_broadcast_are_refused(wrong, shape):
+def test_shapes_that_would_be_broadcast_are_rejected(wrong, shape):
     T, B = 3, 3
     z, f = np.zeros((T, B), np.float32), np.zeros((T, B), bool)
     arguments = [z, np.zeros((T + 1, B), np.float32), f, f, ~f, z, f]

@@ -107,7 +107,7 @@ def one(reward, value, after, ratio, gamma=0.5, **more):
     return (got.change[:, 0] + value).tolist(), got.advantage[:, 0].tolist(), got.rho[:, 0].tolist()
 
 
-def test_ratios_are_cut_off_one_by_one_before_they_are_multiplied():
+def test_importance_ratios_are_truncated_before_they_are_multiplied():
     """delta = (1 + .5*2 - 1, 1 + .5*4 - 2) = (1, 1); c_0 = min(1, 4) = 1, though 4 * .25 would be 1 as well."""
     v, advantage, rho = one([1, 1], [1, 2], 4, [4, 0.25])
     assert rho == pytest.approx([1, 0.25])
@@ -139,7 +139,7 @@ def test_rows_that_are_not_valid_may_hold_anything():
         np.testing.assert_array_equal(a, b)
 
 
-def test_shapes_that_do_not_fit_are_refused():
+def test_shapes_that_do_not_fit_are_rejected():
     r, value, now = experience(4, 2, 0)
     with pytest.raises(ValueError, match="do not fit"):
         vtrace(r, value[:-1], now, 0.9)
@@ -161,7 +161,7 @@ def on_policy(core: str, head: str = "categorical"):
 
 @pytest.mark.parametrize("head", helpers.HEADS)
 @pytest.mark.parametrize("core", ["none", "lstm"])
-def test_impala_of_its_own_policys_experience_is_a3c(core, head):
+def test_on_policy_impala_is_a3c(core, head):
     policy, rollout, gradient = on_policy(core, head)
     found = []
     for algorithm in (impala, a3c):
@@ -174,7 +174,7 @@ def test_impala_of_its_own_policys_experience_is_a3c(core, head):
 
 
 @pytest.mark.parametrize("core", ["none", "lstm"])
-def test_appo_of_its_own_policys_experience_is_ppo(core):
+def test_on_policy_appo_is_ppo(core):
     policy, rollout, _ = on_policy(core)
     made = []
     for algorithm in (appo, ppo):

@@ -20,7 +20,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.assembly import store_contents
 
 
-def test_steps_are_those_of_adamw_and_what_rests_does_not_shrink() -> None:
+def test_steps_are_those_of_adamw_and_resting_spans_do_not_decay() -> None:
     spans = {"resting": ((0, 4),), "decaying": ((0, 4), (4, 8))}
     rng = np.random.default_rng(0)
     first = rng.standard_normal((3, 4)).astype(np.float32)
@@ -51,6 +51,6 @@ def test_biases_temperature_and_novelty_are_left_alone(algorithm: str) -> None:
 
 @pytest.mark.parametrize("algorithm", [sac, td3, tqc])
 @pytest.mark.parametrize(("decay", "words"), [(-1.0, "is negative"), (100.0, "must be below 100")])
-def test_refusals(algorithm: Any, decay: float, words: str) -> None:
+def test_invalid_requests(algorithm: Any, decay: float, words: str) -> None:
     with pytest.raises(ConfigError, match=f"algo.weight_decay: {decay} .*{words}"):
         algorithm.Hyperparameters(weight_decay=decay, learning_rate=0.01).check()

@@ -53,7 +53,7 @@ def test_seats_are_balanced_and_told_apart(game: boards.Game) -> None:
     assert sum(tally.pairs) == 5
 
 
-def test_players_that_repeat_themselves_begin_at_random(game: boards.Game) -> None:
+def test_deterministic_players_get_random_openings(game: boards.Game) -> None:
     tally = match.play_games(game, first_legal(), first_legal(), 10, 0)
     assert tally.varied
     assert tally.opening == 2
@@ -88,7 +88,7 @@ def test_nash_conv_is_openspiel_s() -> None:
     assert nash.nash_conv(game, make("perfect", game)) == 0
 
 
-def test_what_cannot_be_is_refused(game: boards.Game, tmp_path) -> None:
+def test_invalid_tournaments_are_rejected(game: boards.Game, tmp_path) -> None:
     for spec, said in (
         ("randm", "random"),
         ("mcts:x", "simulations"),
@@ -105,7 +105,7 @@ def test_what_cannot_be_is_refused(game: boards.Game, tmp_path) -> None:
         arena(["random", "perfect"], 10, None, 0, None, lambda line: None)
 
 
-def test_table_of_everybody_against_everybody() -> None:
+def test_round_robin_table() -> None:
     found = arena(["random", "perfect", "greedy"], 60, TIC_TAC_TOE, 0, None, lambda line: None)
     values = json.loads(json.dumps(found.to_dict()))
     assert found.score(1, 0) == 1 - found.score(0, 1)
@@ -153,13 +153,13 @@ def test_looking_ahead_to_the_end_is_perfect_play(game: boards.Game) -> None:
 
 
 @pytest.mark.parametrize("opinion", [-9.0, 0.0, 9.0])
-def test_what_is_certain_counts_more_than_what_a_policy_thinks(game: boards.Game, opinion: float) -> None:
+def test_a_certain_result_outranks_the_value_estimate(game: boards.Game, opinion: float) -> None:
     poll = {n: lookahead.ahead(game, n, lambda positions: np.full(len(positions), opinion), "x") for n in (1, 2)}
     assert poll[1]([game.new([0, 3, 1, 4]), game.new([0, 3, 1, 4, 8])]) == [2, 5]  # either player wins at once
     assert poll[2]([game.new([0, 4, 1])]) == [2]  # or is kept from losing
 
 
-def test_what_a_policy_thinks_decides_where_nothing_is_certain(game: boards.Game) -> None:
+def test_the_value_estimate_decides_where_no_result_is_certain(game: boards.Game) -> None:
     """It is told of the position of who moves next, so the worst of these is taken."""
 
     def middle(positions) -> np.ndarray:
@@ -168,7 +168,7 @@ def test_what_a_policy_thinks_decides_where_nothing_is_certain(game: boards.Game
     assert lookahead.ahead(game, 1, middle, "x")([game.new(), game.new([0])]) == [4, 4]
 
 
-def test_dice_are_weighed() -> None:
+def test_chance_nodes_are_weighted() -> None:
     """What chance may bring is averaged, not chosen; in Pig who has enough stops, as the next roll may lose it."""
     gamble = lookahead.Node(0, shares=(0.25, 0.75), children=[lookahead.Node(0, 1.0), lookahead.Node(1, -1.0)])
     assert gamble.worth() == -0.5

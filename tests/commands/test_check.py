@@ -66,7 +66,7 @@ def test_a_sound_environment_has_its_figures_and_the_configuration_of_train(tmp_
     assert found.config["algo"] == vars(ss.load(run).run.algo)
 
 
-def test_copies_that_share_state_are_trained_as_one(tmp_path: Any) -> None:
+def test_environments_that_share_state_are_trained_as_one(tmp_path: Any) -> None:
     run = ss.train(Shared, total_steps=600, run=tmp_path / "r", show="none")
     assert ss.load(run).run.exclusive
 

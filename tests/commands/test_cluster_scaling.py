@@ -14,7 +14,7 @@ from slipstream.config.files import run_from_dict
 LINK = Link(latency=0.001, handling=0.0005, bandwidth=1e9, nodes=1)
 
 
-def test_the_slowest_part_says_how_fast_it_is() -> None:
+def test_the_slowest_part_determines_the_throughput() -> None:
     """Four workers that need 0.1 s for 100 steps; then a slow learner; then messages that fill the link."""
     plain = Work(samples=100, turn=0.1, hub=0.001, up=1e3, down=1e6, updates=1.0)
     p = predict(plain, LINK, 4, 2)

@@ -141,7 +141,7 @@ def test_json_of_the_lists(capsys: pytest.CaptureFixture[str]) -> None:
         ("flags\t\t: fpu avx512_bf16 amx_bf16 amx_tile\n", True, "amx_bf16, avx512_bf16"),
         ("Features\t: fp asimd bf16\n", True, "(bf16)"),
         ("flags\t\t: fpu avx512f\nbugs\t: avx512_bf16\n", False, "neither amx_bf16 nor avx512_bf16"),
-        (None, False, "does not say"),
+        (None, False, "does not report"),
     ],
 )
 def test_doctor_says_whether_bfloat16_pays(
@@ -166,7 +166,10 @@ def test_doctor_says_whether_bfloat16_pays(
 def test_doctor_knows_every_extra() -> None:
     from slipstream.commands import doctor
 
-    extras = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]) - {"dev", "docs"}
+    extras = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]) - {
+        "dev",
+        "docs",
+    }
     assert {c["name"].removeprefix("extra ") for c in doctor.examine() if c["name"].startswith("extra ")} == extras
 
 
@@ -183,7 +186,7 @@ def test_doctor_knows_every_extra() -> None:
         (["eval", "nowhere"], ["nowhere"]),
     ],
 )
-def test_refusal(arguments: list[str], words: list[str], tmp_path: Path) -> None:
+def test_invalid_request(arguments: list[str], words: list[str], tmp_path: Path) -> None:
     done = command(*arguments, cwd=tmp_path)
     assert done.code == 2
     assert done.out == ""
@@ -233,7 +236,7 @@ def test_refusal(arguments: list[str], words: list[str], tmp_path: Path) -> None
         (["replay", "used", "--until", "3"], ["until-update"]),
     ],
 )
-def test_refused(arguments: list[str], words: list[str], here: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_rejected(arguments: list[str], words: list[str], here: Path, capfd: pytest.CaptureFixture[str]) -> None:
     (here / "typo.yaml").write_text("env: CartPole-v1\nalgo: {learning_rte: 1}\n")
     (here / "list.yaml").write_text("- env\n")
     (here / "broken.yaml").write_text("env: [\n")

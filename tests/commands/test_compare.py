@@ -81,7 +81,7 @@ def test_the_grid_in_words(algos: str, updates: str, said: str) -> None:
     assert compare.described(grid(algos, updates, "none")) == said
 
 
-def test_ways_of_exploring_multiply_the_ways() -> None:
+def test_exploration_methods_multiply_the_configurations() -> None:
     cells = grid("ppo,dqn", "lock", "none", "none,rnd")
     assert [c.label for c in cells] == ["ppo explore=none", "ppo explore=rnd", "dqn explore=none", "dqn explore=rnd"]
     assert cells[1].arguments() == ["--algorithm", "ppo", "--update", "sync", "--explore", "rnd"]
@@ -89,7 +89,7 @@ def test_ways_of_exploring_multiply_the_ways() -> None:
         grid("ppo", "lock", "none", "rdn")
 
 
-def test_ways_of_exploring_alone_are_compared_as_the_preset_trains() -> None:
+def test_exploration_methods_alone_are_compared_with_the_preset() -> None:
     env = "PongNoFrameskip-v4"
     jobs = plan(Options(env, explore="none,rnd", seeds=1), Path("out"))
     assert [j.cell.label for j in jobs] == ["ppo explore=none", "ppo explore=rnd"]
@@ -118,7 +118,7 @@ def test_options_of_a_rule_in_any_order_are_one_cell() -> None:
         (("ppo", "server", "topk:0.1"), r"no cell of the grid would use"),
     ],
 )
-def test_refusals_of_the_grid(arguments: tuple[str, ...], said: str) -> None:
+def test_invalid_requests_of_the_grid(arguments: tuple[str, ...], said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         labels(*arguments)
 
@@ -143,7 +143,7 @@ def test_refusals_of_the_grid(arguments: tuple[str, ...], said: str) -> None:
         (["CartPole-v1", "--out", "full/file"], "cannot make full/file"),
     ],
 )  # fmt: skip
-def test_refusals_before_anything_starts(
+def test_invalid_requests_before_anything_starts(
     arguments: list[str], said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -321,7 +321,7 @@ def test_a_run_that_did_not_reach_it_counts_with_all_it_used(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(("code", "said"), [(-9, "killed by signal 9"), (1, "worker 0 ended"), (2, "exit code 2")])
-def test_failures_are_told_and_what_is_known_is_kept(code: int, said: str, tmp_path: Path) -> None:
+def test_failures_are_reported_and_known_figures_are_kept(code: int, said: str, tmp_path: Path) -> None:
     m = plant(tmp_path, "ppo", 0, code=code, error="slipstream: worker 0 ended" if code == 1 else "")
     assert not m.reached
     assert said in str(m.failure)
@@ -484,7 +484,7 @@ def test_the_files(comparison: Comparison, tmp_path: Path) -> None:
     assert stored["statistics"]["a3c hogwild"]["steps_to_target"]["open_median"] is True
 
 
-def test_machines_that_differ_are_told(comparison: Comparison) -> None:
+def test_different_machines_are_reported(comparison: Comparison) -> None:
     assert not any("NOT" in n for n in report.notes(comparison))
     two = dataclasses.replace(comparison, machines=[MACHINE, {**MACHINE, "cores": 4}])
     assert any("NOT all made with the same machine" in n for n in report.notes(two))

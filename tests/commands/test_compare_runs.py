@@ -40,7 +40,7 @@ def finished(out: Path) -> dict[str, int]:
 
 
 @pytest.mark.slow
-def test_a_killed_comparison_goes_on_with_what_is_missing(tmp_path: Path) -> None:
+def test_a_killed_comparison_continues_with_what_is_missing(tmp_path: Path) -> None:
     out, names = tmp_path / "c", [f"a3c-{u}-seed{s}" for s in (0,) for u in ("lock", "hogwild")]
     process = start("compare", *GRID, "--total-steps", 12_000, "--out", out)
     until(lambda: (out / names[0] / "compare.json").exists(), 60, what="a finished run")
@@ -103,7 +103,7 @@ def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, co
     (os.killpg if group else os.kill)(process.pid, number)
     done = finish(process, 30)
     assert done.code == code, done
-    assert f"`slipstream compare --out {out}` goes on" in done.err
+    assert f"`slipstream compare --out {out}` resumes" in done.err
     assert "Traceback" not in done.err
     assert not psutil.pid_exists(child)
     assert_nothing_left(child)
@@ -111,7 +111,7 @@ def test_a_stopped_comparison_leaves_nothing_behind(number: int, group: bool, co
     assert done.seconds < 15
 
 
-def test_a_run_that_is_refused_ends_the_comparison(tmp_path: Path) -> None:
+def test_a_run_that_is_rejected_ends_the_comparison(tmp_path: Path) -> None:
     """What `train` finds only when it makes the environment; the directory is free for another attempt."""
     more = ("--workers", 1, "--total-steps", 5000, "--", "--env-kwargs", "{nonsense: 1}")
     done = command("compare", "CartPole-v1", "--algos", "a3c", "--out", tmp_path / "c", *more)

@@ -42,7 +42,7 @@ def copied(recorded: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(recorded, tmp_path / "copy"))
 
 
-def test_what_a_worker_was_computing_is_written(recorded: Path, tmp_path: Path) -> None:
+def test_a_workers_computation_is_dumped(recorded: Path, tmp_path: Path) -> None:
     done = ss.replay(recorded, until_update=30, worker=1, dump=tmp_path / "there.npz")
     assert done.files == str(tmp_path / "there.npz")
     told = json.loads((tmp_path / "there.json").read_text())
@@ -178,7 +178,7 @@ def test_runs_under_sync_are_the_same_event_by_event(tmp_path: Path) -> None:
     assert diff(*(r.directory for r in runs)).identical
 
 
-def test_the_first_that_was_not_finite_is_looked_at() -> None:
+def test_the_first_non_finite_gradient_is_inspected() -> None:
     entries = np.zeros(8, ENTRY)
     entries["version"], entries["worker"] = [1, 2, 2, 2, 3, 4, 4, 5], [0, 1, 1, 1, 0, 1, 0, 1]
     entries["kind"] = Kind.APPLIED

@@ -120,7 +120,7 @@ def test_exported_policies_do_what_the_original_does(case: str, tmp_path: Path) 
 
 
 @pytest.mark.slow
-def test_onnx_takes_memory_masks_and_images(tmp_path: Path) -> None:
+def test_onnx_supports_recurrent_policies_masks_and_images(tmp_path: Path) -> None:
     pytest.importorskip("onnxruntime", reason="needs the extra export")
     net = {"core": "attention", "window": 4, "core_size": 16}
     made = ss.export(run_of(tmp_path / "choice", "Choice", Choice, net=net), env=Choice)
@@ -165,8 +165,8 @@ def test_a_wrong_choice_is_found() -> None:
     ("env", "maker", "net", "why"),
     [
         ("slipstream/Catch-v0", None, {}, "fully connected networks only"),
-        ("CartPole-v1", None, {"core": "lstm"}, "no networks with a memory"),
-        ("Parts", Parts, {}, "no observations in parts"),
+        ("CartPole-v1", None, {"core": "lstm"}, "no recurrent networks"),
+        ("Parts", Parts, {}, "no Dict, Tuple or discrete observations"),
     ],
 )
 def test_numpy_says_what_it_cannot_take(env: str, maker: Any, net: dict[str, str], why: str, tmp_path: Path) -> None:
@@ -176,7 +176,7 @@ def test_numpy_says_what_it_cannot_take(env: str, maker: Any, net: dict[str, str
     assert not list((run / "exports").iterdir())
 
 
-def test_unknown_formats_are_refused(tmp_path: Path) -> None:
+def test_unknown_formats_are_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"format: no such value 'onxx'\. Did you mean 'onnx'"):
         ss.export(tmp_path, "onxx")
 

@@ -73,7 +73,7 @@ def test_actors_and_a_learner_are_no_device() -> None:
         run_of(algorithm="impala")
 
 
-def test_a_federation_goes_on_without_a_device_that_fails(tmp_path: Path) -> None:
+def test_a_federation_continues_without_a_device_that_fails(tmp_path: Path) -> None:
     pytest.importorskip("flwr")
     pytest.importorskip("ray")
     said: list[str] = []
@@ -159,7 +159,7 @@ def wait_for(port: int) -> None:
     raise AssertionError("the server did not start")
 
 
-def test_the_bonus_of_a_preset_is_for_its_own_way_to_explore() -> None:
+def test_the_bonus_of_a_preset_is_for_its_own_exploration_method() -> None:
     grid = "MiniGrid-DoorKey-8x8-v0"
     assert from_flower({"env": grid})[0].explore_bonus == 0.02
     assert from_flower({"env": grid, "options": "{explore: rnd}"})[0].explore_bonus == 0

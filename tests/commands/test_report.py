@@ -97,7 +97,7 @@ class Page(HTMLParser):
 # -- metrics -----------------------------------------------------------------------------------------
 
 
-def test_metrics_are_taken_over_as_they_grow(tmp_path: Path) -> None:
+def test_metrics_are_read_incrementally(tmp_path: Path) -> None:
     file = tmp_path / "metrics.jsonl"
     file.write_text(line(100, 1.0) + "no json\n[1]\n" + line(200, 2.0)[:30])
     metrics = Metrics(file)
@@ -287,7 +287,7 @@ def test_a_run_of_another_version(tmp_path: Path) -> None:
     Page(document(content([read_run(run)])))
 
 
-def test_what_is_no_run_is_refused(tmp_path: Path) -> None:
+def test_what_is_no_run_is_rejected(tmp_path: Path) -> None:
     run = make(tmp_path / "runs" / "first")
     for path, said in ((run.with_name("frist"), f"Did you mean {run}"), (run.parent, f"Did you mean {run}")):
         with pytest.raises(ConfigError, match=said):
@@ -354,7 +354,7 @@ def test_only_what_has_changed_is_sent(dashboard: server.Dashboard) -> None:
     assert "7,000" in text
 
 
-def test_the_door(dashboard: server.Dashboard) -> None:
+def test_requests_need_the_token_and_the_right_host(dashboard: server.Dashboard) -> None:
     port = dashboard.server_port
     here = f"http://127.0.0.1:{port}"
     refused = [
@@ -434,7 +434,7 @@ def test_a_stranger_is_never_signalled(tmp_path: Path, handler: str, lock: str, 
             process.stdout.close()
 
 
-def test_who_holds_the_lock_trains(tmp_path: Path) -> None:
+def test_the_holder_of_the_lock_is_the_trainer(tmp_path: Path) -> None:
     file = tmp_path / ".lock"
     file.write_text(str(os.getpid()))
     with file.open("r+") as held:

@@ -29,7 +29,7 @@ def trials(directory: Path) -> list[Any]:
     return optuna.load_study(study_name="slipstream", storage=optuna.storages.JournalStorage(backend)).trials
 
 
-def test_a_search_finds_what_is_good_and_goes_on(tmp_path: Path) -> None:
+def test_a_search_finds_what_is_good_and_continues(tmp_path: Path) -> None:
     """Of learning rates of which only large ones learn anything in so short a time."""
     ranges = "{learning_rate: [1e-9, 0.003]}"
     asked = ["search", "CartPole-v1", "--algo", "a3c", "--ranges", ranges, "--out", "s", "--json", *QUICK[2:]]
@@ -53,7 +53,7 @@ def test_a_search_finds_what_is_good_and_goes_on(tmp_path: Path) -> None:
     assert "of another search, whose ranges" in other.err
 
 
-def test_the_preset_is_never_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_preset_is_never_pruned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So that what comes out is at least that, also where others begin better."""
     base, metric = run_from_dict({"total_steps": 100}), Metric()
     work = Search(open_study(tmp_path, {}, metric), base, ranges_of(base, {}), metric, tmp_path, print)
@@ -121,7 +121,7 @@ def test_a_search_that_is_stopped(tmp_path: Path) -> None:
     os.kill(process.pid, signal.SIGTERM)
     done = finish(process)
     assert done.code == 143, done
-    assert "goes on with the search" in done.err
+    assert "resumes the search" in done.err
     assert not [t for t in trials(tmp_path / "s") if t.state == optuna.trial.TrialState.COMPLETE]
 
 
@@ -152,7 +152,7 @@ def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
     [
         (["--metric", "retrun"], "no such value 'retrun'. Did you mean 'return'?"),
         (["--metric", "wall-time-to"], "needs a score"),
-        (["--metric", "wall-time-to", "soon"], "'soon' is no score"),
+        (["--metric", "wall-time-to", "soon"], "'soon' is not a number"),
         (["--ranges", "{gamma: 0.99..0.9}"], "nothing lies between 0.99 and 0.9"),
         (["--ranges", "{gamma: []}"], "gamma: [] is not a range"),
         (["--ranges", "{gama: [0.9]}"], "Did you mean 'algo.gamma'"),
@@ -164,7 +164,7 @@ def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
         (["--algo", "a3"], "Did you mean 'a3c'"),
     ],
 )  # fmt: skip
-def test_what_makes_no_sense_is_one_line(tmp_path: Path, given: list[str], said: str) -> None:
+def test_an_invalid_request_is_one_line(tmp_path: Path, given: list[str], said: str) -> None:
     (tmp_path / "mine.yaml").write_text("env: CartPole-v1\n")
     (tmp_path / "damaged").mkdir()
     (tmp_path / "damaged" / "search.journal").write_bytes(b"\x00\x01 no journal\n\n")

@@ -68,7 +68,7 @@ def test_numbers_of_workers(most: int, cores: int, counts: list[int]) -> None:
 # -- reading a trial ---------------------------------------------------------------------------------
 
 
-def test_a_trial_counts_from_when_all_work_to_before_the_stop() -> None:
+def test_a_trial_is_measured_while_all_workers_run() -> None:
     lines = [
         line(0.0, 0, 0, [0, 0]),
         line(0.2, 100, 1, [500, 0]),
@@ -197,7 +197,7 @@ def test_a_trial_without_an_update_is_an_error_after_longer_ones() -> None:
 
 def test_an_interruption_names_no_directory_that_is_gone() -> None:
     def train(*_: Any, **__: Any) -> Any:
-        raise Interrupted("stopped by SIGTERM at step 5; `slipstream resume /tmp/x` goes on")
+        raise Interrupted("stopped by SIGTERM at step 5; `slipstream resume /tmp/x` resumes")
 
     with pytest.raises(Interrupted) as e:
         tuning.tune(train, RUN, workers=[1])
@@ -209,7 +209,7 @@ def test_an_interruption_names_no_directory_that_is_gone() -> None:
     [({"workers": [0]}, "workers"), ({"copies": [0]}, "copies"), ({"repeats": 0}, "repeats"),
      ({"seconds": 0.0}, "seconds"), ({"critical_batch": 0.0}, "critical_batch"), ({"copies": []}, "copies")],
 )  # fmt: skip
-def test_options_that_make_no_sense(settings: dict[str, Any], named: str) -> None:
+def test_invalid_options(settings: dict[str, Any], named: str) -> None:
     with pytest.raises(ConfigError, match=f"^{named}:"):
         tuning.tune(Fake(), RUN, **{"workers": [1], **settings})
 

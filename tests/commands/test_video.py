@@ -187,7 +187,7 @@ def test_options_change_the_episodes(cartpole: Path, tmp_path: Path) -> None:
     assert watch(deterministic=False).deterministic is False
 
 
-def test_memory_is_used_as_in_acting(tmp_path: Path) -> None:
+def test_the_hidden_state_is_used_as_in_acting(tmp_path: Path) -> None:
     """A recurrent policy on an environment of ours, from a checkpoint."""
     run = tiny(tmp_path / "r", "slipstream/CartPoleHidden-v1", 400, net={"core": "lstm", "core_size": 8})
     checkpoint = max((run / "checkpoints").iterdir())
@@ -213,7 +213,7 @@ def test_odd_sizes_are_not_stretched(odd: Path, tmp_path: Path, capfd: pytest.Ca
     assert capfd.readouterr() == ("", "")
 
 
-def test_maker_that_renders_as_it_is(odd: Path) -> None:
+def test_factory_that_renders_as_it_is(odd: Path) -> None:
     assert ss.record_video(odd, 1, env=drawing).frames == 10
 
 
@@ -235,7 +235,7 @@ def test_atari_is_seen_in_colour(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(find_library("EGL") is None, reason="MuJoCo draws by EGL where there is no display")
-def test_physics_is_filmed_without_a_display(tmp_path: Path) -> None:
+def test_mujoco_is_rendered_without_a_display(tmp_path: Path) -> None:
     pytest.importorskip("mujoco")
     run, file = tiny(tmp_path / "r", "InvertedPendulum-v5"), tmp_path / "v.mp4"
     done = command("watch", run, "--episodes", 1, "--out", file, "--json")
@@ -338,7 +338,7 @@ def test_no_window_without_a_display(cartpole: Path, monkeypatch: pytest.MonkeyP
         (["nowhere"], ["nowhere", "no such run"]),
     ],
 )
-def test_refused(
+def test_rejected(
     arguments: list[str], words: list[str], cartpole: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
 ) -> None:  # fmt: skip
@@ -362,7 +362,7 @@ def test_environment_that_does_not_render(tmp_path: Path) -> None:
     assert not (run / "videos").exists()
 
 
-def test_maker_without_render_mode(odd: Path) -> None:
+def test_factory_without_render_mode(odd: Path) -> None:
     with pytest.raises(ss.ConfigError, match="render_mode"):
         ss.record_video(odd, env=Narrow)
 
@@ -394,7 +394,7 @@ def test_missing_pygame_names_the_extra(cartpole: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("shape", [(6, 5), (6, 5, 1), (6, 5, 3), (6, 5, 4)])
-def test_pictures_of_every_kind(shape: tuple[int, ...]) -> None:
+def test_images_of_every_kind(shape: tuple[int, ...]) -> None:
     class Env:
         def render(self) -> Any:
             return np.full(shape, 7, np.uint8)
@@ -403,12 +403,12 @@ def test_pictures_of_every_kind(shape: tuple[int, ...]) -> None:
 
 
 @pytest.mark.parametrize("drawn", [None, "text", np.zeros((4, 4, 2)), []])
-def test_what_is_no_picture(drawn: Any) -> None:
+def test_a_frame_that_is_not_an_image(drawn: Any) -> None:
     class Env:
         def render(self) -> Any:
             return drawn
 
-    with pytest.raises(ss.ConfigError, match="not a picture"):
+    with pytest.raises(ss.ConfigError, match="not an image"):
         stage.picture(Env(), "x")
 
 

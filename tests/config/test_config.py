@@ -107,7 +107,7 @@ def test_all_options_at_once_survive_yaml(tmp_path):
     assert run_from_dict(run_to_dict(run)) == run
 
 
-def test_a_newer_format_is_refused(tmp_path):
+def test_a_newer_format_is_rejected(tmp_path):
     save_config(run_from_dict({}), tmp_path / "run.yaml")
     text = (tmp_path / "run.yaml").read_text()
     assert "format: 3" in text
@@ -149,7 +149,7 @@ def test_a_part_of_a_file_is_laid_over_the_base():
         ({7: 1}, "7"),
     ],
 )
-def test_an_unknown_name_is_refused_with_the_nearest(values, said):
+def test_an_unknown_name_is_rejected_with_the_nearest(values, said):
     with pytest.raises(ConfigError) as e:
         run_from_dict(values)
     assert said in str(e.value)
@@ -157,7 +157,7 @@ def test_an_unknown_name_is_refused_with_the_nearest(values, said):
 
 
 @pytest.mark.parametrize("name", [n for n, _ in FIELDS if not n.endswith("env_kwargs")])
-def test_a_value_of_the_wrong_type_is_refused_by_name(name):
+def test_a_value_of_the_wrong_type_is_rejected_by_name(name):
     with pytest.raises(ConfigError, match=name.replace(".", r"\.")):
         run_from_dict(nested({name: ["x", {}]}))
     with pytest.raises(ConfigError, match=name.replace(".", r"\.")):
@@ -274,7 +274,7 @@ def presets() -> list[str]:
     return [i for f in files for ids in yaml.safe_load(f.read_text()) for i in str(ids).split()]
 
 
-def test_the_bonus_of_a_preset_is_for_its_own_way_to_explore():
+def test_the_bonus_of_a_preset_is_for_its_own_exploration_method():
     grid = "MiniGrid-DoorKey-8x8-v0"
     assert preset_for(grid)["explore_bonus"] == preset_for(grid, explore="counts")["explore_bonus"] == 0.02
     for way in ("rnd", "none"):
@@ -297,7 +297,7 @@ def test_a2c_is_a3c_under_sync():
         lambda: run_from_dict({"algorithm": "a2c", "update": "lock"}),
         lambda: chosen({"algorithm": "a2c", "update": "lock"}),
     ):
-        with pytest.raises(ConfigError, match="'lock' does not go with a2c"):
+        with pytest.raises(ConfigError, match="'lock' is incompatible with a2c"):
             refused()
 
 
@@ -377,7 +377,7 @@ def test_yaml_cannot_run_code(tmp_path):
     assert not marker.exists()
 
 
-def test_rooms_list_their_files():
+def test_packages_list_their_built_in_parts():
     assert {"lock", "hogwild", "sync"} <= set(names("update"))
     assert "a3c" in names("algorithm")
     with pytest.raises(ConfigError, match="'lock'"):
@@ -411,7 +411,7 @@ def test_any_name_gets_an_answer(name, valid):
     assert repr(name) in str(unknown("x", name, valid))
 
 
-def test_a_group_given_as_a_value_is_refused_by_name():
+def test_a_group_given_as_a_value_is_rejected_by_name():
     with pytest.raises(ConfigError, match=r"algo\.gamma: algo is given as 3 too"):
         nested({"algo": 3, "algo.gamma": 1})
 
@@ -441,8 +441,8 @@ def test_a_preset_says_what_is_different_for_an_algorithm():
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"replay": {"sequence": 32}}, r"replay\.sequence: 32 is an option of networks with a memory; use net\.core"),
-        ({"replay": {"burn_in": 0}}, r"replay\.burn_in: 0 is an option of networks"),
+        ({"replay": {"sequence": 32}}, r"replay\.sequence: 32 is an option of recurrent networks; use net\.core"),
+        ({"replay": {"burn_in": 0}}, r"replay\.burn_in: 0 is an option of recurrent networks"),
         (
             {"net": {"core": "lstm"}, "replay": {"sequence": 2}},
             r"replay\.sequence: 2 is less than algo\.rollout_steps 4",
@@ -455,7 +455,7 @@ def test_a_preset_says_what_is_different_for_an_algorithm():
         ),
     ],
 )
-def test_sequences_that_would_not_do_are_refused(options, said):
+def test_invalid_sequence_options_are_rejected(options, said):
     check_run(run_from_dict({"algorithm": "dqn", "workers": 1, "net": {"core": "lstm"}}))
     with pytest.raises(ConfigError, match=said):
         check_run(run_from_dict({"algorithm": "dqn", "workers": 1, **options}))
@@ -473,7 +473,7 @@ def test_a_mapping_may_take_in_another(tmp_path: Path) -> None:
     ("text", "cause"),
     [("b: {<<: {x: 1}, y: 2, Y: 3}", "twice"), ("b: {<<: 3}", "for merging"), ("seed: {{ seed }}", "unhashable key")],
 )
-def test_keys_that_cannot_be_are_refused_with_their_line(text: str, cause: str, tmp_path: Path) -> None:
+def test_keys_that_cannot_be_are_rejected_with_their_line(text: str, cause: str, tmp_path: Path) -> None:
     (tmp_path / "run.yaml").write_text(f"env: CartPole-v1\n{text}\n")
     with pytest.raises(ConfigError, match=f"line 2.*{cause}"):
         read_yaml(tmp_path / "run.yaml")

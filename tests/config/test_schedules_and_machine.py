@@ -145,7 +145,7 @@ def test_two_writers_share_a_record_by_position(file):
         r.close()
 
 
-def test_a_record_is_cut_back_and_goes_on(file):
+def test_a_record_is_cut_back_and_continues(file):
     writer = Recorder(file)
     writer.write(0, entries(9))
     writer.truncate(4)

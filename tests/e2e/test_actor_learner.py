@@ -82,7 +82,7 @@ def test_a_learner_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("algorithm", ["impala", pytest.param("appo", marks=pytest.mark.slow)])
-def test_a_budget_is_kept_and_a_resumed_run_goes_on(algorithm: str, tmp_path: Path) -> None:
+def test_a_budget_is_kept_and_a_resumed_run_continues(algorithm: str, tmp_path: Path) -> None:
     settings: dict[str, Any] = {"algorithm": algorithm, "workers": 2, "copies": 4, "normalize_observations": True}
     first = train(tmp_path / "r", total_steps=3_000, **settings)
     assert first.error is None
@@ -95,7 +95,7 @@ def test_a_budget_is_kept_and_a_resumed_run_goes_on(algorithm: str, tmp_path: Pa
     assert ss.evaluate(more.directory, episodes=2).episodes == 2
 
 
-def test_checkpoints_in_the_middle_leave_nothing_under_way(tmp_path: Path) -> None:
+def test_checkpoints_in_the_middle_leave_nothing_in_flight(tmp_path: Path) -> None:
     """Actors pause, the learner learns from what they have sent, and then pauses too."""
 
     def script(live: Live) -> bool:
@@ -116,7 +116,7 @@ def test_checkpoints_in_the_middle_leave_nothing_under_way(tmp_path: Path) -> No
     assert run.summary["restarts"] == 0
     again = resume(run.directory, total_steps=run.state["steps"] + 1_000)
     assert again.error is None
-    assert not again.log("begin anew")  # open episodes go on
+    assert not again.log("open episodes restart")  # open episodes go on
 
 
 @pytest.mark.slow
@@ -195,7 +195,7 @@ def test_threads_do_the_same(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("split", [{"double_buffer": True, "threads": 2, "batch": 2, "queue": 2}])
-def test_pixels_with_halves_that_take_turns_and_with_two_threads(split: dict[str, Any], tmp_path: Path) -> None:
+def test_pixels_with_double_buffering_and_two_threads(split: dict[str, Any], tmp_path: Path) -> None:
     pytest.importorskip("ale_py")
     run = train(
         tmp_path / "r", env="ALE/Pong-v5", algorithm="impala", workers=1, copies=4, total_steps=600,
@@ -205,10 +205,10 @@ def test_pixels_with_halves_that_take_turns_and_with_two_threads(split: dict[str
     assert 600 <= run.summary["steps"] <= 700
 
 
-def test_halves_that_cannot_take_turns_are_refused(tmp_path: Path) -> None:
+def test_impossible_double_buffering_is_rejected(tmp_path: Path) -> None:
     run = train(tmp_path / "r", algorithm="impala", workers=1, split={"double_buffer": True}, total_steps=100)
     assert isinstance(run.error, ss.ConfigError)
-    assert "Atari's vector form" in str(run.error)
+    assert "Atari's vectorized environment" in str(run.error)
 
 
 @pytest.mark.parametrize(

@@ -65,7 +65,7 @@ def test_what_is_wrong_in_a_file_is_named_by_its_line(
     [("--run-dir", "--run"), ("--steps", "--total-steps"), ("--lr", "--algo.learning-rate"), ("--num-envs", "--copies"),
      ("--worker", "--workers"), ("--gamma", "--algo.gamma")],
 )  # fmt: skip
-def test_options_of_other_tools_are_told_their_names_here(
+def test_options_of_other_libraries_get_a_suggestion(
     given: str, meant: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert f"{meant}?" in said(capsys, "train", "CartPole-v1", given, 1)
@@ -74,22 +74,22 @@ def test_options_of_other_tools_are_told_their_names_here(
 @pytest.mark.parametrize(
     ("old", "today"), [("PongDeterministic-v4", "Pong"), ("CartPole-v7", "CartPole-v1"), ("LunarLander-v2", "-v3")]
 )
-def test_old_ids_are_told_those_of_today(old: str, today: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_outdated_ids_get_the_current_one(old: str, today: str, capsys: pytest.CaptureFixture[str]) -> None:
     found = said(capsys, "train", old, "--total-steps", 10, "--backend", "thread")
     assert today in found.partition(old)[2]
 
 
-def test_an_option_that_changes_nothing_is_said(tmp_path: Path) -> None:
+def test_an_option_without_effect_is_a_warning(tmp_path: Path) -> None:
     ss.train("CartPole-v1", run=tmp_path / "r", net={"window": 9, "fast_lstm": False, "sparse": False}, **TINY)
     log = (tmp_path / "r" / "log.jsonl").read_text()
     assert "net.window: 9 changes nothing, as net.core is not attention" in log
     assert "net.fast_lstm: False changes nothing, as net.core is none" in log
-    assert "net.sparse: False changes nothing, as a3c has no critics of actions" in log
+    assert "net.sparse: False changes nothing, as a3c has no Q-networks" in log
     assert log.count("changes nothing") == 3
 
 
 @pytest.mark.parametrize(("kind", "why"), [("none", "replay.hindsight"), ("auto", "the environment has no goals")])
-def test_options_of_hindsight_without_it_are_said(kind: str, why: str, tmp_path: Path) -> None:
+def test_her_options_without_her_are_a_warning(kind: str, why: str, tmp_path: Path) -> None:
     ss.train("CartPole-v1", run=tmp_path / "r", algorithm="dqn", replay={"filtered": True, "hindsight": kind}, **TINY)
     assert f"replay.filtered: True changes nothing, as {why}" in (tmp_path / "r" / "log.jsonl").read_text()
 

@@ -111,7 +111,7 @@ def test_disk_full(disk: SmallDisk, tmp_path: Path) -> None:
     os.kill(process.pid, signal.SIGINT)
     done = finish(process, 10)
     assert done.code == 130
-    assert "is full: training waits until there is room" in done.out
+    assert "is full: training waits for room" in done.out
     assert "checkpoint not written (No space left on device); the previous one is kept" in done.out
     assert "could not be saved" in done.err
     assert "Traceback" not in done.out + done.err

@@ -29,7 +29,7 @@ ASKING: dict[str, Any] = {**SPLIT, "split": {"inference": "server"}}
 
 @pytest.mark.slow
 @pytest.mark.quiet
-def test_killed_and_stopped_servers_and_actors_hold_nobody_up(tmp_path: Path) -> None:
+def test_killed_and_stopped_servers_and_actors_block_no_one(tmp_path: Path) -> None:
     def script(live: Live) -> bool:
         live.steps_reach(200)
         for n, seat in enumerate((SERVER, 0, SERVER, LEARNER, 1, SERVER)):
@@ -57,12 +57,12 @@ def test_killed_and_stopped_servers_and_actors_hold_nobody_up(tmp_path: Path) ->
     assert 1 <= run.summary["inference_batch_mean"] <= 4  # two actors with two copies
     more = resume(run.directory, total_steps=run.state["steps"] + 500)
     assert more.error is None
-    with pytest.raises(ss.ConfigError, match="with an inference server cannot be replayed: which observations met"):
+    with pytest.raises(ss.ConfigError, match="with an inference server cannot be replayed: which observations shared"):
         ss.replay(run.directory)
 
 
 @pytest.mark.slow
-def test_cartpole_is_learned_by_actors_that_ask(tmp_path: Path) -> None:
+def test_cartpole_is_learned_with_an_inference_server(tmp_path: Path) -> None:
     """Of two seeds one reaches a mean return of 300 in twice the steps that three seeds took at most, 73,447."""
     reached = []
     for seed in (1, 2):

@@ -69,7 +69,7 @@ def test_every_algorithm_with_networks_that_differ(algorithm: str, tmp_path: Pat
     assert (played.mean, played.length, played.agents) == (32, 6, RETURNS)
 
 
-def test_a_run_of_many_agents_is_replayed_resumed_and_shown(tmp_path: Path) -> None:
+def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None:
     """With a memory, statistics and a critic of everything, under the server."""
     settings = {
         "policies": "per-agent", "agent_id": True, "normalize_observations": True, "normalize_rewards": True,
@@ -81,7 +81,7 @@ def test_a_run_of_many_agents_is_replayed_resumed_and_shown(tmp_path: Path) -> N
     assert ss.replay(run, env=Band).updates == run.updates
     more = ss.resume(run, env=Band, total_steps=1200, show="none")
     assert more.steps >= 1200
-    assert "begin anew" not in (tmp_path / "r" / "log.jsonl").read_text()
+    assert "open episodes restart" not in (tmp_path / "r" / "log.jsonl").read_text()
     assert ss.replay(run, env=Band).updates == more.updates
     policy, env = ss.load(run, env=Band), Band()
     seen, _ = env.reset(0)
@@ -93,7 +93,7 @@ def test_a_run_of_many_agents_is_replayed_resumed_and_shown(tmp_path: Path) -> N
     pytest.importorskip("imageio_ffmpeg")
     video = ss.record_video(run, 2, env=Band, out=tmp_path / "v.gif")
     assert (video.returns, video.lengths, video.frames) == ([32.0, 32.0], [6, 6], 14)
-    with pytest.raises(ss.ConfigError, match="policies of many agents are not exported"):
+    with pytest.raises(ss.ConfigError, match="multi-agent policies are not exported"):
         ss.export(run, "numpy", env=Band)
     with pytest.raises(ss.ConfigError, match="policies: 'shared' differs from the run's 'per-agent'"):
         ss.resume(run, env=Band, policies="shared", total_steps=2000)

@@ -66,7 +66,7 @@ def test_killed_actors_and_learners_are_replaced_and_every_step_counts_once(lear
 
 
 @pytest.mark.parametrize("kind", [pytest.param("uniform", marks=pytest.mark.slow), "prioritized"])
-def test_a_budget_is_kept_and_a_resumed_run_remembers(kind: str, tmp_path: Path) -> None:
+def test_a_budget_is_kept_and_a_resumed_run_keeps_its_replay_buffer(kind: str, tmp_path: Path) -> None:
     options = {**SMALL, "replay": {**SMALL["replay"], "kind": kind}}
     first = train(tmp_path / "r", **options, total_steps=1_000)
     assert first.error is None
@@ -80,7 +80,7 @@ def test_a_budget_is_kept_and_a_resumed_run_remembers(kind: str, tmp_path: Path)
     second = resume(tmp_path / "r", total_steps=2_000, replay={"place": str(tmp_path)})  # now on a disk
     assert second.error is None
     assert second.summary["steps"] >= 2_000
-    assert not second.log("replay begins empty")
+    assert not second.log("replay buffer starts empty")
     gc.collect()  # what was mapped goes with the last view of it
     assert not opened(tmp_path)
     _, arrays = checkpoint.read_part(checkpoint.newest(tmp_path / "r").workers[LEARNER])
@@ -89,14 +89,14 @@ def test_a_budget_is_kept_and_a_resumed_run_remembers(kind: str, tmp_path: Path)
     assert "replay.batch: 8 differs from the run's 16" in str(third.error)
 
 
-def test_a_run_resumed_with_other_workers_keeps_its_replay(tmp_path: Path) -> None:
+def test_a_run_resumed_with_other_workers_keeps_its_replay_buffer(tmp_path: Path) -> None:
     """And the learner what it goes on from, though its place is another one; all of it can be executed again."""
     first = train(tmp_path / "r", **SMALL, total_steps=1_000)
     assert first.error is None
     for workers, steps in ((3, 1_500), (1, 2_000)):
         run = resume(tmp_path / "r", total_steps=steps, workers=workers, replay={"capacity": 2_000 + steps})
         assert run.error is None
-        assert not run.log("replay begins empty")
+        assert not run.log("replay buffer starts empty")
         assert run.summary["replay_size"] > 0.8 * steps
     assert ss.replay(tmp_path / "r").identical
 
@@ -125,19 +125,19 @@ def test_several_learners_share_the_updates(tmp_path: Path) -> None:
     assert ss.replay(tmp_path / "r").identical
     again = resume(tmp_path / "r", total_steps=steps + 500, replay={"learners": 3})
     assert again.error is None
-    assert not again.log("replay begins empty")
+    assert not again.log("replay buffer starts empty")
     assert again.summary["steps"] >= steps + 500
     assert ss.replay(tmp_path / "r").identical
-    with pytest.raises(ConfigError, match="only of the first learner"):
+    with pytest.raises(ConfigError, match="only the first learner"):
         ss.replay(tmp_path / "r", begin=checkpoint.newest(tmp_path / "r").path)
 
 
-def test_replay_too_large_to_be_saved_begins_empty_and_says_so(tmp_path: Path) -> None:
+def test_a_replay_buffer_too_large_to_save_starts_empty_with_a_warning(tmp_path: Path) -> None:
     options = {**SMALL, "replay": {**SMALL["replay"], "save_mib": 0}}
     train(tmp_path / "r", **options, total_steps=500)
     run = resume(tmp_path / "r", total_steps=1_500)
     assert run.error is None
-    assert run.log("replay begins empty")
+    assert run.log("replay buffer starts empty")
 
 
 def test_threads_do_the_same(tmp_path: Path) -> None:

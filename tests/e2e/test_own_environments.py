@@ -162,7 +162,7 @@ def test_edited_code_is_a_changed_environment_and_a_comment_is_not() -> None:
         assert ("changed: env" in log_of("r")) == changed
 
 
-def test_a_resume_that_is_refused_changes_nothing() -> None:
+def test_a_resume_that_is_rejected_changes_nothing() -> None:
     ss.train(Corridor, run="r", **SHORT)
     before = Path("r/config.yaml").read_text()
     with pytest.raises(ss.ConfigError, match="but the run was trained with"):
@@ -214,13 +214,13 @@ def test_dropout_is_on_for_gradients_only_and_replays() -> None:
         ({"env": FILE}, "add the name of a class"),
         ({"env": "nowhere.py:Mine"}, "No such file"),
         ({"env": Robot}, "needs arguments"),
-        ({"env": 3}, "int is no environment"),
+        ({"env": 3}, "int is not an environment"),
         ({"env": SHARED, "env_kwargs": {"prize": 2}}, "already made"),
         ({"env": Locked(), "workers": 2}, "cannot be copied"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_slips_get_their_remedy(call: dict[str, Any], message: str) -> None:
+def test_common_mistakes_get_a_remedy(call: dict[str, Any], message: str) -> None:
     with pytest.raises(ss.ConfigError, match=message):
         ss.train(**{"env": Corridor, **call})
     assert not Path("runs").exists()

@@ -190,7 +190,7 @@ def test_an_algorithm_of_a_file_from_training_to_replay(tmp_path: Path, monkeypa
     assert ss.resume(run, total_steps=2_000, show="none").steps >= 2_000
 
 
-def test_replay_sampler_and_compression_of_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_custom_sampler_and_compression_from_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name, text in (("few", REPLAYED), ("even", SAMPLER), ("half", COMPRESSION)):
         Path(f"{name}.py").write_text(text)

@@ -83,14 +83,14 @@ def test_equals_not_having_stopped(
     assert {k: resumed.state[k] for k in same} == {k: straight.state[k] for k in same}
     assert resumed.summary["episodes"] == straight.summary["episodes"]
     assert resumed.summary["mean_return"] == straight.summary["mean_return"]
-    assert not resumed.log("begin anew")
+    assert not resumed.log("open episodes restart")
     replayed = ss.replay(resumed.directory)
     assert replayed.compared_with_checkpoint
     assert replayed.final_checksum == straight.state["weights_checksum"]
 
 
 @pytest.mark.timeout(60)
-def test_without_a_lock_it_goes_on(tmp_path: Path) -> None:
+def test_without_a_lock_it_continues(tmp_path: Path) -> None:
     """There is no order to repeat; histograms of the weights are drawn from the first second on."""
     settings = {**SMALL, "update": "hogwild", "workers": 2, "backend": "thread"}
     train(tmp_path / "r", **settings)
@@ -168,7 +168,7 @@ def test_killed_outright(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["weights", "state", "worker", "cut"])
-def test_damaged_checkpoint_is_passed_over(damage: str, tmp_path: Path, whole: Path) -> None:
+def test_damaged_checkpoint_is_skipped(damage: str, tmp_path: Path, whole: Path) -> None:
     run = tmp_path / "r"
     shutil.copytree(whole, run)
     older, newest = sorted((run / "checkpoints").glob("[0-9]*"))[-2:]

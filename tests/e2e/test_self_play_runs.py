@@ -27,7 +27,7 @@ def last_line(directory: Path) -> dict[str, Any]:
     return found
 
 
-def test_a_run_against_a_pool_is_executed_again_bit_for_bit(tmp_path: Path) -> None:
+def test_a_run_against_a_pool_is_replayed_bit_for_bit(tmp_path: Path) -> None:
     run = train(tmp_path / "r", **SMALL, update="server", total_steps=6_000, pool={"every": 500, "share": 0.7})
     assert run.error is None
     numbers = [n for n, _ in files(tmp_path / "r" / "pool")]
@@ -53,7 +53,7 @@ def np_finite(value: float) -> bool:
 
 
 @pytest.mark.slow
-def test_killed_workers_find_the_pool_and_a_resumed_run_goes_on_with_it(tmp_path: Path) -> None:
+def test_killed_workers_find_the_pool_and_a_resumed_run_continues_with_it(tmp_path: Path) -> None:
     def script(live: Live) -> bool:
         live.steps_reach(3_000)
         for n in range(4):
@@ -81,7 +81,7 @@ def test_killed_workers_find_the_pool_and_a_resumed_run_goes_on_with_it(tmp_path
     assert all(after[n] == data for n, data in before.items())  # nobody was written again
     assert len(after) > len(before)
     assert last_line(tmp_path / "r")["pool_size"] == 1 + len(after)
-    assert not any("begin anew" in line for line in again.log("begin anew"))
+    assert not any("open episodes restart" in line for line in again.log("open episodes restart"))
     assert ss.replay(tmp_path / "r").identical
 
 

@@ -133,7 +133,7 @@ def test_with_one_worker_resuming_is_not_having_stopped(way: dict[str, Any], tmp
 
 
 @pytest.mark.quiet
-def test_a_worker_at_a_loss_for_a_server_is_seen_to_live(slow: Path) -> None:  # noqa: F811
+def test_a_worker_that_waits_for_the_server_has_a_heartbeat(slow: Path) -> None:  # noqa: F811
     """Workers that wait for a stopped server are not taken for hung."""
 
     def script(live: Live) -> bool:

@@ -91,13 +91,13 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     after = load_config(stored / "config.yaml")
     assert vars(after) == {**vars(before), "total_steps": steps + 300}  # nothing is derived for a stored run
     assert "the environment has changed" not in (stored / "log.jsonl").read_text()
-    if "tag" not in stored.name:  # policies of many agents are not exported
+    if "tag" not in stored.name:  # multi-agent policies are not exported
         made = ss.export(stored, "torchscript" if "lstm" in stored.name or "her" in stored.name else "numpy")
         assert Path(made.file).stat().st_size > 0
     assert stored.name in report([stored]).read_text()
 
 
-def test_a_run_of_a_newer_format_is_refused_in_one_line(tmp_path: Path) -> None:
+def test_a_run_of_a_newer_format_is_rejected_in_one_line(tmp_path: Path) -> None:
     run = copied(RUNS[0], tmp_path)
     config = run / "config.yaml"
     config.write_text(f"format: {FORMAT + 1}\n{config.read_text()}")

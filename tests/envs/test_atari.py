@@ -124,7 +124,7 @@ def test_observations_are_the_callers_own(form):
         b[:] = 9
 
 
-def test_both_forms_show_the_same():
+def test_native_and_wrapped_atari_give_the_same_observations():
     """Without no-ops and sticky actions nothing is random, and all frames are equal."""
     native, wrapped = (rows(noop_max=0, **options) for options in FORMS.values())
     assert isinstance(native, Atari)
@@ -198,7 +198,7 @@ def test_rewards_are_the_score():
 # -- lives -----------------------------------------------------------------------------------------
 
 
-def test_a_lost_life_is_terminal_while_the_game_goes_on():
+def test_a_lost_life_is_terminal_while_the_game_continues():
     whole, lives = rows(BREAKOUT, seed=3), rows(BREAKOUT, seed=3, episodic_life=True)
     obs, games = play(whole, 300, fire=True)
     again, learned = play(lives, 0), []
@@ -289,7 +289,7 @@ def test_an_action_is_sent_once():
 
 
 @BOTH
-def test_one_row_begins_anew(form):
+def test_one_row_restarts(form):
     env, other = rows(copies=3, **FORMS[form]), rows(copies=3, **FORMS[form])
     obs, steps = play(env, 30)
     play(other, 30)
@@ -317,7 +317,7 @@ def test_a_replaced_row_that_ends_in_that_step():
 
 
 @pytest.mark.parametrize("where", ["an action", pytest.param("send", marks=pytest.mark.slow), "recv"])
-def test_all_rows_are_made_anew_where_one_raises(where):
+def test_all_rows_are_recreated_where_one_raises(where):
     env = rows(failures=1)
     obs, steps = play(env, 5)
 
@@ -342,7 +342,7 @@ def test_all_rows_are_made_anew_where_one_raises(where):
         broken_step()
 
 
-def test_wrappers_go_on_from_a_saved_state_and_the_native_form_does_not():
+def test_wrappers_continue_from_a_saved_state_and_the_native_form_does_not():
     native = rows()
     native.reset()
     assert native.save() is None
@@ -381,7 +381,7 @@ def test_wrappers_go_on_from_a_saved_state_and_the_native_form_does_not():
         ({"wrappers": True, "mode": 77}, "env_kwargs: PongNoFrameskip-v4"),
     ],
 )
-def test_options_that_make_no_sense(options, said):
+def test_invalid_options(options, said):
     with pytest.raises(ConfigError) as e:
         rows(copies=1, **options)
     assert said in str(e.value)

@@ -92,7 +92,7 @@ def allowed(position):
 
 @pytest.mark.parametrize(("moves", "last"), [(X_WINS, 1), (O_WINS, 1), (DRAW, 0)], ids=["X", "O", "draw"])
 @pytest.mark.parametrize("name", [TTT, "pettingzoo:classic/tictactoe_v3"])
-def test_who_acts_gets_the_reward_and_the_opponent_sees_what_follows(name, moves, last):
+def test_the_mover_gets_the_reward_and_the_opponent_the_next_observation(name, moves, last):
     env = rows(name)
     obs, mask = env.reset()
     assert mask.all()
@@ -115,7 +115,7 @@ def test_who_acts_gets_the_reward_and_the_opponent_sees_what_follows(name, moves
         assert step.obs[0, 1].sum() == t // 2 + 1
 
 
-def test_who_ends_a_game_may_lose_it():
+def test_the_last_mover_may_lose():
     """Who makes a line loses: the reward of who acted is -1."""
     steps = play(rows("openspiel:misere(game=tic_tac_toe())"), X_WINS)
     assert [s.reward[0] for s in steps] == [0, 0, 0, 0, -1]
@@ -123,7 +123,7 @@ def test_who_ends_a_game_may_lose_it():
 
 
 @pytest.mark.parametrize("name", [TTT, *ZOO])
-def test_the_row_after_an_end_begins_a_game_and_nothing_is_learned_of_it(name):
+def test_the_step_after_an_end_resets_and_is_invalid(name):
     env = rows(name, 2)
     first, _ = env.reset()
     same_columns = [0, 1, 0, 1, 0, 1, 0] if "four" in name else X_WINS
@@ -144,7 +144,7 @@ def test_the_row_after_an_end_begins_a_game_and_nothing_is_learned_of_it(name):
     assert not step.starts.any()
 
 
-def test_who_completes_a_box_moves_again():
+def test_completing_a_box_gives_another_move():
     """Sides 0, 2, 6 and 7 are those of the first box of dots_and_boxes."""
     env = rows(DOTS)
     steps = play(env, [0, 2, 6, 7])
@@ -319,7 +319,7 @@ def test_what_may_follow_is_looked_at_without_moving(name):
 
 
 @pytest.mark.parametrize("name", WITH_DICE)
-def test_dice_are_drawn_by_the_generator_of_the_rows(name):
+def test_dice_are_sampled_by_the_generator_of_the_rows(name):
     def three(seed):
         env, rng = rows(name, 3, seed), np.random.default_rng(0)
         _, mask = env.reset()
@@ -331,7 +331,7 @@ def test_dice_are_drawn_by_the_generator_of_the_rows(name):
     assert not any(p.state.is_chance_node() for p in env.positions)
 
 
-def test_chance_draws_outcomes_as_often_as_it_should():
+def test_chance_samples_outcomes_as_often_as_it_should():
     """The die of pig."""
     rng, first = np.random.default_rng(0), game("openspiel:pig").new([0])
     assert first.state.is_chance_node()
@@ -345,7 +345,7 @@ def test_chance_draws_outcomes_as_often_as_it_should():
         assert drawn.count(outcome) / 3000 == pytest.approx(share, abs=0.03)
 
 
-def test_openings_are_drawn_at_random():
+def test_openings_are_sampled_at_random():
     env = rows(FOUR, 64)
     env.opening = 3
     env.reset()
@@ -362,7 +362,7 @@ def test_openings_are_drawn_at_random():
 
 
 @pytest.mark.parametrize("name", SOME)
-def test_restored_games_go_on_bit_for_bit(tmp_path, name):
+def test_restored_games_continue_bit_for_bit(tmp_path, name):
     need(name)
 
     @settings(max_examples=3 if name in ZOO else 6, deadline=None, derandomize=True)
@@ -402,7 +402,7 @@ def test_what_was_saved_of_other_games_does_not_come_back():
         rows(TTT, 2).restore(*saved)
 
 
-def test_a_replaced_row_begins_a_game_at_its_next_step_and_the_others_go_on():
+def test_a_replaced_row_begins_a_game_at_its_next_step_and_the_others_continue():
     env = rows(TTT, 3)
     env.reset()
     env.step(np.array([0, 0, 0]))
@@ -481,12 +481,12 @@ def test_names():
 REFUSED = {
     "openspiel:conect_four": r"no environment 'openspiel:conect_four'. Did you mean openspiel:connect_four",
     "openspiel:": r"no environment 'openspiel:'. Did you mean openspiel:",
-    "openspiel:kuhn_poker": r"has hidden information; supported are games in turns of 2 players that are zero-sum",
+    "openspiel:kuhn_poker": r"has hidden information; only turn-based zero-sum games of 2 players",
     "openspiel:leduc_poker": "has hidden information",
     "openspiel:kuhn_poker(players=3)": "has 3 players and has hidden information",
     "openspiel:chinese_checkers(players=3)": "has 3 players; supported",
     "openspiel:2048": "has 1 player and is not zero-sum; supported",
-    "openspiel:matrix_pd": "has moves at the same time and is not zero-sum; supported",
+    "openspiel:matrix_pd": "has simultaneous moves and is not zero-sum; only",
     "openspiel:tic_tac_toe(size=4)": "cannot be loaded: Unknown parameter 'size'",
     "openspiel:connect_four(rows=": r"cannot be loaded: Missing closing bracket",
     "pettingzoo:classic/go_v5": r"There are pettingzoo:classic/connect_four_v3 and pettingzoo:classic/tictactoe_v3",
@@ -518,7 +518,7 @@ def test_a_package_that_is_not_installed_is_named(monkeypatch, module, name, pac
         load(name)
 
 
-def test_every_game_of_openspiel_is_played_or_refused():
+def test_every_game_of_openspiel_is_played_or_rejected():
     pyspiel = pytest.importorskip("pyspiel")
     played, rng = set(), np.random.default_rng(6)
     for name in pyspiel.registered_names():

@@ -16,7 +16,7 @@ def cells(image: np.ndarray) -> np.ndarray:
     return image[0][rows.astype(int)][:, columns.astype(int)] > 0
 
 
-def test_pictures_are_boards_enlarged():
+def test_images_are_boards_enlarged():
     shown = pictures()
     assert shown.shape == (ROWS * COLUMNS + 1, COLUMNS, 1, SIZE, SIZE)
     for ball, paddle in ((0, 2), (7, 0), (46, 4), (ROWS * COLUMNS, 1)):
@@ -29,7 +29,7 @@ def test_pictures_are_boards_enlarged():
 
 
 @pytest.mark.parametrize("offset", range(-2, 3))
-def test_a_ball_is_caught_by_who_is_below_it(offset):
+def test_a_ball_is_caught_by_the_paddle_below_it(offset):
     env = Catch()
     obs, _ = env.reset(seed=3)
     column = int(np.flatnonzero(cells(obs)[0])[0])
@@ -80,7 +80,7 @@ def test_balls_that_drift_have_to_be_counted():
 
 
 @pytest.mark.parametrize("kwargs", [{}, {"sight": 3}, {"games": 3, "sight": 2, "drift": 2}])
-def test_the_vector_form_is_copies_of_the_plain_one(kwargs):
+def test_the_vectorized_environment_equals_single_ones(kwargs):
     n, rng = 4, np.random.default_rng(0)
     many, ones = CatchVector(n, **kwargs), [Catch(**kwargs) for _ in range(n)]
     obs, _ = many.reset(seed=7)
@@ -109,6 +109,6 @@ def test_it_keeps_to_gymnasiums_rules_and_renders(name):
 @pytest.mark.parametrize(
     ("kwargs", "said"), [({"games": 0}, "games: 0"), ({"sight": 9}, "sight: 9"), ({"drift": 1}, "give sight")]
 )
-def test_arguments_that_make_no_sense_are_refused(kwargs, said):
+def test_invalid_arguments_are_rejected(kwargs, said):
     with pytest.raises(ValueError, match=said):
         CatchVector(2, **kwargs)

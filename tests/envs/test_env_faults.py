@@ -140,7 +140,7 @@ def test_it_gives_up_after_the_bound(kind, where):
     assert "in step" in str(e.value) or "in reset" in str(e.value)  # a line of the traceback
 
 
-def test_only_the_copy_that_failed_is_replaced():
+def test_only_the_failed_environment_is_replaced():
     plans = [{}, {"in step": {2}}, {}]
     makers = [lambda p=p: Failing(p) for p in plans]
     built = []
@@ -159,7 +159,7 @@ def test_only_the_copy_that_failed_is_replaced():
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_row_that_gave_nan_begins_anew_and_leaves_nothing_behind(kind):
+def test_a_row_that_gave_nan_restarts_and_leaves_nothing_behind(kind):
     class Sick(CounterEnv):
         def seen(self):
             return np.array([np.nan if self.base and self.n == 2 else self.n], np.float32)

@@ -52,7 +52,7 @@ SAVED = {
 
 @pytest.mark.parametrize("make_env", SAVED.values(), ids=SAVED)
 @pytest.mark.parametrize("after", [0, 1, 37])
-def test_a_restored_environment_goes_on_bit_for_bit(tmp_path, make_env, after):
+def test_a_restored_environment_continues_bit_for_bit(tmp_path, make_env, after):
     env, rng = make_env(), np.random.default_rng(0)
     obs, mask = env.reset()
     if after:
@@ -73,7 +73,7 @@ def test_a_restored_environment_goes_on_bit_for_bit(tmp_path, make_env, after):
 
 
 @pytest.mark.parametrize("kind", ["copies", "vector form"])
-def test_a_row_asked_to_begin_anew_still_does_after_restoring(tmp_path, kind):
+def test_a_row_asked_to_restart_still_does_after_restoring(tmp_path, kind):
     env = SAVED[kind]()
     obs, _ = env.reset()
     follow(env, obs, None, 5, np.random.default_rng(0))
@@ -87,7 +87,7 @@ def test_a_row_asked_to_begin_anew_still_does_after_restoring(tmp_path, kind):
         assert step.starts[1]
 
 
-def test_a_vector_form_whose_state_cannot_be_read_is_not_saved():
+def test_a_vectorized_environment_whose_state_cannot_be_read_is_not_saved():
     """Rather than saved wrongly: its copies are objects."""
     env = Native(lambda: SyncVectorEnv([NoiseEnv] * 2), 2, np.random.SeedSequence(0), 1)
     env.reset()
@@ -107,7 +107,7 @@ def test_an_environment_that_is_not_deterministic_cannot_be_restored(tmp_path):
         Copies(Erratic, 2, np.random.SeedSequence(0), 1).restore(*saved)
 
 
-def test_an_environment_that_raises_when_executed_again_cannot_be_restored(tmp_path):
+def test_an_environment_that_raises_when_replayed_cannot_be_restored(tmp_path):
     plan: dict = {}
     env = Copies(lambda: Failing(plan), 1, np.random.SeedSequence(0), 1)
     env.reset()

@@ -96,7 +96,7 @@ def test_the_names_of_image_torsos_are_known_without_torch() -> None:
         (spaces.Box(0, 1, (1,)), None, "it is None"),
     ],
 )
-def test_an_observation_that_cannot_be_of_its_space_is_refused(space: Any, obs: Any, message: str) -> None:
+def test_an_observation_that_cannot_be_of_its_space_is_rejected(space: Any, obs: Any, message: str) -> None:
     with pytest.raises(ss.ConfigError, match=message):
         observations(space).encode(obs)
 

@@ -69,13 +69,13 @@ def test_the_seed_decides(rows: Native) -> None:
         ("envpool:CartPole-v1", {"num_threads": "a"}, "does not take"),
     ],
 )
-def test_refusals(env: str, kwargs: dict[str, object], words: str) -> None:
+def test_invalid_requests(env: str, kwargs: dict[str, object], words: str) -> None:
     pytest.importorskip("envpool")
     with pytest.raises(ss.ConfigError, match=words):
         envpool.make(env, 1, np.random.SeedSequence(0), kwargs, 0)
 
 
-def test_a_run_is_executed_again(tmp_path: Path) -> None:
+def test_a_run_is_replayed(tmp_path: Path) -> None:
     """With what it is drawn by, and the preset of the environment of that name."""
     pytest.importorskip("envpool")
     run = ss.train("envpool:CartPole-v1", total_steps=3000, workers=2, run=tmp_path / "r", show="none")

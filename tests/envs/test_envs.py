@@ -143,7 +143,7 @@ def test_the_value_of_a_final_observation_is_that_of_the_final_one(kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_actor_forgets_exactly_where_an_episode_begins(kind):
+def test_an_actor_resets_its_hidden_state_exactly_at_episode_starts(kind):
     """`starts` is True in rows whose observation is the first of an episode, in acting and in the rollout."""
     seen = []
 
@@ -294,7 +294,7 @@ class ReusingVector(gym.vector.VectorEnv):
         return self.obs, self.reward, self.terminated, self.truncated, {}
 
 
-def test_a_vector_form_that_reuses_its_arrays():
+def test_a_vectorized_environment_that_reuses_its_arrays():
     c = collector(Native(lambda: ReusingVector(2), 2, np.random.SeedSequence(0), 1), 8)
     rollout, _ = next(collect(c))
     assert rollout.obs[:, 1, 0].tolist() == [0, 1, 2, 3, 0, 1, 2, 3, 0]
@@ -316,7 +316,7 @@ def experience(run, worker, incarnation=0):
     return r.obs.copy(), r.action.copy()
 
 
-def test_all_copies_of_all_workers_differ_and_come_again():
+def test_seeds_differ_across_environments_and_workers_and_are_reproducible():
     run, other = (run_from_dict({"seed": s, "algo": {"rollout_steps": 20}}) for s in (0, 1))
     workers = [experience(run, 0), experience(run, 1), experience(run, 0, incarnation=1), experience(other, 0)]
     firsts = np.concatenate([obs[0] for obs, _ in workers])
@@ -344,7 +344,7 @@ def test_a_seed_gives_the_same_experience_and_episodes_differ(kind):
 
 @pytest.mark.parametrize("limit", [500, 10])
 @pytest.mark.parametrize("name", ["CartPole-v1", "slipstream/CartPoleHidden-v1"])
-def test_the_vector_form_equals_the_plain_environment(name, limit):
+def test_the_vectorized_environment_equals_the_plain_environment(name, limit):
     """Same start state, same actions, five episodes of each of two copies: same observations, rewards, flags."""
     env = make(name, 2, np.random.SeedSequence(0), {"max_episode_steps": limit}, 1)
     assert isinstance(env, Native)

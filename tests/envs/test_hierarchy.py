@@ -81,7 +81,7 @@ class Finger(gym.ObservationWrapper[Any, Any, Any]):
 
 
 @pytest.mark.skipif(find_library("EGL") is None, reason="MuJoCo draws by EGL where there is no display")
-def test_the_subgoal_is_in_the_picture() -> None:
+def test_the_subgoal_is_in_the_image() -> None:
     """In a process of its own: MuJoCo reads once how it is to draw."""
     pytest.importorskip("mujoco")
     code = "import sys; sys.path[:0] = sys.argv[1:]; import test_hierarchy; test_hierarchy.draw_subgoals()"
@@ -123,7 +123,7 @@ def test_levels_take_turns() -> None:
     np.testing.assert_allclose(seen[LOWER][-2:], env.goal - env.place, atol=1e-5)
 
 
-def test_the_lower_level_does_not_act_at_random_later() -> None:
+def test_the_low_level_does_not_act_at_random_later() -> None:
     run = run_from_dict({"algorithm": "td3", "hierarchy": {"every": 5}, "algo": {"random_share": 0.25}})
     rows, begun = np.arange(4), run.algo.random_steps
     assert epsilons(run, 0, rows, 4).tolist() == [1, 1, 1, 1]
@@ -132,7 +132,7 @@ def test_the_lower_level_does_not_act_at_random_later() -> None:
     assert epsilons(alone, begun, rows, 4).tolist() == [0.25] * 4
 
 
-def test_rows_of_who_waits_are_no_steps() -> None:
+def test_steps_of_a_waiting_agent_are_not_counted() -> None:
     env = make(Plane, 2, np.random.SeedSequence(0), {"steps": 5}, 0, every=3, reach=1.0)
     assert isinstance(env, Levels)
     env.reset()
@@ -147,7 +147,7 @@ def test_rows_of_who_waits_are_no_steps() -> None:
 
 
 @pytest.mark.parametrize("algorithm", ["a3c", "appo", "td3"])
-def test_a_run_is_executed_again_and_resumed(algorithm: str, tmp_path: Path) -> None:
+def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
     replay = FEW if algorithm == "td3" else {}
     run = ss.train(
         Plane, algorithm=algorithm, hierarchy={"every": 5}, total_steps=1_500, algo={"rollout_steps": 23}, workers=2,
@@ -166,7 +166,7 @@ def test_a_run_is_executed_again_and_resumed(algorithm: str, tmp_path: Path) -> 
         *(pytest.param(*which, marks=pytest.mark.slow) for which in (("gossip", "ppo"), ("lock", "td3"))),
     ],
 )
-def test_a_lower_level_goes_from_run_to_run(rule: str, algorithm: str, tmp_path: Path) -> None:
+def test_a_low_level_goes_from_run_to_run(rule: str, algorithm: str, tmp_path: Path) -> None:
     """Frozen it stays bit for bit, with its statistics; the run needs the other one only to begin."""
     common: dict[str, Any] = {
         "algorithm": algorithm, "update": rule, "workers": 2, "normalize_observations": True, "show": "none",
@@ -191,7 +191,7 @@ def _levels(loaded: checkpoint.Loaded) -> dict[str, tuple[np.ndarray[Any, Any], 
     return {UPPER: (loaded.arrays["weights"][:first], upper), LOWER: (loaded.arrays["weights"][first:], lower)}
 
 
-def test_the_lower_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
+def test_the_low_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
     common: dict[str, Any] = {"algorithm": "a3c", "workers": 1, "show": "none", "total_steps": 500}
     ss.train(Plane, hierarchy={"every": 5}, run=tmp_path / "skill", evaluate_every=200, evaluate_episodes=1, **common)
     best = tmp_path / "skill" / "checkpoints" / "best"
@@ -210,12 +210,12 @@ def test_the_lower_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
         ({"hierarchy": {"every": 5, "frozen": True}}, "name its run by hierarchy.lower"),
         ({"hierarchy": {"every": 5, "lower": "nothing"}}, "nothing: no such run directory"),
         ({"hierarchy": {"every": 5, "lower": "skill", "reach": 2.0}}, "reach: 2.0 is not that of"),
-        ({"hierarchy": {"every": 5, "lower": "flat"}}, "flat has one level"),
+        ({"hierarchy": {"every": 5, "lower": "flat"}}, "flat is not hierarchical"),
         ({"normalize_observations": True}, "was trained with plain observations"),
         ({"net": {"hidden": [8]}}, r"another form: members.1_lower.* is \[64, 6\], here \[8, 6\]"),
     ],
 )
-def test_lower_levels_that_do_not_fit(
+def test_low_levels_that_do_not_fit(
     options: dict[str, Any], words: str, skills: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(skills)
@@ -236,7 +236,7 @@ def skills(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.slow
-def test_with_replay_few_steps_do(tmp_path: Path) -> None:
+def test_an_off_policy_hierarchy_needs_few_steps(tmp_path: Path) -> None:
     """By hindsight on both levels; see the next test. Without a cost of actions one run in four fails."""
     run = ss.train(
         QuickPlane, algorithm="td3", hierarchy={"every": 5}, total_steps=20_000, copies=4, workers=1, seed=0,
@@ -269,13 +269,13 @@ def test_a_run_learns_on_both_levels(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"env": "CartPole-v1", "algorithm": "ppo"}, "sub-goals are for environments with goals"),
-        ({"env": "slipstream/BitFlipping-v0", "algorithm": "a3c"}, "both levels act by numbers"),
+        ({"env": "CartPole-v1", "algorithm": "ppo"}, "subgoals are for goal-conditioned environments"),
+        ({"env": "slipstream/BitFlipping-v0", "algorithm": "a3c"}, "both levels need continuous actions"),
         ({"env": "CartPole-v1", "algorithm": "dqn"}, "is for a3c, appo, impala, ppo, sac, td3, tqc, not for 'dqn'"),
-        ({"env": "CartPole-v1", "algorithm": "ppo", "agent_id": True}, "agent_id: True does not go with hierarchy"),
+        ({"env": "CartPole-v1", "algorithm": "ppo", "agent_id": True}, "agent_id: True is incompatible with hierarchy"),
     ],
 )
-def test_refusals(options: dict[str, Any], words: str, tmp_path: Path) -> None:
+def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path) -> None:
     env = options.pop("env")
     with pytest.raises(ss.ConfigError, match=words):
         ss.train(env, hierarchy={"every": 10}, run=tmp_path / "r", **options)

@@ -80,11 +80,11 @@ def test_texts_are_told_apart() -> None:
         ((84, 84, 4), None), ((3, 4, 4), None), ((10, 10), None), ((20, 10, 20), None),
     ],
 )  # fmt: skip
-def test_small_pictures_are_recognized(shape: tuple[int, ...], found: Any) -> None:
+def test_small_images_are_recognized(shape: tuple[int, ...], found: Any) -> None:
     assert small_layout(shape) == found
 
 
-def test_convolutions_for_small_pictures() -> None:
+def test_convolutions_for_small_images() -> None:
     """The same features whatever the order of axes; codes count by their bits, brightness by its size."""
     torch.manual_seed(0)
     last, first = Small((9, 9, 3)), Small((3, 9, 9))
@@ -114,7 +114,7 @@ def test_visits_of_what_differs_in_one_cell_count_apart() -> None:
 
 
 @pytest.mark.parametrize("explore", ["none", pytest.param("rnd", marks=pytest.mark.slow)])
-def test_a_run_is_executed_again_and_its_policy_acts(explore: str, tmp_path: Path) -> None:
+def test_a_run_is_replayed_and_its_policy_acts(explore: str, tmp_path: Path) -> None:
     run = ss.train(
         "MiniGrid-Empty-5x5-v0", explore=explore, total_steps=600, workers=2, run=tmp_path / "r", show="none",
         copies=4, algo={"rollout_steps": 32},

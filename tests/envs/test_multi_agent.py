@@ -138,7 +138,7 @@ def test_a_truncated_agent_bootstraps_from_its_own_last_observation():
     np.testing.assert_array_equal(a, again)
 
 
-def test_memory_does_not_pass_from_one_episode_of_a_row_to_the_next():
+def test_the_hidden_state_does_not_pass_between_episodes():
     """The state counts steps since the start: an agent that is not there never has any, and begins without."""
     met: list[Any] = []
 
@@ -163,7 +163,7 @@ def test_each_agent_has_its_own_mask(masks):
     assert r.mask[~r.valid].all()
 
 
-def test_seeds_differ_for_all_copies_and_episodes():
+def test_seeds_differ_for_all_environments_and_episodes():
     env = rows(4)
     r = collector(env, 24).collect(0, lambda: False)
     numbers = r.obs[:-1, 2::3, 1][r.valid[:, 2::3]]
@@ -189,7 +189,7 @@ def test_the_agents_number_is_appended():
     np.testing.assert_array_equal(obs[:, 2:], np.eye(3))
 
 
-def test_open_episodes_are_executed_again():
+def test_open_episodes_are_replayed():
     one, other = rows(2), rows(2)
     c = collector(one, 8)
     c.collect(0, lambda: False)
@@ -216,7 +216,7 @@ class Fails(Play):
         return super().step(actions)
 
 
-def test_a_copy_that_raises_is_made_anew_with_all_its_agents():
+def test_an_environment_that_raises_is_recreated_with_all_its_agents():
     Fails.failed = 0
     env = Agents(lambda: Fails(CAST), 2, SEEDS, 3, Seen())
     r = collector(env, 5).collect(0, lambda: False)
@@ -253,9 +253,9 @@ def test_agents_that_differ_cannot_share_a_network():
         rows(1, sizes=(2, 5, 3))
 
 
-def test_options_of_many_agents_are_refused_for_one():
+def test_multi_agent_options_are_rejected_for_one():
     for options, said in (
-        ({"policies": "per-agent"}, "policies: per-agent is for environments of many agents"),
+        ({"policies": "per-agent"}, "policies: per-agent is for multi-agent environments"),
         ({"agent_id": True}, "agent_id: True"), ({"net": {"critic": "central"}}, "net.critic: central"),
     ):  # fmt: skip
         run = check_run(run_from_dict({"env": "CartPole-v1", **options}))
@@ -264,7 +264,7 @@ def test_options_of_many_agents_are_refused_for_one():
 
 
 @pytest.mark.parametrize("way", ["parallel_env", "env"])
-def test_rows_are_what_pettingzoo_shows_and_pays(way):
+def test_observations_and_rewards_equal_those_of_pettingzoo(way):
     """Also where it is given in turns: it is converted, and left without wrappers that only check."""
     module = pytest.importorskip("mpe2.simple_spread_v4")
     env = Agents(lambda: pettingzoo_envs.parallel(getattr(module, way)(), "it"), 2, SEEDS, 3, Seen())
@@ -285,7 +285,7 @@ def test_rows_are_what_pettingzoo_shows_and_pays(way):
         assert step.truncated.all() == (t == 24)
 
 
-def test_environments_without_a_row_for_everybody_are_refused():
+def test_environments_without_a_row_for_everybody_are_rejected():
     generated = pytest.importorskip("pettingzoo.test.example_envs.generated_agents_parallel_v0")
     with pytest.raises(ConfigError, match="env: it has no possible_agents"):
         pettingzoo_envs.parallel(generated.parallel_env(), "it")
@@ -320,7 +320,7 @@ def test_all_agents_may_wait_at_first():
 
 
 @pytest.mark.parametrize("options", [{}, {"N": 5, "local_ratio": 0.25, "max_cycles": 7}, {"N": 1}, {"N": 2}])
-def test_all_copies_of_simple_spread_at_once_are_those_of_the_package(options):
+def test_vectorized_simple_spread_equals_the_package(options):
     module = pytest.importorskip("mpe2.simple_spread_v4")
     seen = Seen(agent_id=True, central=True)
     ours = simple_spread.make(simple_spread.NAME, 3, np.random.SeedSequence(5), options, 0, seen)

@@ -52,6 +52,6 @@ def test_training_has_short_episodes_and_evaluation_whole(env: Any, options: dic
         ("pettingzoo:mpe2.simple_spread_v3", 5, "is for Gymnasium"),
     ],
 )
-def test_refusals(env: str, limit: int, words: str) -> None:
+def test_invalid_requests(env: str, limit: int, words: str) -> None:
     with pytest.raises(ss.ConfigError, match=f"time_limit: {limit} {words}"):
         store_contents.layout(check_run(run_from_dict({"env": env, "time_limit": limit})), UserObjects())

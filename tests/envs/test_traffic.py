@@ -129,7 +129,7 @@ def test_a_place_is_free_again_when_its_vehicle_has_arrived() -> None:
         env.close()
 
 
-def test_a_share_of_the_vehicles_is_left_to_sumo() -> None:
+def test_a_fraction_of_the_vehicles_is_left_to_sumo() -> None:
     env: Any = rows("sumo:ring", controlled=0.5, seconds=20)
     try:
         env.reset()
@@ -156,10 +156,10 @@ def test_a_vehicle_taken_out_of_the_way_has_not_arrived() -> None:
         env.close()
 
 
-def test_an_episode_without_agents_is_refused(tmp_path: Path) -> None:
+def test_an_episode_without_agents_is_rejected(tmp_path: Path) -> None:
     env = rows("sumo:grid", **{**SMALL, "controlled": 0})
     try:
-        with pytest.raises(ConfigError, match="nobody is there to act"):
+        with pytest.raises(ConfigError, match="there is no agent"):
             env.reset()
     finally:
         env.close()
@@ -261,11 +261,11 @@ def test_signals_keep_yellow_and_least_green() -> None:
         ("sumo:grid", {"agents": "cars"}, "'cars'"),
         ("sumo:grid", {"action": "sped"}, "'sped'.*Did you mean 'speed'"),
         ("sumo:signals", {"yellow": 5}, "yellow: 5 s must be less than every"),
-        ("sumo:signals", {"action": "speed"}, "action is for vehicles as agents, here signals are"),
-        ("sumo:ring", {"yellow": 3}, "yellow is for signals as agents, here vehicles are"),
+        ("sumo:signals", {"action": "speed"}, "action is for vehicles as agents, but the agents are signals"),
+        ("sumo:ring", {"yellow": 3}, "yellow is for signals as agents, but the agents are vehicles"),
     ],
 )
-def test_refusals(env: str, kwargs: dict[str, Any], said: str) -> None:
+def test_invalid_requests(env: str, kwargs: dict[str, Any], said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         rows(env, **kwargs)
 
@@ -279,7 +279,7 @@ def test_files_of_the_user(files: dict[str, Path], tmp_path: Path) -> None:
             assert made.present.any()
         finally:
             made.close()
-    with pytest.raises(ConfigError, match="nobody drives"):
+    with pytest.raises(ConfigError, match="has no traffic"):
         rows(f"sumo:{net}")
     broken = tmp_path / "broken.net.xml"
     broken.write_bytes(net.read_bytes()[:5000])  # SUMO itself crashes on such a file

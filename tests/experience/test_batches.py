@@ -127,7 +127,7 @@ def table():
 
 @given(seed=st.integers(0, 2**31), kind=st.sampled_from(list(KINDS)), stack=st.sampled_from([1, 4]))
 @settings(max_examples=5)
-def test_all_that_is_whole_is_drawn_and_nothing_else(table, seed, kind, stack):
+def test_only_complete_transitions_are_sampled(table, seed, kind, stack):
     """The sampler knows exactly the transitions that stay whole for two rollouts more; batches are the worlds'."""
     t = table(rows=41, actors=2, seed=seed, kind=kind, stack=stack)
     m, chance = t.memory, random.Random(seed)
@@ -155,7 +155,7 @@ def test_all_that_is_whole_is_drawn_and_nothing_else(table, seed, kind, stack):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_errors_of_what_has_been_overwritten_change_nothing(table, kind):
+def test_td_errors_of_overwritten_transitions_are_ignored(table, kind):
     t = table(rows=40, ends=0.0, kind=kind)
     for _ in range(9):
         t.write()
@@ -188,7 +188,7 @@ def test_errors_of_what_has_been_overwritten_change_nothing(table, kind):
     ("kind", "rows", "batch"), [("uniform", 40, 32), ("prioritized", 40, 32), ("uniform", 2000, 4)]
 )
 @pytest.mark.parametrize("rollouts", [5, 50])
-def test_what_was_saved_draws_the_same(table, kind, rows, batch, rollouts):
+def test_a_restored_buffer_samples_the_same(table, kind, rows, batch, rollouts):
     """The next 100 batches after a resume are those that would have been, bit for bit, with new experience between."""
     one = table(rows, actors=2, kind=kind, batch=batch)
     for i in range(rollouts):
@@ -262,7 +262,7 @@ def test_every_step_is_counted_once(table, events):
     assert t.recall.left() == 0
 
 
-def test_statistics_of_each_rollout_are_counted_once_however_often_it_looked(table):
+def test_each_rollouts_statistics_count_once_however_often_it_polls(table):
     """To the last bit: a replay of the run looks at other moments."""
     eager, late = (table(actors=2, sizes=(3, 3), seed=5) for _ in range(2))
     found, chance = [np.zeros(6), np.zeros(6)], random.Random(0)
@@ -281,7 +281,7 @@ def test_statistics_of_each_rollout_are_counted_once_however_often_it_looked(tab
         np.testing.assert_allclose(part, expected)
 
 
-def test_a_batch_is_normalized_by_the_statistics_of_today(table):
+def test_a_batch_is_normalized_by_the_current_statistics(table):
     t = table(sizes=(3, 3), ends=0.0)
     for _ in range(8):
         t.write()
@@ -433,7 +433,7 @@ def at_work(pool, table, *bodies):
 @pytest.mark.parametrize(
     ("width", "rows", "wanted"), [pytest.param(1, 512, 400, marks=pytest.mark.slow), (500, 256, 200)]
 )
-def test_nothing_torn_is_drawn_while_two_write(pool, width, rows, wanted):
+def test_nothing_torn_is_sampled_while_two_write(pool, width, rows, wanted):
     t = Table(Coder(4, 2, width).row, rows, actors=2, n_step=3)
     again, torn_unchecked, made = 0, 0, 0
     with at_work(pool, t, *((write, t.path, 4, 2, width, a) for a in range(2))):

@@ -265,7 +265,7 @@ def test_frames_are_stacked_as_they_were_seen(memory, T, seed, ends, late, stack
     check(m, world, begun=ahead, since=late * T)
 
 
-def test_stacked_pictures_lie_as_convolutions_read_them():
+def test_stacked_images_lie_as_convolutions_read_them():
     frames = np.random.default_rng(0).integers(0, 256, (9, 1, 5, 6), np.uint8)
     places = np.array([[0, 1, 2, 3], [5, 5, 6, 8]])
     found = stacked(frames, places)
@@ -314,7 +314,7 @@ def test_a_new_worker_that_sees_the_same_is_another(memory):
     assert (b.discount[0], b.following[0, 2]) == (GAMMA, 4)
 
 
-def test_a_copy_that_was_replaced_does_not_disturb_the_others(memory):
+def test_an_environment_that_was_replaced_does_not_disturb_the_others(memory):
     """Its first observation is another one; those of the other columns go on, frames and all."""
     world = World(6, 2, 4, ends=0.0)
     m = memory(world, 60)
@@ -396,7 +396,7 @@ def test_what_was_saved_is_there_again(memory, stack, rollouts):
             np.testing.assert_array_equal(a, b)
 
 
-def test_memory_of_another_form_is_refused(memory):
+def test_a_buffer_of_another_layout_is_rejected(memory):
     world = World(4, 2)
     m = memory(world, 30)
     for _ in range(3):
@@ -416,7 +416,7 @@ def test_memory_of_another_form_is_refused(memory):
     rollouts=st.integers(0, 60), room=st.sampled_from([60, 120, 200]),
 )  # fmt: skip
 @settings(max_examples=60)
-def test_memory_goes_to_other_actors(memory, seed, before, after, stack, rollouts, room):
+def test_the_buffer_is_redistributed_to_other_actors(memory, seed, before, after, stack, rollouts, room):
     """A run is resumed with other workers, or with room for more or less: what they get are whole transitions.
 
     They are nearly all that there were, or the newest of each actor.
@@ -458,7 +458,7 @@ def test_a_million_frames_of_atari_fit():
     assert 1_000_000 * 84 * 84 < size(row, 8, 1_000_000 // 64) < 8 * 2**30
 
 
-def test_all_of_the_memory_is_inside_the_segment(memory):
+def test_the_whole_buffer_is_inside_the_segment(memory):
     world = World(4, 3, 4)
     m = memory(world, 17, 2)
     ends = [a.__array_interface__["data"][0] + a.nbytes for a in m.fields.values()]

@@ -35,11 +35,11 @@ def test_returns_of_several_steps_end_with_the_episode(tmp_path: Path) -> None:
     np.testing.assert_allclose(shown.reward, [1 + 0.5 * 2, 2 + 0.5 * 3, 3, 101 + 0.5 * 102, 102])
     np.testing.assert_allclose(shown.discount, [0.25, 0, 0, 0.25, 0.5])  # a time limit is no end
     np.testing.assert_allclose(shown.obs[shown.at, 0], [0, 1, 2, 100, 101])
-    np.testing.assert_allclose(shown.obs[shown.following, 0], [2, 3, 3, 102, 102])
+    np.testing.assert_allclose(shown.obs[shown.next_obs, 0], [2, 3, 3, 102, 102])
     np.testing.assert_allclose(shown.action[0], [-0.5, 0.5])
 
 
-def test_a_share_of_each_batch_is_shown(tmp_path: Path) -> None:
+def test_a_fraction_of_each_batch_is_demonstrations(tmp_path: Path) -> None:
     shown = Demonstrations(written(tmp_path / "d.npz"), actions(BOX), 0.25, steps=1, gamma=0.5, scale=1.0)
     n, share = 4000, 0.25
     zeros = np.zeros(n, np.float32)
@@ -54,14 +54,14 @@ def test_a_share_of_each_batch_is_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("space", [BOX, gym.spaces.Discrete(3, start=5), gym.spaces.MultiDiscrete([2, 3])])
-def test_takenare_encoded_as_they_are_decoded(space: Any) -> None:
+def test_actions_are_encoded_as_they_are_decoded(space: Any) -> None:
     space.seed(0)
     taken = np.stack([space.sample() for _ in range(20)])
     kind = actions(space)
     np.testing.assert_allclose(kind.decode(kind.encode(taken)), taken, atol=1e-5)
 
 
-def test_a_run_learns_from_another_and_is_executed_again(tmp_path: Path) -> None:
+def test_a_run_learns_from_another_and_is_replayed(tmp_path: Path) -> None:
     options: dict[str, Any] = {"workers": 1, "show": "none", "net": {"hidden": (32, 32)}}
     recall: dict[str, Any] = {"start": 100, "batch": 32, "updates_per_step": 0.5}
     first = ss.train(Reach, algo="sac", total_steps=200, run=tmp_path / "a", replay=recall, **options)
@@ -102,7 +102,7 @@ def test_data_sets_of_minari(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         from_minari("some/other-v0", encoder)
 
 
-def test_what_is_refused(tmp_path: Path) -> None:
+def test_what_is_rejected(tmp_path: Path) -> None:
     seen, taken = observations(gym.spaces.Box(-1, 1, (3,), np.float32)), actions(BOX)
     text = tmp_path / "t.npz"
     text.write_text("a,b\n")

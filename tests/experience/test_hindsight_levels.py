@@ -104,7 +104,7 @@ def hindsight(written: tuple[Levels, Any], ends: bool = False) -> LevelsHindsigh
 
 
 @pytest.mark.parametrize("ends", [False, True])
-def test_the_upper_level_learns_from_where_it_came_to(written: tuple[Levels, Any], ends: bool) -> None:
+def test_the_high_level_is_relabelled_with_the_achieved_goal(written: tuple[Levels, Any], ends: bool) -> None:
     _, memory = written
     made, (cells, heads, batch) = hindsight(written, ends), drawn(memory, UPPER)
     chosen = batch.action.copy()
@@ -151,7 +151,7 @@ def test_turns_take_the_place_of_steps(written: tuple[Levels, Any]) -> None:
     assert set(steps.tolist()) == set(range(EVERY))
 
 
-def test_the_lower_level_learns_to_go_where_it_went(written: tuple[Levels, Any]) -> None:
+def test_the_low_level_is_relabelled_with_the_achieved_subgoal(written: tuple[Levels, Any]) -> None:
     _, memory = written
     made, (cells, heads, batch) = hindsight(written), drawn(memory, LOWER)
     before, ways = batch.action.copy(), batch.obs[:, made.way].copy()

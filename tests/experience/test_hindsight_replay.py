@@ -16,9 +16,10 @@ from test_critics import batch
 import slipstream as ss
 from slipstream.envs.core.goals import Goals
 from slipstream.envs.core.spaces import observations
-from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
 from slipstream.experience.replay_buffer.hindsight import Hindsight
+from slipstream.experience.replay_buffer.relabelling import Relabelling
+from slipstream.experience.replay_buffer.transforms import Selection
 
 
 def remembered(kind: str, ends: tuple[int, ...], rows: int = 64) -> tuple[Any, Any]:
@@ -42,7 +43,7 @@ def remembered(kind: str, ends: tuple[int, ...], rows: int = 64) -> tuple[Any, A
 
 
 @pytest.mark.parametrize("kind", ["future", "final", "episode"])
-def test_goals_are_what_was_reached_in_the_same_episode(kind: str) -> None:
+def test_new_goals_are_achieved_goals_of_the_same_episode(kind: str) -> None:
     ends = (9, 29, 30)
     hindsight, memory = remembered(kind, ends)
     for start in range(0, 50, 5):
@@ -64,7 +65,7 @@ def test_goals_are_what_was_reached_in_the_same_episode(kind: str) -> None:
     assert len(set(wanted[early])) > (1 if kind == "final" else 10) - (kind == "final")
 
 
-def test_episodes_without_a_change_are_told() -> None:
+def test_episodes_without_a_change_are_detected() -> None:
     hindsight, memory = remembered("future", (9, 29))
     memory.flat["obs"][10:31, 0] = 7.0  # nothing happens in the second
     hindsight.note(0, 0, 50)
@@ -73,24 +74,22 @@ def test_episodes_without_a_change_are_told() -> None:
     assert still.tolist() == [10 <= c < 30 for c in cells]
 
 
-def test_they_are_seldom_drawn() -> None:
+def test_episodes_without_a_change_are_rarely_sampled() -> None:
     """Of episodes of which a tenth shows a change: three more draws make them a third."""
     changed = np.arange(1000) < 100
-    sampler = SimpleNamespace(sample=lambda n, rng, beta: (rng.integers(0, 1000, n), 2.0))
-    batches: Any = SimpleNamespace(
-        hindsight=SimpleNamespace(still=lambda cells, heads: ~changed[cells]), heads=None, sampler=sampler,
-        rng=np.random.default_rng(0),
-    )  # fmt: skip
-    cells = batches.rng.integers(0, 1000, 20_000)
-    weight = np.ones(len(cells))
-    still = ~changed[cells]
-    ReplayBatches._prefer_moved(batches, cells, weight, 1.0)
-    assert (weight == 1 + still).all()  # each has the weight that it was drawn with
+    rng = np.random.default_rng(0)
+    cells = rng.integers(0, 1000, 20_000)
+
+    def resample(at: Any) -> None:
+        cells[at] = rng.integers(0, 1000, len(at))
+
+    hindsight: Any = SimpleNamespace(still=lambda cells, heads: ~changed[cells], balance=lambda *_: None)
+    Relabelling(hindsight, moved=True, filtered=False).select(Selection(cells, np.zeros(1), rng, resample))
     assert changed[cells].mean() == pytest.approx(1 - 0.9**4, abs=0.02)
 
 
 @pytest.mark.parametrize("share", [0.0, 0.8, 1.0])
-def test_steps_that_begin_at_their_goal_are_seldom_drawn(share: float) -> None:
+def test_steps_that_begin_at_their_goal_are_rarely_sampled(share: float) -> None:
     """Two episodes of 20 steps, each at its own goal from the sixth on: three more draws leave a third of such."""
     hindsight, memory = remembered("future", (20, 41))
     seen, rng = memory.flat["obs"], np.random.default_rng(0)
@@ -115,7 +114,7 @@ SMALL: dict[str, Any] = {
 
 @pytest.mark.slow  # test_demonstrations.py has a shorter one
 @pytest.mark.parametrize("algorithm", ["sac", "td3", "tqc"])
-def test_a_run_reaches_goals_and_is_executed_again(algorithm: str, tmp_path: Path) -> None:
+def test_a_run_reaches_goals_and_is_replayed(algorithm: str, tmp_path: Path) -> None:
     """Hindsight, resume and replay of a whole run."""
     settings = {**SMALL, "algo": {"random_steps": 300, "learning_rate": 2e-3, "gamma": 0.9, "tau": 0.02}}
     replay = {"kind": "uniform", "batch": 64, "start": 300, "updates_per_step": 1.0, "hindsight": "auto"}

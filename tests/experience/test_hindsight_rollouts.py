@@ -86,7 +86,7 @@ def trained(algorithm: str, steps: int, place: Path, normalized: bool = False) -
 
 
 @pytest.mark.parametrize("algorithm", ["impala", pytest.param("a3c", marks=pytest.mark.slow)])
-def test_steps_are_counted_once_and_the_run_is_executed_again(algorithm: str, tmp_path: Path) -> None:
+def test_steps_are_counted_once_and_the_run_is_replayed(algorithm: str, tmp_path: Path) -> None:
     run = trained(algorithm, 2_000, tmp_path, normalized=True)
     assert 2_000 <= run.steps < 2_100
     assert ss.replay(run).identical
@@ -101,25 +101,25 @@ def test_bits_are_flipped(algorithm: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("env", "options", "said"),
     [
-        ("CartPole-v1", {}, "algo.hindsight: 1 is for environments with goals"),
-        (ENV, {"normalize_rewards": True}, "normalize_rewards: True does not go with algo.hindsight"),
-        (ENV, {"net": {"core": "lstm"}}, "net.core: lstm does not go with algo.hindsight"),
-        (ENV, {"algo": {"hindsight": 1, "normalize_advantages": True}}, "normalize_advantages: True does not go"),
+        ("CartPole-v1", {}, "algo.hindsight: 1 is for goal-conditioned environments"),
+        (ENV, {"normalize_rewards": True}, "normalize_rewards: True is incompatible with algo.hindsight"),
+        (ENV, {"net": {"core": "lstm"}}, "net.core: lstm is incompatible with algo.hindsight"),
+        (ENV, {"algo": {"hindsight": 1, "normalize_advantages": True}}, "normalize_advantages: True is incompatible"),
     ],
 )
-def test_what_does_not_go_with_it(env: str, options: dict[str, Any], said: str, tmp_path: Path) -> None:
+def test_incompatible_options(env: str, options: dict[str, Any], said: str, tmp_path: Path) -> None:
     settings = {**QUICK, "env_kwargs": {}, "algo": {"hindsight": 1}, **options}
     with pytest.raises(ss.ConfigError, match=said):
         ss.train(env, run=tmp_path / "r", algorithm="a3c", total_steps=100, **settings)
 
 
 @pytest.mark.parametrize(("env", "option"), [(ENV, "bits"), ("slipstream/Catch-v0", "games")])
-def test_sizes_that_cannot_be_are_refused(env: str, option: str, tmp_path: Path) -> None:
-    with pytest.raises(ss.ConfigError, match=f"env_kwargs.{option}: 0 is too small, the least is 1"):
+def test_sizes_that_cannot_be_are_rejected(env: str, option: str, tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=f"env_kwargs.{option}: 0 is too small; the minimum is 1"):
         ss.train(env, env_kwargs={option: 0}, run=tmp_path / "r", show="none")
 
 
-def test_one_and_many_goals_are_judged_alike() -> None:
+def test_single_and_batched_goals_get_the_same_reward() -> None:
     env: Any = gym.make(ENV, bits=3).unwrapped
     a, b = np.eye(3, dtype=np.float32), np.eye(3, dtype=np.float32)[[0, 2, 2]]
     assert env.compute_reward(a, b, {}).tolist() == [

@@ -94,7 +94,7 @@ def test_rewards_are_scaled_never_shifted():
 
 @pytest.mark.parametrize("kind", helpers.KINDS)
 @pytest.mark.parametrize("ends", ["terminated", "truncated", "both"])
-def test_the_discounted_return_starts_anew_with_every_episode(kind, ends):
+def test_the_discounted_return_restarts_with_every_episode(kind, ends):
     """Discount 0.9, reward 1, episodes of 2 steps: the tracker is 1, 1.9, 1, 1.9 ... (not 1, 1.9, 2.71)."""
     env = helpers.rows(kind, lambda: helpers.CounterEnv(2, ends, reward=1.0), 1)
     collector = helpers.collector(env, 4, normalize=(False, True))
@@ -109,7 +109,7 @@ def test_the_discounted_return_starts_anew_with_every_episode(kind, ends):
     assert total[2] / total[0] == pytest.approx(0.45**2)
 
 
-def test_an_open_episode_goes_on_in_the_next_rollout():
+def test_an_open_episode_continues_in_the_next_rollout():
     env = helpers.rows("copies", lambda: helpers.CounterEnv(100, reward=1.0), 1)
     collector = helpers.collector(env, 2, normalize=(False, True))
     first, second = (collector.collect(0, lambda: False).moments.copy() for _ in range(2))

@@ -320,7 +320,7 @@ def test_no_rollout_is_older_than_allowed_and_nobody_waits_for_ever(
         t.close()
 
 
-def test_a_bound_that_cannot_hold_is_refused():
+def test_a_bound_that_cannot_hold_is_rejected():
     options = {"algorithm": "appo", "workers": 4, "algo": {"epochs": 4, "minibatches": 4}}
     with pytest.raises(ConfigError, match=r"split\.max_lag: 20 is less than the 64 updates"):
         check_run(run_from_dict({**options, "split": {"max_lag": 20}}))
@@ -338,7 +338,7 @@ def test_a_bound_that_cannot_hold_is_refused():
         ({"algorithm": "impala", "copies": 3, "split": {"double_buffer": True}}, "even number of copies"),
     ],
 )
-def test_options_that_make_no_sense_are_refused(options, said):
+def test_invalid_options_are_rejected(options, said):
     with pytest.raises(ConfigError, match=said):
         check_run(run_from_dict({"workers": 2, **options}))
 

@@ -95,7 +95,7 @@ weights_of_any_size = st.lists(
 
 
 @given(weights_of_any_size, seeds)
-def test_what_weighs_nothing_is_never_found(weights, seed):
+def test_a_leaf_of_weight_zero_is_never_found(weights, seed):
     """Whatever rounding does: with huge and tiny weights together, at the ends, and just before each of them."""
     tree, plain = tree_of(np.array(weights)), np.array(weights)
     if not plain.any():
@@ -106,7 +106,7 @@ def test_what_weighs_nothing_is_never_found(weights, seed):
     assert (plain[tree.find(np.clip(places, 0, tree.total))] > 0).all()
 
 
-def test_huge_and_tiny_weights_are_drawn_by_their_share():
+def test_huge_and_tiny_weights_are_sampled_by_their_share():
     weights = np.full(1000, 1e-300)
     weights[[10, 500]] = 1e300, 3e300
     rng, tree = np.random.default_rng(0), tree_of(weights)
@@ -134,7 +134,7 @@ def test_sums_do_not_drift():
 
 
 @pytest.mark.parametrize("alpha", [0.0, 0.6, 1.0])
-def test_draws_follow_the_priorities(alpha):
+def test_samples_follow_the_priorities(alpha):
     """P(i) = p_i^alpha / sum_k p_k^alpha, by a chi-squared test."""
     rng = np.random.default_rng(2)
     priorities = rng.gamma(1.0, 1.0, 500).astype(np.float32) + np.float32(0.01)
@@ -192,7 +192,7 @@ def test_errors_that_are_not_finite_change_nothing():
     assert sampler.tree.weights(np.arange(4)).tolist() == [1, 7, 3, 4]
 
 
-def test_no_priority_is_nothing_and_none_is_all():
+def test_priorities_are_bounded():
     sampler = sampler_of([0.0, 1e30, 1.0], 1.0)
     assert sampler.tree.weights(np.arange(3)) == pytest.approx([prioritized.LEAST, prioritized.MOST, 1.0])
     sampler = sampler_of(np.zeros(10))
@@ -220,7 +220,7 @@ def learn(sampler, rng) -> np.ndarray:
 @pytest.mark.parametrize("kind", ["uniform", "prioritized"])
 @settings(max_examples=30)
 @given(size=st.sampled_from([1, 2, 17, 300]), seed=seeds)
-def test_only_what_is_there_is_drawn(kind, size, seed):
+def test_only_what_is_there_is_sampled(kind, size, seed):
     """Random puts, of which some take away: the size is right, and nothing else is ever drawn."""
     rng, sampler, there = np.random.default_rng(seed), make(kind, size), np.zeros(size, bool)
     for _ in range(12):
@@ -251,7 +251,7 @@ def test_uniform_is_uniform(share):
 
 
 @pytest.mark.parametrize("kind", ["uniform", "prioritized"])
-def test_what_was_saved_goes_on_the_same(kind):
+def test_what_was_saved_continues_the_same(kind):
     rng, sampler = np.random.default_rng(7), make(kind, 500)
     sampler.put(np.arange(400), rng.random(400) < 0.8)
     for _ in range(20):

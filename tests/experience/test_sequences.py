@@ -95,7 +95,7 @@ def test_a_sequence_ends_with_its_worker(memory):  # noqa: F811
 
 @pytest.mark.parametrize("kind", ["uniform", "prioritized"])
 @pytest.mark.parametrize("actors", [1, 2])
-def test_all_sequences_that_are_whole_are_drawn_and_nothing_else(kind, actors):
+def test_all_sequences_that_are_whole_are_sampled_and_nothing_else(kind, actors):
     chain, worlds = Chain(8, 2), [World(4, 2, who=w, ends=0.1, state=2, turns=False) for w in range(actors)]
     table = Table(worlds[0].row, 60, worlds, actors, kind=kind, T=4, chain=chain, batch=32, start=1)
     m, rng, drawn = table.memory, np.random.default_rng(0), 0
@@ -136,7 +136,7 @@ def numbers(world: World, chain: Chain, n: int, rollouts: int, make):
 
 @pytest.mark.parametrize("quantiles", [0, 3])
 @pytest.mark.parametrize("double", [True, False])
-def test_without_a_memory_sequences_are_transitions_side_by_side(memory, quantiles, double):  # noqa: F811
+def test_feed_forward_sequences_are_independent_transitions(memory, quantiles, double):  # noqa: F811
     """The loss, its gradient and the errors are those of `Batch` with the same transitions."""
     world, n = World(4, 2, ends=0.2, flip=True, masked=True, state=1, turns=False), 2
     m, cells, s = numbers(world, Chain(6, 2), n, 12, memory)
@@ -163,7 +163,7 @@ def test_without_a_memory_sequences_are_transitions_side_by_side(memory, quantil
 
 
 @pytest.mark.parametrize("core", ["lstm", "attention"])
-def test_memory_goes_through_a_sequence_as_it_does_step_by_step(memory, core):  # noqa: F811
+def test_the_hidden_state_of_a_sequence_equals_that_of_single_steps(memory, core):  # noqa: F811
     """Targets and values by a plain loop that keeps the state as an actor does; the first steps get no gradient."""
     hyper, chain, world = dqn.Hyperparameters(huber=False), Chain(6, 3), World(3, 2, ends=0.2, state=1, turns=False)
     net = Net(hidden=(8,), core=core, core_size=8, window=4, critic="shared")

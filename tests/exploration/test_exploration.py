@@ -43,7 +43,7 @@ def counts_of(space: spaces.Space[Any], bonus: float = 1.0) -> tuple[Counts, Any
         spaces.Dict({"a": spaces.Discrete(4), "b": spaces.MultiBinary(3)}),
     ],
 )  # fmt: skip
-def test_few_states_have_a_place_each(space: spaces.Space[Any]) -> None:
+def test_few_states_get_a_bucket_each(space: spaces.Space[Any]) -> None:
     counts, encoder = counts_of(space)
     space.seed(0)
     seen = [space.sample() for _ in range(500)]
@@ -54,7 +54,7 @@ def test_few_states_have_a_place_each(space: spaces.Space[Any]) -> None:
     assert len(set(places.tolist())) == len({e.tobytes() for e in encoded})
 
 
-def test_numbers_are_told_by_cells_or_by_planes() -> None:
+def test_continuous_features_are_binned_or_hashed() -> None:
     bound = counts_of(spaces.Box(np.array([-1.2, -0.07]), np.array([0.6, 0.07]), dtype=np.float32))[0]
     car = np.array([[0.0, 0.0], [0.001, 0.0001], [0.0, 0.06], [0.5, 0.0], [9.0, 9.0]], np.float32)
     places = bound.buckets(car)
@@ -70,7 +70,7 @@ def test_numbers_are_told_by_cells_or_by_planes() -> None:
     assert len(set(many.buckets(np.eye(40, dtype=np.float32)).tolist())) > 36
 
 
-def test_numbers_beside_a_picture_are_no_bytes() -> None:
+def test_numbers_beside_an_image_are_no_bytes() -> None:
     """A position that hardly differs is the same state, though the bytes of the number do."""
     picture = spaces.Box(0, 255, (40, 40, 1), np.uint8)
     space = spaces.Dict({"at": spaces.Box(-np.inf, np.inf, (3,), np.float32), "picture": picture})
@@ -90,7 +90,7 @@ def test_numbers_beside_a_picture_are_no_bytes() -> None:
 
 
 @pytest.mark.parametrize("space", [spaces.Box(-1, 1, (2,), np.float32), spaces.Box(-np.inf, np.inf, (2,), np.float32)])
-def test_what_is_no_number_has_a_place_too(space: spaces.Space[Any]) -> None:
+def test_nan_gets_a_bucket_too(space: spaces.Space[Any]) -> None:
     counts, _ = counts_of(space)
     bad = np.array([[np.nan, 0], [np.inf, -np.inf]], np.float32)
     assert ((counts.buckets(bad) >= 0) & (counts.buckets(bad) < counts.size)).all()
@@ -115,7 +115,7 @@ def test_visits_of_all_workers_count() -> None:
 
 
 @pytest.mark.parametrize(("states", "actions"), [(5, 3), (BUCKETS, 18)])
-def test_each_action_is_hoped_for_until_it_was_tried(states: int, actions: int) -> None:
+def test_each_action_has_a_bonus_until_it_is_tried(states: int, actions: int) -> None:
     """Of few combinations each has a count of its own; of many, in as small a table, nearly each."""
     encoder = observations(spaces.Discrete(states))
     counts = Counts(encoder, states, 2.0, actions)
@@ -130,7 +130,7 @@ def test_each_action_is_hoped_for_until_it_was_tried(states: int, actions: int) 
     np.testing.assert_allclose(counts.optimism(tries), expected)
 
 
-def test_each_episode_remembers_where_it_has_been() -> None:
+def test_each_episode_tracks_its_visited_states() -> None:
     """Over the ends of rollouts, too, and each row for itself."""
     episodes, no = Visits(2, 5), np.zeros((3, 2), bool)
     begun = no.copy()
@@ -142,7 +142,7 @@ def test_each_episode_remembers_where_it_has_been() -> None:
     ]  # fmt: skip
 
 
-def test_a_collector_that_goes_on_knows_where_its_episodes_have_been() -> None:
+def test_a_restored_collector_keeps_its_episodic_visits() -> None:
     def lake() -> Any:
         made: Any = rows("copies", lambda: gym.make("FrozenLake-v1", is_slippery=False), 3)
         return collector(made, 4, exploration=Counts(made.encoder, 16, 1.0))
@@ -175,7 +175,7 @@ def of_one_hot(places: NDArray[np.int64], width: int) -> Any:
     return np.eye(width, dtype=np.float32)[places]
 
 
-def test_what_has_been_learned_is_no_longer_new() -> None:
+def test_trained_states_lose_their_novelty() -> None:
     """Errors fall where the network has learned to foretell, and stay where it has not."""
     torch.manual_seed(0)
     policy = Policy((20,), Head("categorical", (2,)), Net(), explore="rnd")
@@ -196,7 +196,7 @@ def test_what_has_been_learned_is_no_longer_new() -> None:
 
 
 @pytest.mark.parametrize("dtype", [np.float32, np.uint8])
-def test_what_is_new_is_learned_alike_without_autograd(dtype: Any) -> None:
+def test_the_rnd_gradient_is_the_same_without_autograd(dtype: Any) -> None:
     """Errors, values, the loss and all gradients."""
     torch.manual_seed(0)
     policy: Any = Policy((3, 2), Head("categorical", (2,)), Net(), explore="rnd")
@@ -217,7 +217,7 @@ def test_what_is_new_is_learned_alike_without_autograd(dtype: Any) -> None:
     assert any(g.abs().max() > 0 for g in wanted.values())
 
 
-def test_what_the_episode_has_shown_before_is_not_new() -> None:
+def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:
     """A walker that turns back is paid for the first half of its way alone; the network foretells nothing yet."""
     torch.manual_seed(0)
     policy: Any = Policy((20,), Head("categorical", (2,)), Net(), explore="rnd")
@@ -267,7 +267,7 @@ def test_an_ensemble_agrees_on_what_it_has_seen() -> None:
     assert float((apart(new) / before).mean()) > 0.3
 
 
-def test_actions_are_taken_for_what_they_may_be_worth() -> None:
+def test_ucb_selects_optimistic_actions() -> None:
     selector = UCB(2, 1.0).selector(EpsilonGreedy(Head("categorical", (2,)), 1), 1, 1, deferred=True)
 
     def choose(params: Any, rng: np.random.Generator, mask: Any = None) -> Any:
@@ -292,7 +292,7 @@ def test_actions_are_taken_for_what_they_may_be_worth() -> None:
         *(pytest.param(a, "rnd", marks=pytest.mark.slow) for a in ("nstep_q", "dqn")),
     ],
 )
-def test_what_is_new_is_rewarded_by_every_kind_of_algorithm(algorithm: str, explore: str, tmp_path: Path) -> None:
+def test_every_kind_of_algorithm_uses_the_intrinsic_reward(algorithm: str, explore: str, tmp_path: Path) -> None:
     """The bonus is there, returns are without it, and the run can be executed again and resumed."""
     # what a learner elsewhere is told of episodes comes with rollouts
     env = {"sac": "Pendulum-v1", "impala": "FrozenLake-v1"}.get(algorithm, "CartPole-v1")
@@ -308,7 +308,7 @@ def test_what_is_new_is_rewarded_by_every_kind_of_algorithm(algorithm: str, expl
 
 
 @pytest.mark.parametrize("explore", [pytest.param("ucb", marks=pytest.mark.slow), "counts"])
-def test_values_of_actions_find_the_treasure(explore: str, tmp_path: Path) -> None:
+def test_q_value_bonuses_solve_deep_sea(explore: str, tmp_path: Path) -> None:
     """Of 2^8 ways one leads there; evaluated without a bonus."""
     run = ss.train(
         "deep-sea", env_kwargs={"size": 8}, algorithm="dqn", explore=explore, total_steps=40_000, target_return=0.9,
@@ -322,10 +322,10 @@ def test_values_of_actions_find_the_treasure(explore: str, tmp_path: Path) -> No
     [
         ({"algorithm": "a3c", "explore": "ucb"}, r"learn an ensemble of values \(dqn\), not for 'a3c'"),
         ({"algorithm": "a3c", "explore": "counts", "explore_bonus": -1.0}, "explore_bonus: -1.0 is not a positive"),
-        ({"algorithm": "dqn", "explore": "ucb", "algo": {"quantiles": 8}}, "algo.quantiles: 8 does not go with"),
+        ({"algorithm": "dqn", "explore": "ucb", "algo": {"quantiles": 8}}, "algo.quantiles: 8 is incompatible with"),
     ],
 )
-def test_refusals(options: dict[str, Any], words: str, tmp_path: Path) -> None:
+def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=words):
         ss.train("CartPole-v1", run=tmp_path / "r", **options)
 

@@ -77,8 +77,8 @@ def test_the_batch_follows_the_budget_and_not_the_workers() -> None:
     assert batch(total_steps=20_000, workers=1) < 1024 < batch(total_steps=1_000_000, workers=1)
 
 
-def test_long_rollouts_are_synchronous_and_a_derived_preset_keeps_algorithm_and_budget() -> None:
-    assert [derived(Facts("gaussian"), total_steps=n).update for n in (100_000, 400_000)] == ["lock", "sync"]
+def test_derived_ppo_is_synchronous_and_a_derived_preset_keeps_algorithm_and_budget() -> None:
+    assert [derived(Facts("gaussian"), total_steps=n).update for n in (100_000, 400_000)] == ["sync", "sync"]
     run = train_options(["Pendulum-v1", "--algo.learning-rate", "0.01"])[0]
     assert (run.algorithm, run.total_steps, run.unit_invariant) == ("ppo", 200_000, True)
 

@@ -52,7 +52,7 @@ class Signal:
 
 
 @pytest.mark.slow
-def test_two_that_differ_agree_on_words(tmp_path: Path) -> None:
+def test_two_different_agents_learn_to_communicate(tmp_path: Path) -> None:
     """Without a word from the other the hearer is right half of the time: a mean return of 1."""
     run = ss.train(
         Signal, policies="per-agent", workers=1, copies=32, total_steps=60_000, seed=1, run=tmp_path / "r", show="none",

@@ -142,7 +142,7 @@ def test_each_of_several_choices_has_its_own_part_of_the_mask():
         (Head("gaussian", (1, 1)), (5, 4), (5, 1)),
     ],
 )
-def test_a_column_for_a_row_is_refused(head, params, action):
+def test_a_column_for_a_row_is_rejected(head, params, action):
     """(B, 1) against (B) would be broadcast to (B, B) without a word."""
     kind = torch.float32 if head.kind == "gaussian" else torch.int64
     with pytest.raises(ValueError, match="fit"):
@@ -163,7 +163,7 @@ def test_frequencies_of_a_categorical_choice():
     np.testing.assert_allclose(np.bincount(drawn, minlength=4) / N, p, atol=4 * 0.5 / N**0.5)
 
 
-def test_masked_actions_are_never_drawn_and_the_rest_keep_their_shares():
+def test_masked_actions_are_never_sampled_and_the_rest_keep_their_shares():
     p = np.array([0.1, 0.2, 0.3, 0.4])
     mask = np.broadcast_to([True, False, True, False], (N, 4))
     logits = np.broadcast_to(np.log(p).astype(np.float32), (N, 4))
@@ -176,7 +176,7 @@ def test_masked_actions_are_never_drawn_and_the_rest_keep_their_shares():
     assert mode(ONE, logits[:3]).tolist() == [3, 3, 3]
 
 
-def test_several_choices_are_drawn_independently():
+def test_several_choices_are_sampled_independently():
     head = Head("multi", (2, 3))
     p = np.concatenate([[0.25, 0.75], [0.2, 0.3, 0.5]])
     drawn = sample(head, np.broadcast_to(np.log(p), (N, 5)), np.random.default_rng(1))

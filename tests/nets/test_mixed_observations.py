@@ -73,7 +73,7 @@ def test_one_observation_is_encoded_as_in_a_batch() -> None:
         np.testing.assert_array_equal(encoder.encode(one), encoder.encode(batch, (1,))[0])
 
 
-def test_rows_of_bytes_hold_numbers_and_pictures() -> None:
+def test_rows_of_bytes_hold_numbers_and_images() -> None:
     encoder = observations(SPACE, parts=True)
     assert encoder.parts == Parts(1 + 1 + 2 + 16 + 2, ((40, 40, 3),))
     assert (encoder.shape, encoder.dtype) == ((4 * 22 + 4800,), np.uint8)
@@ -135,7 +135,7 @@ REPLAY = {"kind": "uniform", "batch": 8, "start": 60, "capacity": 2_000, "update
         ),
     ],
 )
-def test_runs_are_resumed_executed_again_and_exported(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
+def test_runs_are_resumed_replayed_and_exported(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
     run = ss.train(env, run=tmp_path / "r", total_steps=90, **{**SMALL, **options})
     ss.resume(run, total_steps=run.steps + 30, env=env, show="none")
     assert ss.replay(tmp_path / "r", env=env).identical

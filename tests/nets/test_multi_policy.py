@@ -126,7 +126,7 @@ def test_each_network_is_clipped_by_itself():
     assert norm == pytest.approx(np.hypot(0.1, 0.5))
 
 
-def test_a_central_critic_sees_all_and_what_acts_its_own():
+def test_a_centralized_critic_sees_all_agents_and_an_actor_only_its_own():
     policy = Policy((5,), Head("categorical", (3,)), Net(critic="central", core="lstm", core_size=4), None, 2)
     initialize(policy, 0)
     obs, state, starts = torch.randn(1, 4, 5), torch.zeros(4, policy.state_size), torch.zeros(1, 4, dtype=torch.bool)
@@ -190,7 +190,7 @@ def test_networks_have_statistics_of_their_own():
         np.testing.assert_allclose(scaled[:, mine], reward[:, mine] * one.reward_scale, rtol=1e-6)
 
 
-def test_who_shares_a_network():
+def test_parameter_sharing():
     agents = ["adversary_0", "adversary_1", "agent_0"]
     assert assign("shared", agents) == (["shared"], [0, 0, 0])
     assert assign("per-kind", agents) == (["adversary", "agent"], [0, 0, 1])

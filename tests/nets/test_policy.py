@@ -165,7 +165,7 @@ def assert_acting_is_learning(policy, path, obs, state=None, starts=None, chunk=
 
 
 @pytest.mark.parametrize("path", PATHS.values(), ids=PATHS)
-def test_acting_with_memory_equals_learning_over_1000_steps(path):
+def test_recurrent_acting_equals_learning_over_1000_steps(path):
     """Random starts, runs of starts (episodes of length 1), and rollouts that begin in mid-episode."""
     policy, _, _ = helpers.network(CATEGORICAL, core="lstm")
     rng = np.random.default_rng(0)
@@ -323,7 +323,7 @@ def test_plain_networks_act_in_numpy_and_others_in_torch():
     assert "torch_forward" in forward_for(own)[0].__qualname__
 
 
-def test_who_acts_or_learns_in_numpy_warms_blas_up_once(monkeypatch):
+def test_numpy_paths_warm_up_blas_once(monkeypatch):
     def times():
         return blas._warm_up.cache_info().misses
 
@@ -381,7 +381,7 @@ def test_a_torso_keeps_its_own_initialization():
         ("helpers.each", "out_features"),
     ],
 )
-def test_a_torso_that_does_not_fit_is_refused(torso, said):
+def test_a_torso_that_does_not_fit_is_rejected(torso, said):
     with pytest.raises(ConfigError, match=r"net\.torso") as e:
         Policy((4,), CATEGORICAL, Net(torso=torso))
     assert said in str(e.value)

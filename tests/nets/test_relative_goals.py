@@ -38,14 +38,14 @@ def made(algorithm: str, relative: bool) -> tuple[Any, Any]:
 
 @pytest.mark.parametrize("path", [numpy_forward, torch_forward])
 @pytest.mark.parametrize("algorithm", ["a3c", "td3"])
-def test_actions_and_values_are_those_of_the_way(algorithm: str, path: Any) -> None:
+def test_actions_and_values_depend_on_the_relative_goal(algorithm: str, path: Any) -> None:
     relative, plain = (path(made(algorithm, r)[0]) for r in (True, False))
     for one, other in zip(relative, plain, strict=True):
         np.testing.assert_array_equal(one(SEEN, *NO_MEMORY)[0], other(AS_WAYS, *NO_MEMORY)[0])
         assert not np.allclose(one(SEEN, *NO_MEMORY)[0], other(SEEN, *NO_MEMORY)[0])
 
 
-def test_so_they_are_in_learning_without_autograd() -> None:
+def test_the_same_holds_without_autograd() -> None:
     relative, plain = (numpy_backprop.derivative_of(made("a3c", r)[0]) for r in (True, False))
     np.testing.assert_equal(relative.forward(SEEN), plain.forward(AS_WAYS))
     relative, plain = (critics_backprop.derivative_of(made("td3", r)[0]) for r in (True, False))
@@ -54,7 +54,7 @@ def test_so_they_are_in_learning_without_autograd() -> None:
     np.testing.assert_array_equal(relative.q_values(SEEN, action), plain.q_values(AS_WAYS, action))
 
 
-def test_the_normalized_way_is_zero_at_the_goal_also_without_hindsight() -> None:
+def test_the_normalized_offset_is_zero_at_the_goal_also_without_her() -> None:
     policy, normalizer = made("a3c", True)
     normalizer.use(normalizer.gather(np.stack([SEEN, SEEN]), None, None, None, None))
     seen = SEEN.copy()
@@ -64,7 +64,7 @@ def test_the_normalized_way_is_zero_at_the_goal_also_without_hindsight() -> None
     assert ways[1] < -1
 
 
-def test_a_run_is_executed_again_and_exported(tmp_path: Path) -> None:
+def test_a_run_is_replayed_and_exported(tmp_path: Path) -> None:
     net = {"hidden": (16, 16), "activation": "silu", "relative_goals": True}
     replay = {"batch": 16, "start": 100, "learners": 1}
     run = tmp_path / "run"
@@ -74,6 +74,6 @@ def test_a_run_is_executed_again_and_exported(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("env", "options"), [("Pendulum-v1", {}), (Reach, {"hierarchy": {"every": 5}})])
-def test_it_is_refused_where_there_is_not_one_way(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
-    with pytest.raises(ss.ConfigError, match=r"net\.relative_goals: true is for one agent of one level"):
+def test_relative_goals_need_exactly_one_goal(env: Any, options: dict[str, Any], tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=r"net\.relative_goals: true is for a single, non-hierarchical agent"):
         ss.train(env, run=tmp_path / "run", algorithm="td3", net={"relative_goals": True}, show="none", **options)

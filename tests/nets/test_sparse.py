@@ -110,7 +110,7 @@ def test_nan_shows_in_the_result(columns: int) -> None:
         {"flip": np.ones(2, "f")}, {"gate": np.ones((1, 4), "f")}, {"gate": np.ones((4, 2), "f").T},
     ],
 )  # fmt: skip
-def test_arrays_that_do_not_fit_are_refused(wrong: dict[str, Any]) -> None:
+def test_arrays_that_do_not_fit_are_rejected(wrong: dict[str, Any]) -> None:
     right = {"a": np.ones((2, 3), "f"), "b": np.ones((3, 4), "f"), "out": np.ones((2, 4), "f")}
     assert (sparse_backprop.product(**right) == 3).all()
     with pytest.raises((TypeError, ValueError)):
@@ -141,8 +141,8 @@ def test_new_runs_of_relus_have_sparse_layers() -> None:
         assert learning(other) == (False, [])
 
 
-def test_without_the_module_products_are_dense_and_that_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_the_module_products_are_dense_and_that_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sparse_backprop, "MISSING", "no AVX2")
-    assert learning({}) == (False, ["no sparse products, which only costs time: no AVX2"])
-    (check,) = [c for c in doctor.examine() if c["name"] == "sparse products"]
+    assert learning({}) == (False, ["no sparse matrix multiplication, which only costs time: no AVX2"])
+    (check,) = [c for c in doctor.examine() if c["name"] == "sparse matrix multiplication"]
     assert (check["ok"], check["needed"], check["text"][-7:]) == (False, False, "no AVX2")

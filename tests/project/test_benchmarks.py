@@ -15,7 +15,7 @@ from benchmarks.micro import replay_buffer
 from slipstream.watch.budget import times
 
 
-def test_replay() -> None:
+def test_replay_buffer_benchmark() -> None:
     table = replay_buffer.Table(1, 64)
     for _ in range(4):
         table.insert()

@@ -111,7 +111,7 @@ def test_denormal_and_huge_values(spec):
 
 
 @pytest.mark.parametrize("spec", ALL)
-def test_the_same_seed_gives_the_same_bytes_and_save_goes_on_bit_for_bit(spec):
+def test_the_same_seed_gives_the_same_bytes_and_save_continues_bit_for_bit(spec):
     n = 3000
     a, b = made(spec, n, 5), made(spec, n, 5)
     for i in range(4):

@@ -61,7 +61,7 @@ def test_state_for_another_number_of_workers() -> None:
     assert each_its_own(two, np.zeros(4), 2) is two
 
 
-def test_a_run_goes_on_with_other_workers_and_is_executed_again(tmp_path: Path) -> None:
+def test_a_run_continues_with_other_workers_and_is_replayed(tmp_path: Path) -> None:
     options: dict[str, Any] = {"run": tmp_path / "r", "show": "none", "target_return": None, "copies": 2}
     done = ss.train("CartPole-v1", update="gossip", workers=3, total_steps=3000, **options)
     assert done.summary["staleness_max"] == 0
@@ -82,11 +82,11 @@ def test_one_worker_is_as_under_lock(tmp_path: Path) -> None:
     ("options", "words"),
     [
         ({"update": "lock", "rule": {"every": 2}}, "update: gossip"),
-        ({"update": "gossip", "rule": {"staleness_scaling": True}}, "come late"),
+        ({"update": "gossip", "rule": {"staleness_scaling": True}}, "stale gradients"),
         ({"update": "gossip", "check_reads": True}, "check_reads"),
         ({"update": "gossip", "algorithm": "impala"}, "one learner"),
     ],
 )
-def test_refusals(options: dict[str, Any], words: str, tmp_path: Path) -> None:
+def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=words):
         ss.train("CartPole-v1", run=tmp_path / "r", **options)

@@ -186,7 +186,7 @@ def test_a_full_ring_holds_the_worker_back_and_says_so(bench):
     assert (b.weights == -3 * RATE).all()
 
 
-def test_a_worker_goes_on_while_one_gradient_is_on_the_way(bench):
+def test_a_worker_continues_while_one_gradient_is_on_the_way(bench):
     """Where nobody waits for others; else it would wait for the server here, which does nothing."""
     from slipstream.config.run import Rule
 
@@ -203,7 +203,7 @@ def test_a_worker_goes_on_while_one_gradient_is_on_the_way(bench):
 
 
 @pytest.mark.quiet
-def test_an_empty_ring_is_waited_for_without_turning_round(bench):
+def test_an_empty_ring_is_waited_for_without_spinning(bench):
     """An idle server sleeps: some 200 looks a second at the most."""
     b = bench(1)
     begun, cpu, looks = time.perf_counter(), time.thread_time(), 0
@@ -224,7 +224,7 @@ def test_messages_go_round_the_ring_many_times(bench):
     assert (b.weights == -RATE * sum(range(50))).all()
 
 
-def test_a_worker_of_another_network_is_refused(bench):
+def test_a_worker_of_another_network_is_rejected(bench):
     """A wrong parameter count, as of an old run's configuration: a message, not a crash later."""
     b = bench(1, size=8)
     b.seats[0].into = Snapshot(np.zeros(9, np.float32), 0)
@@ -235,7 +235,7 @@ def test_a_worker_of_another_network_is_refused(bench):
 # -- bounded staleness ---------------------------------------------------------------------------------
 
 
-def test_nobody_runs_further_ahead_than_allowed(table):  # noqa: F811
+def test_no_worker_exceeds_the_staleness_bound(table):  # noqa: F811
     """max_staleness 2: the fast one makes 3 pushes more than the slow, then waits for it, and books that."""
     fast, slow = table("server", 2, max_staleness=2)
     slow.pull()

@@ -128,7 +128,7 @@ def assert_passed_over(run, said):
 
 @pytest.mark.parametrize("name", ["store.safetensors", "state.json", "3.state"])
 @pytest.mark.parametrize("left", [0, 7, 0.5, -1])
-def test_a_torn_file_is_passed_over(run, name, left):
+def test_a_torn_file_is_skipped(run, name, left):
     file = found(run)[-1] / name
     data = file.read_bytes()
     file.write_bytes(data[: int(left * len(data)) if isinstance(left, float) else left])
@@ -136,7 +136,7 @@ def test_a_torn_file_is_passed_over(run, name, left):
 
 
 @pytest.mark.parametrize("name", ["store.safetensors", "state.json", "3.state"])
-def test_a_missing_file_is_passed_over(run, name):
+def test_a_missing_file_is_skipped(run, name):
     (found(run)[-1] / name).unlink()
     assert_passed_over(run, name)
 
@@ -164,7 +164,7 @@ def _reads_the_same(a, b):
         return False
 
 
-def test_json_that_is_no_state_is_passed_over(run):
+def test_json_that_is_no_state_is_skipped(run):
     for text in ("[]", "3", "null", '{"format": 1}', '{"format": 1, "files": 3}'):
         (found(run)[-1] / "state.json").write_text(text)
         assert newest(run).state["steps"] == 1234
@@ -178,7 +178,7 @@ def test_another_format_is_named(run):
     assert newest(run).state["steps"] == 1234
 
 
-def test_another_network_or_optimizer_is_refused(run, tmp_path):
+def test_another_network_or_optimizer_is_rejected(run, tmp_path):
     loaded = newest(run)
     for kind, size, moments in (("adam", N + 16, 3), ("rmsprop", N, 3), ("adam", N, 5)):
         layout = Layout(size, state_layout(kind, size), moments, workers=1)
@@ -271,7 +271,7 @@ class Hostile:
 
 
 @pytest.mark.parametrize("write", ["pickle", "torch", "numpy"])
-def test_a_file_that_would_run_code_is_refused(run, tmp_path, write):
+def test_a_file_that_would_run_code_is_rejected(run, tmp_path, write):
     marker, file = tmp_path / "marker", found(run)[-1] / "store.safetensors"
     if write == "pickle":
         file.write_bytes(pickle.dumps({"weights": Hostile(marker)}))

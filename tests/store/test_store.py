@@ -432,7 +432,7 @@ def test_sweep_removes_those_of_dead_processes_alone(tmp_path):
 
 
 @linux
-def test_too_small_a_place_is_passed_over(small_disk, tmp_path):
+def test_too_small_a_place_is_skipped(small_disk, tmp_path):
     """FAULTS 59."""
     small, free = small_disk(1024), tmp_path / "room"
     free.mkdir()
@@ -469,7 +469,7 @@ def test_a_store_holds_the_networks_of_very_many_agents(tmp_path):
 
 
 @linux
-def test_replay_may_have_a_file_of_its_own(tmp_path):
+def test_the_replay_buffer_may_have_its_own_file(tmp_path):
     """All of it is reserved there, none of it in the store, and every handle sees the same."""
     layout, disk = Layout(16, (), 0, 2, replay=(8, 1 << 20)), tmp_path / "disk"
     disk.mkdir()
@@ -486,7 +486,7 @@ def test_replay_may_have_a_file_of_its_own(tmp_path):
 
 
 @linux
-def test_a_disk_too_small_for_replay(small_disk, tmp_path):
+def test_a_disk_too_small_for_the_replay_buffer(small_disk, tmp_path):
     disk, descriptors = small_disk(1024), len(os.listdir("/proc/self/fd"))
     for place, why in ((disk, "1 MiB free"), (tmp_path / "missing", "No such file or directory")):
         with pytest.raises(ConfigError) as e:
@@ -516,7 +516,7 @@ def test_room_that_vanishes_while_it_is_reserved(tmp_path, monkeypatch):
     s.close()
 
 
-def test_what_is_no_store_is_refused(tmp_path):
+def test_what_is_no_store_is_rejected(tmp_path):
     file = tmp_path / "x"
     file.write_bytes(b"\0" * 65536)
     with pytest.raises(ConfigError, match="not a parameter store"):
@@ -612,7 +612,7 @@ def _recorded(segment, log):
 
 
 @linux
-def test_full_disk_pauses_and_goes_on(segment, small_disk):
+def test_full_disk_pauses_and_continues(segment, small_disk):
     """On a real full disk: an entry that fits in part is not taken for whole; with room again, all is there."""
     disk = small_disk(64)
     filler = disk / "filler"
@@ -735,7 +735,7 @@ def test_one_tick_may_have_several_entries(segment, tmp_path):
     assert store.current.header[Header.ENTRIES] == 6
 
 
-def test_a_snapshot_of_another_size_is_refused(segment):
+def test_a_snapshot_of_another_size_is_rejected(segment):
     store = Store(segment(16).path)
     with pytest.raises(ValueError):
         store.read(Snapshot(np.zeros(15, np.float32), 5))

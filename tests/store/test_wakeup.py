@@ -28,7 +28,7 @@ def test_short_waits_are_busy_though_one_now_and_then_is_long() -> None:
     assert [looks(spinner, needed) for needed in [3, 5, 99] * 20] == [3, 5, LOOKS] * 20
 
 
-def test_long_waits_are_seldom_busy_until_they_are_short_again() -> None:
+def test_long_waits_are_rarely_busy_until_they_are_short_again() -> None:
     spinner = wakeup.Spinner()
     assert sum(looks(spinner, 99) > 0 for _ in range(2_000)) < 20
     assert [looks(spinner, 2) for _ in range(wakeup.SELDOM + 10)][-10:] == [2] * 10

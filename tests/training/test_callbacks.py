@@ -38,7 +38,7 @@ def lines(run: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
 
 
-def test_hooks_hear_of_everything(tmp_path: Path) -> None:
+def test_callbacks_receive_every_event(tmp_path: Path) -> None:
     versions, episodes, saved = [], [], []
 
     class Object:
@@ -63,7 +63,7 @@ def test_hooks_hear_of_everything(tmp_path: Path) -> None:
     assert saved[-1] == (checkpoint.found(tmp_path / "r")[-1], result.steps)
 
 
-def test_a_hook_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -> None:
+def test_a_callback_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -> None:
     def on_update(run: ss.Progress) -> None:
         if run.steps > 1000:
             raise KeyError("mine")
@@ -75,7 +75,7 @@ def test_a_hook_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -> No
     assert ss.resume(tmp_path / "r", total_steps=steps + 500, show="none").steps >= steps + 500
 
 
-def test_a_hook_changes_options_and_stops(tmp_path: Path) -> None:
+def test_a_callback_changes_options_and_stops(tmp_path: Path) -> None:
     """The change is a new stretch of the same run, which is replayed with it."""
     seen: list[float] = []
 
@@ -119,14 +119,14 @@ def test_a_change_of_options_gives_a_run_no_more_time(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        ({"on_update": 3}, "on_update: 3 is no function"),
+        ({"on_update": 3}, "on_update: 3 is not callable"),
         ({"hooks": SimpleNamespace(on_updat=print)}, "'on_updat' meant to be 'on_update'"),
         ({"evaluate_patience": 2}, "evaluate_every"),
         ({"evaluate_every": -1}, "evaluate_every: -1"),
         ({"evaluate_every": 10, "evaluate_episodes": 0}, "evaluate_episodes: 0"),
     ],
 )
-def test_what_makes_no_sense_is_refused(tmp_path: Path, given: dict[str, Any], said: str) -> None:
+def test_an_invalid_request_is_rejected(tmp_path: Path, given: dict[str, Any], said: str) -> None:
     with pytest.raises(ss.ConfigError, match=said):
         ss.train("CartPole-v1", run=tmp_path / "r", total_steps=10, **QUICK, **given)
 
@@ -216,7 +216,7 @@ def test_a_run_in_the_background(tmp_path: Path) -> None:
     assert second.wait(100).steps >= 500
 
 
-def test_the_end_of_a_run_in_the_background_is_told(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_the_end_of_a_background_run_is_reported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     def on_update(run: ss.Progress) -> None:
         raise KeyError("mine")
 
@@ -226,7 +226,7 @@ def test_the_end_of_a_run_in_the_background_is_told(tmp_path: Path, capfd: pytes
     assert "mine" in capfd.readouterr().err
 
 
-def test_the_end_is_told_to_an_address_or_a_command(tmp_path: Path) -> None:
+def test_the_end_is_sent_to_a_url_or_a_command(tmp_path: Path) -> None:
     got: list[dict[str, Any]] = []
 
     class Handler(BaseHTTPRequestHandler):

@@ -41,7 +41,7 @@ from slipstream.training.cluster.pool import spread
 SIZE, ACTORS, DEPTH = 8, 2, 3
 
 
-def test_a_store_and_its_copy_tell_each_other_what_is_new() -> None:
+def test_a_store_and_its_copy_exchange_their_changes() -> None:
     form: dict[str, Any] = {"rollouts": (DEPTH, LINE)}
     with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
         here, there = Store(a.path), Store(b.path)
@@ -79,7 +79,7 @@ def test_a_store_and_its_copy_tell_each_other_what_is_new() -> None:
 
 
 @pytest.mark.parametrize("stack", [1, 3])
-def test_rows_of_replay_travel(stack: int) -> None:
+def test_replay_buffer_rows_are_transferred(stack: int) -> None:
     """What actors on a node write is in the run's replay as if they had written there; so with one that begins anew."""
     rows, T, rng = 40, 4, np.random.default_rng(stack)
     worlds = [World(T=T, stack=stack, who=who, masked=True) for who in range(ACTORS)]
@@ -187,11 +187,11 @@ def test_workers_are_spread_by_cores() -> None:
         ({"algorithm": "impala", "cluster": "here"}, "HOST:PORT"),
         ({"algorithm": "a3c", "cluster": "auto"}, "update: server"),
         ({"algorithm": "a3c", "cluster": "auto", "update": "sync", "rule": {"quorum": 2}}, "rule.quorum"),
-        ({"algorithm": "a3c", "cluster": "auto", "update": "own_rule"}, "does not go with update: .*own_rule"),
+        ({"algorithm": "a3c", "cluster": "auto", "update": "own_rule"}, "is incompatible with update: .*own_rule"),
         ({"algorithm": "dqn", "cluster": "auto", "trace": True}, "trace"),
     ],
 )
-def test_refusals(options: dict[str, Any], words: str, tmp_path: Path) -> None:
+def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path) -> None:
     pytest.importorskip("ray")
     if options.get("update") == "own_rule":  # workers meet under it, and no server does what it does
         (tmp_path / "own_rule.py").write_text("from slipstream.rules.sync import Rule as Rule\n")
@@ -240,7 +240,7 @@ def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch
         search(replace(asked, trials=9, out="t"), wrong, said.append)
 
 
-def test_a_machine_that_is_no_node_is_refused_at_once(nodes: Any) -> None:
+def test_a_machine_that_is_no_node_is_rejected_at_once(nodes: Any) -> None:
     """Another machine differs from this one in that it has none of the nodes' sockets."""
     code = f"from slipstream.training.cluster.connection import connect; connect({nodes.address!r})"
     sockets = [Path(node.raylet_socket_name) for node in nodes.list_all_nodes()]
@@ -270,7 +270,7 @@ def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_
             progress.stop()
 
     with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
-        monkeypatch.setattr(connection, "gpus_of_workers", lambda run: 1)
+        monkeypatch.setattr("slipstream.training.session.services.gpus_of_workers", lambda run: 1)
         options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
         ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=poll, **options)
     assert free[-1] == 0
@@ -311,7 +311,7 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
     assert ss.resume(done, cluster="", total_steps=more, show="none").steps >= more
 
 
-def test_a_run_goes_on_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
+def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:
     [lost] = nodes.worker_nodes
     counts = tmp_path / "r" / "metrics.jsonl"
 

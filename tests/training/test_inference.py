@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ import helpers
 import numpy as np
 import pytest
 import torch
+from harness import until
 
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
@@ -35,6 +35,7 @@ from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor, ask, oldest
 from slipstream.training.workers.backward import Backward
 from slipstream.training.workers.inference_server import Desk, desk, infer
+from slipstream.training.workers.job import Job
 
 HERE = torch.device("cpu")
 
@@ -86,11 +87,13 @@ def place(folder: Any, run: Run) -> Iterator[Place]:
 def serving(p: Place) -> Iterator[None]:
     """Its inference server, in a thread."""
     p.stores[3].close()
-    server = threading.Thread(target=infer, args=(p.run, UserObjects(), 3, 0, p.segment.path, p.folder))
+    server = threading.Thread(
+        target=infer,
+        args=(Job(p.run, UserObjects(), index=3, incarnation=0, store_path=p.segment.path, directory=p.folder),),
+    )
     server.start()
     try:
-        while p.stores[0].rows[3, Counter.PHASE] == Phase.STARTING:
-            time.sleep(1e-3)
+        until(lambda: p.stores[0].rows[3, Counter.PHASE] != Phase.STARTING, what="the server's start")
         yield
     finally:
         p.stores[0].control[Word.STOP] = 1
@@ -128,7 +131,7 @@ def kept(run: Run) -> Run:
      {"algorithm": "dqn", "algo": {"explore_start": 0.3}, "replay": {"capacity": 1000}}],
     ids=["mlp", "lstm", "attention", "dqn"],
 )  # fmt: skip
-def test_actors_that_ask_do_what_they_would_do_by_themselves(more: dict[str, Any], tmp_path: Any) -> None:
+def test_actions_with_an_inference_server_equal_local_ones(more: dict[str, Any], tmp_path: Any) -> None:
     """With the same weights and seeds: actions, probabilities, and what is remembered through ends and rollouts."""
     run = asked(**more)
     with place(tmp_path, kept(run)) as p:
@@ -157,7 +160,7 @@ def question(p: Place, actor: int, answers: Desk, least: int = 0, seconds_ago: f
     return box, number
 
 
-def test_weights_are_renewed_when_a_question_asks_for_later_ones(tmp_path: Any) -> None:
+def test_weights_are_pulled_when_a_request_needs_later_ones(tmp_path: Any) -> None:
     with place(tmp_path, asked()) as p:
         answers, said = desk(p.run, UserObjects(), p.stores[3]), []
         for least in (0, 0, 1, 0):
@@ -198,7 +201,7 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
         assert p.stores[0].row[Counter.ALONE] == 3
 
 
-def test_nobody_waits_longer_than_allowed_or_for_those_who_do_not_act(tmp_path: Any) -> None:
+def test_the_server_waits_no_longer_than_allowed_and_only_for_acting_actors(tmp_path: Any) -> None:
     with place(tmp_path, asked(wait=5.0)) as p:
         answers = desk(p.run, UserObjects(), p.stores[3])
         assert answers.due()[0] == []
@@ -249,7 +252,7 @@ def test_a_question_of_a_killed_actor_or_server_is_not_taken_for_another(tmp_pat
         ({"device": "gpu"}, "device: no such value 'gpu'"),
     ],
 )
-def test_options_that_make_no_sense_are_refused(options: dict[str, Any], message: str) -> None:
+def test_invalid_options_are_rejected(options: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         check_run(run_from_dict({"algorithm": "impala", "workers": 1, **options}))
 

@@ -25,7 +25,7 @@ def state(run: Path) -> dict[str, Any]:
     return json.loads((run / "population.json").read_text())
 
 
-def test_the_weak_go_on_from_the_strong(tmp_path: Path) -> None:
+def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
     """Of three members one cannot learn: it is the first to be replaced, by weights and options of the best."""
     episodes = []
     result = ss.train(
@@ -55,7 +55,7 @@ def test_the_weak_go_on_from_the_strong(tmp_path: Path) -> None:
     assert len(ss.evaluate(result, episodes=2).returns) == 2
     page = report([tmp_path / "r"]).read_text()
     assert page.count('class="copied"') == 2
-    assert "Who went on from whom" in page
+    assert "Lineage of the population" in page
 
 
 def test_a_population_is_resumed(tmp_path: Path) -> None:
@@ -86,11 +86,11 @@ def test_a_population_is_resumed(tmp_path: Path) -> None:
     ("given", "said"),
     [
         ({"population": 0}, "population: 0"),
-        ({"cluster": "auto", "algorithm": "impala"}, "does not go with cluster"),
+        ({"cluster": "auto", "algorithm": "impala"}, "is incompatible with cluster"),
         ({"population_every": -1}, "population_every: -1"),
     ],
 )
-def test_what_makes_no_sense_is_refused(tmp_path: Path, given: dict[str, Any], said: str) -> None:
+def test_an_invalid_request_is_rejected(tmp_path: Path, given: dict[str, Any], said: str) -> None:
     with pytest.raises(ss.ConfigError, match=said):
         ss.train("CartPole-v1", run=tmp_path / "r", total_steps=100, **{**QUICK, **given})
 

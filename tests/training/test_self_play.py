@@ -234,7 +234,7 @@ def test_prioritized_by_hand():
         assert prioritized(np.array(scores), "hard").sum() == pytest.approx(1)
 
 
-def test_pfsp_draws_those_that_are_hard_to_beat(tmp_path):
+def test_pfsp_prefers_opponents_that_are_hard_to_beat(tmp_path):
     _, rival = opponents(tmp_path / "pool", a_run(self_play="pfsp", pool={"share": 1.0}), (0, 100))
     rival.catch_up(100)
     for number, result in ((1, 1), (2, 1), (3, -1)):
@@ -273,7 +273,7 @@ def test_opponents_never_make_a_move_that_is_not_allowed(tmp_path, algorithm):
 
 
 @pytest.mark.parametrize("kind", ["uniform", "pfsp"])
-def test_saved_and_restored_games_go_on_alike(tmp_path, kind):
+def test_saved_and_restored_games_continue_alike(tmp_path, kind):
     run = a_run(self_play=kind, pool={"anchors": ["random", "greedy"]})
     env, rival = opponents(tmp_path / "pool", run, (0, 100))
     rng = np.random.default_rng(2)
@@ -340,7 +340,7 @@ def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tm
     assert said == []
 
 
-def test_a_full_disk_is_said_once_and_tried_again(tmp_path, monkeypatch):
+def test_a_full_disk_is_reported_once_and_tried_again(tmp_path, monkeypatch):
     store, said = a_store(tmp_path), []
     pool = Pool(a_run(pool={"every": 10}), tmp_path, store, lambda *a, **k: said.append(a))
     at(store, 10)
@@ -409,12 +409,12 @@ def test_options_of_the_pool_are_checked(options, said):
     ("options", "said"),
     [
         ({"env": "CartPole-v1"}, "self_play: 'uniform' is for games of two players, which CartPole-v1 is not"),
-        ({"net": {"core": "lstm"}}, "net.core: 'lstm' does not go with self_play: uniform"),
+        ({"net": {"core": "lstm"}}, "net.core: 'lstm' is incompatible with self_play: uniform"),
         ({"pool": {"anchors": ["gredy"]}}, "pool.anchors: 'gredy' is none of .* Did you mean 'greedy'"),
         ({"pool": {"anchors": ["mcts:x"]}}, "pool.anchors: 'mcts:x' needs a number"),
     ],
 )
-def test_a_pool_where_there_is_no_opponent_is_refused_before_the_run(options, said):
+def test_a_pool_where_there_is_no_opponent_is_rejected_before_the_run(options, said):
     with pytest.raises(ConfigError, match="^" + said):
         store_contents.layout(a_run(**options), UserObjects())
 

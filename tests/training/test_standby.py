@@ -116,7 +116,7 @@ def test_it_ends_with_its_session(room: Path, tmp_path: Path) -> None:
     assert len(waiting(room)) == 1
 
 
-def test_a_launcher_serves_its_like_alone(room: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_launcher_serves_only_identical_commands(room: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What workers inherit is the same, and so is the installed code; what it has not imported may differ."""
     before = standby.key_of(inherited())
     monkeypatch.setenv("OLDPWD", "/somewhere")  # by the shell

@@ -62,7 +62,7 @@ CASES: list[tuple[str, Change, Change, str]] = [
         "entropy collapsed",
         lambda t: {"entropy": 0.6 if t < 50 else 0.013, "return": 100.0 if t < 50 else 20.0},
         lambda t: {"entropy": 0.6 if t < 50 else 0.015, "return": 100.0 if t < 50 else 20.0},
-        "is 0.013 nats, where 0.69 is an even choice",
+        "is 0.013 nats, where 0.69 is a uniform policy",
     ),
     (
         "gradients explode",
@@ -109,7 +109,7 @@ def test_an_alarm_comes_again_after_recovery() -> None:
     assert len(said(flutter)) == 1  # it has not recovered in between
 
 
-def test_what_is_no_fault() -> None:
+def test_normal_behaviour_raises_no_alarm() -> None:
     filling = lambda t: {"memory_mib": 300 + 2.0 * t, "replay_size": 250 * t}  # noqa: E731
     assert said(filling, algorithm="dqn") == []
     shared = lambda t: {"memory_mib": 300 + 2.0 * t, "mapped_files_mib": 90 + 2.0 * t}  # noqa: E731

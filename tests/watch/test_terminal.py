@@ -44,7 +44,7 @@ def test_a_change_of_speed_shows_within_seconds(later: int) -> None:
 
 
 @pytest.mark.parametrize(("speed", "left"), [(0, "not known"), (100, "at most 1:00")])
-def test_the_time_left_is_said_once_there_is_a_speed(speed: int, left: str) -> None:
+def test_the_time_left_is_reported_once_there_is_a_speed(speed: int, left: str) -> None:
     """Before the first rollout it would be millions of years."""
     stream = io.StringIO()
     view = Live(stream, "", 6_100)

@@ -138,7 +138,7 @@ def share(**parts: float) -> dict[str, float]:
 IMPALA, DQN = {"algorithm": "impala"}, {"algorithm": "dqn"}
 CASES = [
     ({}, [share(environment=0.71)], None, "environment", "71 % of the workers' time goes to stepping environments"),
-    ({}, [share(act=0.6, environment=0.2)], None, "act", "more copies (--copies)"),
+    ({}, [share(act=0.6, environment=0.2)], None, "act", "more parallel environments (--copies)"),
     ({}, [share(lock=0.1, wait=0.1)], None, "gradient", "80 % of the workers' time goes to losses and gradients"),
     ({}, [share(lock=0.2), share(lock=0.6)], None, "lock", "workers wait for the lock 40 % of the time"),
     ({"update": "sync"}, [share(wait=0.5)], None, "wait", "workers wait for each other 50 % of the time"),

@@ -147,7 +147,10 @@ def test_mlflow_accepts_every_name(text: str, padding: int) -> None:
 
 
 BROKEN = {
-    "fails": ("def init(**_):\n    raise RuntimeError('no\\nkey')", "wandb takes no metrics, training goes on: no key"),
+    "fails": (
+        "def init(**_):\n    raise RuntimeError('no\\nkey')",
+        "wandb takes no metrics, training continues: no key",
+    ),
     "hangs": ("import time\ntime.sleep(1000)", "wandb had not taken everything 1 s after the end; a resume sends it"),
     "dies": ("import os\nos._exit(3)", "wandb: its process ended with code 3; see trackers/wandb.txt"),
 }
@@ -173,7 +176,7 @@ def test_training_starts_its_tracker_and_ends_without_it(tmp_path: Path, monkeyp
     )  # fmt: skip
     assert made.steps >= 500
     warnings = [line["message"] for line in read(made.directory) if line["level"] == "warning"]
-    assert warnings == ["wandb takes no metrics, training goes on: half installed"]
+    assert warnings == ["wandb takes no metrics, training continues: half installed"]
 
 
 def arguments(pid: str) -> str:
@@ -183,7 +186,7 @@ def arguments(pid: str) -> str:
         return ""
 
 
-def test_a_tracker_that_is_not_installed_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tracker_that_is_not_installed_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.config.options.find_spec", lambda name: None)
     with pytest.raises(ConfigError, match=r"watch.mlflow: needs mlflow: pip install 'slipstream-rl\[mlflow\]'"):
         check_run(run_from_dict({"env": "CartPole-v1", "watch": {"mlflow": "experiment"}}))

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
 
 BONUS = TURNS = True  # see `advantages`
-SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
+SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2), "rollout_steps": [8, 16, 32, 64], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
     "gae_lambda": [0.9, 0.95, 1.0], "entropy": (1e-5, 0.03), "value_coefficient": (0.2, 1.0),
     "max_gradient_norm": (0.3, 5.0),
@@ -79,10 +79,10 @@ class Hyperparameters:
                 "schedule_steps", "hindsight"),
         )  # fmt: skip
         if self.hindsight and self.normalize_advantages:
-            raise ConfigError("algo.normalize_advantages: True does not go with algo.hindsight")
+            raise ConfigError("algo.normalize_advantages: True is incompatible with algo.hindsight")
 
     def corrected(self) -> impala.Hyperparameters:
-        """The same for rollouts of another policy: V-trace, which is this loss where the policies are one."""
+        """The targets for off-policy rollouts: V-trace, which equals the on-policy targets without policy lag."""
         same = ("gamma", "entropy", "entropy_schedule", "schedule_steps", "value_coefficient")
         return impala.Hyperparameters(trace_lambda=self.gae_lambda, **{name: getattr(self, name) for name in same})
 
@@ -139,7 +139,7 @@ def loss(
 def advantages(
     hyper: Hyperparameters, rollout: Rollout, predicted: Array, networks: Sequence[Any] = (slice(None),)
 ) -> tuple[Array, Array]:
-    """A and R, both `[T, B]`, from the values `[T+1, B]` of what was seen; `networks` are the columns of each."""
+    """Advantages A and returns R, both `[T, B]`, from values `[T+1, B]`; `networks` gives each network's columns."""
     r = rollout
     advantage = gae(
         r.reward,
@@ -165,9 +165,9 @@ def advantages(
 def differentiate(
     hyper: Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int
 ) -> dict[str, float]:
-    """What `loss` and its backward pass do, for networks that are differentiated without autograd.
+    """The gradient of `loss`, derived by hand.
 
-    By log pi(a|s) the derivative is -A, by H(pi) -beta, by V c_v (V - R).
+    dL/d log pi(a|s) = -A, dL/dH = -beta, dL/dV = c_v (V - R).
     """
     if hyper.hindsight:
         return impala.differentiate(hyper.corrected(), net, rollout, steps, horizon)

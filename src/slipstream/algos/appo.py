@@ -1,8 +1,8 @@
-"""Asynchronous PPO: actors write rollouts, a learner takes PPO's steps on them, some versions late.
+"""Asynchronous PPO (APPO): actors collect rollouts, and a learner applies PPO updates with some policy lag.
 
-The clipped surrogate of PPO (Schulman et al. 2017, arXiv 1707.06347), its ratio against the policy that acted as in
-Petrenko et al. 2020 (Sample Factory, arXiv 2006.11751), with V-trace (Espeholt et al. 2018, arXiv 1802.01561) for
-generalized advantage estimation, to which it comes down where the learner is not ahead.
+The clipped surrogate objective (Schulman et al. 2017, arXiv 1707.06347), with the ratio against the behaviour policy as
+in Sample Factory (Petrenko et al. 2020, arXiv 2006.11751). V-trace (Espeholt et al. 2018, arXiv 1802.01561) replaces
+GAE, and equals it without policy lag.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 __all__ = [
     "BONUS", "SPLIT", "TURNS", "Hyperparameters", "differentiate", "loss", "minibatch", "prepare", "too_far",
 ]  # fmt: skip
-SPLIT = True  # actors and a learner, not workers that are both
-TURNS = True  # `vtrace` knows of who waits
+SPLIT = True  # separate actors and a learner
+TURNS = True  # `vtrace` handles agents that wait for their turn
 SEARCH = {**ppo.SEARCH, "rollout_steps": [16, 32, 64], "epochs": [1, 2, 4], "minibatches": [1, 2, 4]}
 
 
@@ -51,10 +51,10 @@ class Hyperparameters(ppo.Hyperparameters):
 
 
 def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator) -> dict[str, Array]:
-    """A batch of rollouts as the arrays its minibatches are cut from, see `ppo.prepare`.
+    """Prepare a batch of rollouts for minibatching; see `ppo.prepare`.
 
-    The advantage is delta_t + gamma lambda (v_{t+1} - V(x_{t+1})): without a weight of its own, which is the ratio
-    in the surrogate.
+    The advantage is delta_t + gamma lambda (v_{t+1} - V(x_{t+1})). Its importance weight is the ratio in the surrogate
+    objective.
     """
     log_prob, predicted = evaluated(policy, rollout)
     trace = vtrace(

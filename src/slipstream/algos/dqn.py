@@ -1,7 +1,7 @@
-"""Deep Q-learning with actors, replay and a learner (Mnih et al. 2015; in the form of Ape-X, Horgan et al. 2018).
+"""Deep Q-learning (DQN, Mnih et al. 2015) with Ape-X's actors and learner (Horgan et al. 2018).
 
-Actors, each with its own share of random actions, write to replay in shared memory; the learner draws from it. The
-target network is part of the parameter store: it changes together with the weights, and is never seen half-way.
+Actors, each with its own epsilon, write to a replay buffer in shared memory, and the learner samples from it. The
+target network lives in the parameter store, so it is published atomically with the online weights.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
     from slipstream.rollout import Sequences
 
-SPLIT = True  # workers act only; a learner makes gradients
-REPLAY = True  # of what it draws from replay
-ENSEMBLE = True  # it learns what each member says, where the policy has several
-BONUS = True  # what was seldom tried is hoped to be worth more
-NEVER = np.float32(-np.inf)  # the value of what is not allowed
-SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
+SPLIT = True  # separate actors and a learner
+REPLAY = True  # the learner samples from a replay buffer
+ENSEMBLE = True  # supports an ensemble of Q-heads
+BONUS = True  # adds the exploration bonus to the Q-values itself
+NEVER = np.float32(-np.inf)  # the Q-value of a masked action
+SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3), "n_step": [1, 3, 5], "gamma": [0.95, 0.98, 0.99, 0.995],
     "target_every": [100, 300, 1000, 3000], "explore_end": (0.01, 0.1), "explore_steps": (1_000, 50_000),
     "dueling": [False, True], "replay.samples_per_insert": [4.0, 8.0, 16.0, 32.0],
@@ -99,18 +99,18 @@ class Hyperparameters:
         if self.quantiles < 0:
             raise ConfigError(f"algo.quantiles: {self.quantiles} is negative; 0 learns none")
         if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
+            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:
-    """Part of its way to the online network that the target network goes, `since` updates after it last went."""
+    """The Polyak coefficient of the target network, `since` updates after its last update."""
     return hyper.tau if since >= hyper.target_every else 0.0
 
 
 def explore(
     hyper: Hyperparameters, steps: int, horizon: int, copies: NDArray[np.int64], total: int
 ) -> NDArray[np.float32]:
-    """Share of random actions of each of `copies` (numbered through all workers, of which there are `total`)."""
+    """Epsilon of each environment in `copies`, which are numbered across all workers up to `total`."""
     if hyper.explore == "ladder":  # Horgan et al. 2018, sec. 4.1
         share = hyper.ladder_base ** (1 + hyper.ladder_alpha * copies / max(1, total - 1))
         return np.asarray(share, np.float32)
@@ -121,18 +121,18 @@ def explore(
 def loss(
     hyper: Hyperparameters, policy: Policy, batch: Batch | Sequences, steps: int, horizon: int, target: Policy
 ) -> tuple[Tensor, dict[str, float]]:
-    """The loss of one batch, and its terms for the metrics; leaves the errors in the batch.
+    """The loss of one batch and its metrics; stores the TD errors in the batch.
 
-    Mean of w h(Q(s, a) - y), h Huber's function or half the square, y = R + discount * Q'(s', argmax_a Q(s', a)), Q'
-    the target network and, unless `double`, the maximum of Q' (Mnih et al. 2015; van Hasselt et al. 2016). Where the
-    opponent moves next the discount is negative: what is good for them is bad for who moved (negamax).
+    L = mean of w h(Q(s, a) - y), with h the Huber loss or half the square, and y = R + discount * Q'(s', argmax_a Q(s',
+    a)) for the target network Q'. Without `double`, y uses max_a Q'(s', a) (Mnih et al. 2015; van Hasselt et al. 2016).
+    The discount is negative where the opponent moves next (negamax).
 
-    With quantiles Q stands for all of an action's, whose mean says which action is best (Dabney et al. 2018, algorithm
-    1), h is `quantile_loss`, and the error is how far apart the two distributions are.
+    With quantiles (Dabney et al. 2018, algorithm 1) their mean selects the action, h is `quantile_loss`, and the TD
+    error is the distance between the two distributions.
 
-    Where the batch has a bonus for each action, it is added to Q' (Rashid et al. 2020).
+    A per-action exploration bonus in the batch is added to Q' (Rashid et al. 2020).
 
-    With an ensemble (`policy.ensemble`) each member has a Q and a Q' of its own, and chooses by them.
+    Each member of an ensemble (`policy.ensemble`) has its own Q and Q', and selects its own actions.
 
     Args:
         hyper: hyperparameters.
@@ -190,7 +190,7 @@ def loss(
 
 
 def _single(hyper: Hyperparameters, policy: Policy, batch: Batch, target: Policy) -> tuple[Tensor, Tensor, Tensor]:
-    """Values `[N, A, ...]` of what was seen, and of what followed: by the network that chooses, and by the target."""
+    """Q-values `[N, A, ...]` of `obs`, and of `next_obs` under the selecting network and the target network."""
     import torch
 
     next_obs = torch.from_numpy(batch.next_obs)
@@ -203,7 +203,7 @@ def _single(hyper: Hyperparameters, policy: Policy, batch: Batch, target: Policy
 def _in_order(
     hyper: Hyperparameters, policy: Policy, batch: Sequences, target: Policy
 ) -> tuple[Tensor, Tensor, Tensor]:
-    """The same of sequences `[L * N, A, ...]`: both networks go through them from where the actor's memory was."""
+    """As `_single` for sequences `[L * N, A, ...]`: both networks start from the actor's stored hidden state."""
     import torch
 
     first, (L, N) = batch.burn_in, batch.valid.shape
@@ -227,9 +227,9 @@ def _in_order(
 def differentiate(
     hyper: Hyperparameters, net: Derivative, batch: Batch, steps: int, horizon: int, target: Derivative
 ) -> dict[str, float]:
-    """What `loss` and its backward pass do, for networks that are differentiated without autograd.
+    """The gradient of `loss`, derived by hand.
 
-    By Q(s, a) the derivative is w (Q - y), of Huber's loss at most w.
+    dL/dQ(s, a) = w (Q - y), clipped to [-w, w] under the Huber loss.
     """
     n, rows = batch.samples, np.arange(batch.samples)
 
@@ -237,7 +237,8 @@ def differentiate(
         return q_values(*network.forward(obs), dueling=True) if hyper.dueling else network.parameters(obs)
 
     later = q_of(target, batch.next_obs)
-    seen = np.concatenate([batch.obs, batch.next_obs]) if hyper.double else batch.obs  # at once: most is overhead
+    # one forward pass, as call overhead dominates
+    seen = np.concatenate([batch.obs, batch.next_obs]) if hyper.double else batch.obs
     found = q_of(net, seen)
     chooser = found[n:] if hyper.double else later
     if batch.bonus is not None:
@@ -267,7 +268,7 @@ def values(hyper: Hyperparameters, policy: Policy, obs: Tensor) -> Tensor:
 
 
 def _values(hyper: Hyperparameters, policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> Tensor:
-    """The same along time, `[T, B, ...]`, from a state `[B, S]` on."""
+    """As `values` over time, `[T, B, ...]`, from the hidden state `[B, S]`."""
     from slipstream.nets import heads
 
     if not hyper.quantiles and getattr(policy, "ensemble", None) is None:

@@ -1,7 +1,7 @@
 """IMPALA: importance-weighted actor-learner (Espeholt et al. 2018, arXiv 1802.01561).
 
-Actors write rollouts, one learner makes gradients of them; V-trace corrects for the learner's being some versions ahead
-of the policy that acted. With rollouts of the learner's own weights it is the n-step actor-critic of A3C.
+Actors collect rollouts and one learner computes gradients; V-trace corrects for the policy lag. Without lag the loss is
+A3C's n-step actor-critic loss.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
-SPLIT = True  # actors and a learner, not workers that are both
-BONUS = TURNS = True  # what is new counts as an advantage; `vtrace` knows of who waits
-SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
+SPLIT = True  # separate actors and a learner
+BONUS = TURNS = True  # adds the exploration bonus to the advantage; `vtrace` handles agents that wait for their turn
+SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2), "rollout_steps": [10, 20, 40], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
     "trace_lambda": [0.9, 0.95, 1.0], "entropy": (1e-5, 0.03), "value_coefficient": (0.2, 1.0),
     "max_gradient_norm": (0.3, 5.0),
@@ -143,9 +143,9 @@ def apart(rollout: Rollout, log_prob: Any) -> float:
 def differentiate(
     hyper: Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int
 ) -> dict[str, float]:
-    """What `loss` and its backward pass do, for networks that are differentiated without autograd.
+    """The gradient of `loss`, derived by hand.
 
-    By log pi(a|s) the derivative is -rho A, by H(pi) -beta, by V c_v (V - v).
+    dL/d log pi(a|s) = -rho A, dL/dH = -beta, dL/dV = c_v (V - v).
     """
     r, T = rollout, len(rollout.action)
     params, value = net.forward(r.observations())

@@ -1,7 +1,7 @@
 """Asynchronous n-step Q-learning and Sarsa (Mnih et al. 2016, arXiv 1602.01783, algorithms 1 and S2).
 
-Every worker acts by the values of its snapshot, with shares of random actions of its own, and learns at once from what
-it has just done; there is no replay. The target network is part of the parameter store and shared by all workers.
+Each worker acts epsilon-greedily on its snapshot and learns from its own rollout; there is no replay buffer. All
+workers share the target network in the parameter store.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
-FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # shares of random actions at the end, sec. 5.1
-OFTEN = np.array([0.4, 0.7, 1.0])  # the first for 4 copies in 10, the second for 3, the third for 3
-SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
+FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # final epsilons, sec. 5.1
+OFTEN = np.array([0.4, 0.7, 1.0])  # cumulative probabilities of the three epsilons
+SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2), "rollout_steps": [4, 8, 16, 32], "gamma": [0.95, 0.98, 0.99, 0.995],
     "target_every": [50, 100, 300, 1000], "explore_steps": (2_000, 100_000),
 }  # fmt: skip
@@ -77,21 +77,21 @@ class Hyperparameters:
             not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "explore_steps"),
         )  # fmt: skip
         if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
+            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
         if self.explore_end is not None and not 0 <= self.explore_end <= 1:
             raise ConfigError(f"algo.explore_end: {self.explore_end} is not between 0 and 1")
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:
-    """Part of its way to the online network that the target network goes, `since` updates after it last went."""
+    """The Polyak coefficient of the target network, `since` updates after its last update."""
     return hyper.tau if since >= hyper.target_every else 0.0
 
 
 def explore(
     hyper: Hyperparameters, steps: int, horizon: int, copies: NDArray[np.int64], total: int
 ) -> NDArray[np.float32]:
-    """Share of random actions of each of `copies` (numbered through all workers, of which there are `total`)."""
-    # the fractional parts of multiples of the golden ratio: any few neighbours have all three shares
+    """Epsilon of each environment in `copies`, which are numbered across all workers up to `total`."""
+    # A golden-ratio sequence, so that any few neighbouring environments cover all three epsilons.
     last = FINALS[np.searchsorted(OFTEN, (copies * 0.6180339887498949) % 1.0, side="right")]
     if hyper.explore_end is not None:
         last = np.full(len(copies), hyper.explore_end, np.float32)
@@ -104,8 +104,8 @@ def loss(
 ) -> tuple[Tensor, dict[str, float]]:
     """The loss of one rollout, and its terms for the metrics.
 
-    (R - Q(s, a))^2 / 2, the mean over valid rows, R the n-step return of Mnih et al. 2016 from the row on to the end of
-    the rollout or of the episode, and the target network's value there.
+    L = mean of (R - Q(s, a))^2 / 2 over valid steps. R is the n-step return to the end of the rollout or episode,
+    bootstrapped with the target network (Mnih et al. 2016).
 
     Args:
         hyper: hyperparameters.
@@ -143,7 +143,7 @@ def loss(
 def differentiate(
     hyper: Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int, target: Derivative
 ) -> dict[str, float]:
-    """What `loss` and its backward pass do, for networks that are differentiated without autograd."""
+    """The gradient of `loss`, derived by hand."""
     r, T = rollout, len(rollout.action)
     seen = r.observations()
     next_value = tail_values(hyper, q_values(*target.forward(seen), hyper.dueling), r)
@@ -163,7 +163,7 @@ def differentiate(
 
 
 def tail_values(hyper: Hyperparameters, q: Array, rollout: Rollout) -> Array:
-    """Values `[T+1, B]` of what is seen, from those of actions `[T+1, B, A]`: the best, or the expected one (Sarsa)."""
+    """State values `[T+1, B]` from Q-values `[T+1, B, A]`: the maximum, or the expectation (Sarsa)."""
     r = rollout
     if r.mask is None and r.mask_after is None:
         allowed = np.ones(q.shape, bool)

@@ -1,9 +1,8 @@
 """PPO: proximal policy optimization (Schulman et al. 2017, arXiv 1707.06347), clipped.
 
-Details follow Huang et al. 2022, "The 37 implementation details of PPO". With the rule `sync` the workers' minibatches
-meet in each step of the optimizer: N workers with M rows each make one minibatch of N·M rows. Under the other rules
-it is asynchronous: a worker goes over its own rollout with whatever the others have made of the weights meanwhile,
-and the ratio is still that of the weights the rollout was collected with.
+Details follow Huang et al. 2022, "The 37 implementation details of PPO". Under `sync` each optimizer step averages all
+workers' minibatches: N workers with M samples each form a minibatch of N·M. Under the other rules each worker optimizes
+its own rollout on the latest weights, with the ratio against the weights that collected it.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
 
 BONUS = True  # see `divided`
 TURNS = True  # see `prepare`
-SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
+SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3), "rollout_steps": [32, 64, 128, 256, 512], "epochs": [4, 8, 16],
     "minibatches": [2, 4, 8, 16, 32], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999], "gae_lambda": [0.9, 0.95, 0.98],
     "clip_range": [0.1, 0.2, 0.3], "entropy": (1e-5, 0.03),
@@ -95,10 +94,10 @@ class Hyperparameters:
 
 
 def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator) -> dict[str, Array]:
-    """A rollout as the arrays its minibatches are cut from: log-probabilities, values, advantages, targets, order.
+    """Prepare a rollout for minibatching: log-probabilities, values, advantages, targets and order.
 
-    Without a core, rows stand for themselves: `[1, rows, ...]`, those that are not valid left out. With one, columns
-    stay whole: `[T, B, ...]`. `order` holds the columns of each minibatch, -1 where it has fewer than the others.
+    A feed-forward policy gets the valid steps as `[1, samples, ...]`. A recurrent policy gets whole sequences, `[T, B,
+    ...]`. `order` holds each minibatch's columns, padded with -1.
     """
     r, T = rollout, len(rollout.action)
     log_prob, predicted = evaluated(policy, rollout)
@@ -122,7 +121,7 @@ def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.ra
 
 
 def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
-    """Log-probabilities `[T, B]` of a rollout's actions and values `[T+1, B]` under the policy as it is."""
+    """Log-probabilities `[T, B]` of a rollout's actions and values `[T+1, B]` under the current policy."""
     import torch
 
     from slipstream.nets.heads import log_prob_and_entropy
@@ -140,7 +139,7 @@ def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
 def divided(
     hyper: Hyperparameters, policy: Policy, rollout: Rollout, found: dict[str, Array], rng: np.random.Generator
 ) -> dict[str, Array]:
-    """The rollout and what was `found` of it, with the order in which its minibatches are learned from."""
+    """The rollout with the arrays in `found`, and the order of its minibatches."""
     r, T = rollout, len(rollout.action)
     if r.bonus is not None:
         found = {**found, "advantage": found["advantage"] + r.bonus}
@@ -151,13 +150,13 @@ def divided(
         data["mask"] = r.mask
     if r.stack == 1:
         data["obs"] = r.obs[:T]
-    else:  # frames stay where they are
+    else:  # frames are not copied
         data["places"] = r.frames()[:T] * r.obs.shape[1] + np.arange(r.obs.shape[1])[:, None]
     if policy.state_size:
         data = {k: v.copy() for k, v in data.items()}  # the rollout is overwritten by the next one
         state = r.state.copy()
     else:
-        kept = r.valid.reshape(-1) if r.valid.any() else np.ones(r.valid.size, bool)  # of weight 0 then
+        kept = r.valid.reshape(-1) if r.valid.any() else np.ones(r.valid.size, bool)  # invalid steps get weight 0
         data = {k: v.reshape(-1, *v.shape[2:])[kept][None] for k, v in data.items()}
         state = np.zeros((data["valid"].shape[1], 0), np.float32)
     columns = len(state)
@@ -214,7 +213,7 @@ def loss(
     advantage = cut["advantage"]
     if hyper.normalize_advantages and hyper.normalize_over == "minibatch" and samples > 1:
         advantage = normalized(advantage, valid, policy.networks(batch["obs"]), partial(torch.std, correction=0))
-    # rows that are not valid hold anything: their ratio must not become 0 * inf
+    # Invalid steps hold arbitrary values; their ratio must not become 0 * inf.
     change = torch.where(valid, log_prob - cut["log_prob"], torch.zeros(()))
     ratio = change.exp()
     reach = scheduled(hyper.clip_range, hyper.clip_schedule, steps, end)
@@ -244,7 +243,7 @@ def loss(
 
 
 def standardized(advantage: Array, valid: Array, samples: int) -> Array:
-    """`normalized` for one network of whose rows `samples`, more than one, are valid, in a third of the time."""
+    """A faster `normalized` for a single network with `samples` > 1 valid steps."""
     whole = samples == valid.size
     apart = advantage - np.add.reduce(advantage if whole else advantage[valid], None) / np.float32(samples)
     seen = apart.reshape(-1) if whole else apart[valid]
@@ -254,9 +253,9 @@ def standardized(advantage: Array, valid: Array, samples: int) -> Array:
 def differentiate(
     hyper: Hyperparameters, net: Derivative, batch: dict[str, Array], steps: int, horizon: int
 ) -> dict[str, float]:
-    """What `loss` and its backward pass do, for networks that are differentiated without autograd.
+    """The gradient of `loss`, derived by hand.
 
-    By log pi(a|s) the derivative is -rho A, and 0 where the clip binds; by H(pi) -beta, by V c_v (V - R).
+    dL/d log pi(a|s) = -rho A, or 0 where the clip is active; dL/dH = -beta; dL/dV = c_v (V - R).
     """
     valid = batch["valid"]
     samples = max(1, int(np.count_nonzero(valid)))
@@ -298,5 +297,5 @@ def differentiate(
 
 
 def too_far(hyper: Hyperparameters, terms: dict[str, float]) -> bool:
-    """Whether the policy has moved so far that the rest of the rollout is left."""
+    """Whether the KL divergence has passed its limit, so that the remaining epochs are skipped."""
     return hyper.target_kl > 0 and terms["approx_kl"] > 1.5 * hyper.target_kl

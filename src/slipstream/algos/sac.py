@@ -1,7 +1,7 @@
-"""Soft actor-critic (Haarnoja et al. 2018, arXiv 1812.05905): a random policy, as random as it can afford to be.
+"""Soft actor-critic (SAC, Haarnoja et al. 2018, arXiv 1812.05905): off-policy maximum-entropy RL.
 
-Actors write to replay in shared memory; the learner draws from it. Policy, critics and the weight of the entropy are
-learned in one step: all three losses are of the same weights, and none reaches what another is of.
+Actors write to a replay buffer in shared memory, and the learner samples from it. The actor, critic and temperature
+losses use the same version of the weights; each one's gradient reaches only its own parameters.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ if TYPE_CHECKING:
     from slipstream.nets.actor_critic import ActorCritic
     from slipstream.nets.critics_backprop import ActorCriticDerivative
 
-SPLIT = True  # workers act only; a learner makes gradients
-REPLAY = True  # of what it draws from replay
-TURNS = True  # replay knows of who waits
+SPLIT = True  # separate actors and a learner
+REPLAY = True  # the learner samples from a replay buffer
+TURNS = True  # the replay buffer handles agents that wait for their turn
 PRESETS: dict[str, dict[str, Any]] = {
     "*": {
         "workers": 1,
         "copies": 1,
-        "normalize_rewards": False,  # the temperature begins at 1, which is for rewards of about that size
+        "normalize_rewards": False,  # the initial temperature of 1 suits rewards of about that size
         "net": {"hidden": [256, 256], "activation": "relu"},
         "replay": {
             "kind": "uniform",
@@ -48,7 +48,7 @@ PRESETS: dict[str, dict[str, Any]] = {
         },
     }
 }
-SEARCH = {  # where `slipstream search` looks: (lowest, highest), or a list
+SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 3e-3), "gamma": [0.95, 0.98, 0.99, 0.995], "tau": [0.005, 0.01, 0.02, 0.05],
     "n_step": [1, 3], "layer_norm": [False, True], "replay.updates_per_step": [0.25, 0.5, 1.0],
 }  # fmt: skip
@@ -113,7 +113,7 @@ class Hyperparameters:
                 "random_steps", "chosen", "weight_decay"),
         )  # fmt: skip
         if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
+            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
         if not self.initial_temperature > 0:
             raise ConfigError(f"algo.initial_temperature: {self.initial_temperature} is not a positive number")
         check_rewards(self.lowest_reward, self.highest_reward)
@@ -123,7 +123,7 @@ class Hyperparameters:
 
 
 def check_decay(weight_decay: float, learning_rate: float) -> None:
-    """Raise ConfigError where one update would leave nothing of the weights."""
+    """Raise ConfigError if one step of weight decay would zero the weights."""
     if weight_decay * learning_rate >= 1:
         raise ConfigError(
             f"algo.weight_decay: {weight_decay} leaves nothing of the weights with algo.learning_rate {learning_rate}; "
@@ -138,29 +138,29 @@ def check_rewards(lowest: float | None, highest: float | None) -> None:
 
 
 def critics(hyper: Hyperparameters) -> Critics:
-    """What judges actions."""
+    """The specification of the Q-networks."""
     return Critics(hyper.critics, layer_norm=hyper.layer_norm)
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:
-    """Part of its way to the online network that the target network goes."""
+    """The Polyak coefficient of the target network."""
     return hyper.tau
 
 
 def explore(
     hyper: Hyperparameters, steps: int, horizon: int, copies: NDArray[np.int64], total: int
 ) -> NDArray[np.float32]:
-    """Share of random actions of each of `copies`: all at first, then `random_share`."""
+    """The probability of a uniform random action in each environment: 1 at first, then `random_share`."""
     return np.full(len(copies), 1.0 if steps < hyper.random_steps else hyper.random_share, np.float32)
 
 
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: Batch, steps: int, horizon: int, target: ActorCritic
 ) -> tuple[Tensor, dict[str, float]]:
-    """The loss of one batch, and its terms for the metrics; leaves the errors in the batch.
+    """The loss of one batch and its metrics; stores the TD errors in the batch.
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount (min_j Q'_j(s', a') - alpha log pi(a'|s'))
-    with a' drawn from the policy, Q' the target networks (eq. 5 to 7).
+    with a' sampled from the policy, Q' the target networks (eq. 5 to 7).
 
     Args:
         hyper: hyperparameters.
@@ -168,7 +168,7 @@ def loss(
         batch: `N` transitions.
         steps: global environment steps.
         horizon: steps at which schedules end.
-        target: the target network, of which only the critics are asked.
+        target: the target network, of which only the critics are used.
     """
     import torch
 
@@ -196,14 +196,14 @@ def loss(
 
 
 def later_value(hyper: Hyperparameters, rng: np.random.Generator, later: Any) -> Any:
-    """What counts of the target critics' values `[critics, N]`: the least, of all or of some drawn for each target."""
+    """The minimum over the target critics' values `[critics, N]`, or over a random subset for each target (REDQ)."""
     if hyper.chosen:
         later = later[rng.choice(len(later), hyper.chosen, replace=False)]
     return possible(hyper, later.min(0) if isinstance(later, np.ndarray) else later.amin(0))
 
 
 def possible(hyper: Any, values: Any) -> Any:
-    """`values` within what rewards from the lowest to the highest can come to, episodes that end among them."""
+    """Clip `values` to the range of returns that the reward bounds allow, including episodes that terminate."""
     if hyper.gamma == 1 or (hyper.lowest_reward is None and hyper.highest_reward is None):
         return values
     low = None if hyper.lowest_reward is None else min(hyper.lowest_reward, 0.0) / (1 - hyper.gamma)
@@ -215,7 +215,7 @@ def differentiate(
     hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
     target: ActorCriticDerivative,
 ) -> dict[str, float]:  # fmt: skip
-    """What `loss` and its backward pass do, without autograd."""
+    """The gradient of `loss`, derived by hand."""
 
     def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
         y = batch.reward + batch.discount * (later_value(hyper, batch.rng, later[..., 0]) - cost)
@@ -235,11 +235,11 @@ def differentiate_with(
     hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, target: ActorCriticDerivative,
     critics_grad: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]], average: bool = False,
 ) -> dict[str, float]:  # fmt: skip
-    """The same for critics that learn what `critics_slope` says.
+    """As `differentiate`, with the critic loss given by `critics_slope`.
 
-    That is given their values `[critics, N, quantiles]`, those of the next actions by the target critics, and the cost
-    `[N]` of these actions' entropy; it returns the derivative of the critics' loss by the first, and its terms.
-    `average` is as in `improve`.
+    That function takes the Q-values `[critics, N, quantiles]`, the target critics' Q-values of the next actions, and
+    those actions' entropy cost `[N]`. It returns the gradient with respect to the Q-values, and its metrics. `average`
+    is as in `improve`.
     """
     alpha, n, obs, next_obs = temperature(hyper, net), batch.samples, batch.obs, batch.next_obs
     params = net.act(np.concatenate([next_obs, obs]))
@@ -258,7 +258,7 @@ def differentiate_with(
     else:
         value, least = means.min(0), means.argmin(0)
         grads[least, np.arange(n, 2 * n)] = share
-    # through the tanh; d log pi / d raw = 2 tanh(raw), d log pi / d log_std = -1 besides what goes through raw
+    # Through the tanh: d log pi / d raw = 2 tanh(raw), and d log pi / d log_std = -1 plus the path through raw.
     grad = net.learn(grads, n) * (1 - action * action) + np.float32(2 * alpha / n) * action
     log_std = params[n:, action.shape[1] :]
     inside = (log_std >= LOG_STD[0]) & (log_std <= LOG_STD[1])
@@ -311,12 +311,12 @@ def improve(
 
 
 def wanted_entropy(hyper: Hyperparameters, components: int) -> float:
-    """What the entropy of an action of so many components is led to."""
+    """The target entropy for an action of this dimension."""
     return -float(components) if hyper.target_entropy is None else hyper.target_entropy
 
 
 def temperature(hyper: Hyperparameters, policy: ActorCritic | ActorCriticDerivative) -> float:
-    """alpha, the weight of the entropy."""
+    """The temperature alpha."""
     if hyper.temperature or policy.log_temperature is None:
         return hyper.temperature
     return hyper.initial_temperature * float(np.exp(policy.log_temperature.item()))

@@ -1,7 +1,7 @@
 """Twin delayed deep deterministic policy gradient, TD3 (Fujimoto et al. 2018, arXiv 1802.09477).
 
-A policy without chance in it, which actors add noise to; two critics, the lesser of which counts; targets of an action
-with some noise. The policy and the target networks follow at every second update.
+A deterministic policy with exploration noise, clipped double Q-learning, and target policy smoothing. The policy and
+the target networks are updated at every second critic update.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ __all__ = [
     "target_update",
 ]  # fmt: skip
 SEARCH = {**SAC_SEARCH, "noise": [0.05, 0.1, 0.2], "policy_every": [1, 2]}
-FLAT = 4.0  # beyond which the slope of tanh is about a thousandth, or less
+FLAT = 4.0  # beyond this, the derivative of tanh is at most about 0.001
 
 
 @dataclass(frozen=True)
@@ -97,29 +97,29 @@ class Hyperparameters:
                 "target_noise_clip", "random_steps", "action_cost", "weight_decay"),
         )  # fmt: skip
         if self.tau == 0:
-            raise ConfigError("algo.tau: 0 would keep the target network as it began; the most is 1")
+            raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
         check_rewards(self.lowest_reward, self.highest_reward)
         check_decay(self.weight_decay, self.learning_rate)
 
 
 def critics(hyper: Hyperparameters) -> Critics:
-    """What judges actions, and how noisy they are."""
+    """The specification of the Q-networks and the exploration noise."""
     return Critics(hyper.critics, noise=hyper.noise, layer_norm=hyper.layer_norm)
 
 
 def target_update(hyper: Hyperparameters, since: int) -> float:
-    """Part of its way to the online network that the target network goes, `since` updates after it last went."""
+    """The Polyak coefficient of the target network, `since` updates after its last update."""
     return hyper.tau if since >= hyper.policy_every else 0.0
 
 
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: Batch, steps: int, horizon: int, target: ActorCritic
 ) -> tuple[Tensor, dict[str, float]]:
-    """The loss of one batch, and its terms for the metrics; leaves the errors in the batch.
+    """The loss of one batch and its metrics; stores the TD errors in the batch.
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount min_j Q'_j(s', a'), a' the target policy's
-    action with clipped noise (algorithm 1). The policy's is - Q_1(s, pi(s)), at every second update; at others its
-    gradient is zero, and `SharedOptimizer` leaves it and what the optimizer remembers of it alone.
+    action with clipped noise (algorithm 1). The actor loss is -Q_1(s, pi(s)) at every second update. In between its
+    gradient is zero, and `SharedOptimizer` skips the actor's weights and moments.
     """
     import torch
 
@@ -151,7 +151,7 @@ def loss(
 
 
 def saturation(outputs: Array) -> float:
-    """Share of the policy's outputs that lie so far out on tanh that the critics can hardly move them."""
+    """The fraction of the policy's outputs at which the tanh is saturated."""
     return int(np.count_nonzero(np.abs(outputs) > FLAT)) / outputs.size
 
 
@@ -159,7 +159,7 @@ def differentiate(
     hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
     target: ActorCriticDerivative,
 ) -> dict[str, float]:  # fmt: skip
-    """What `loss` and its backward pass do, without autograd."""
+    """The gradient of `loss`, derived by hand."""
     n, obs, action, most = batch.samples, batch.obs, batch.action, hyper.target_noise_clip
     noise = np.clip(hyper.target_noise * batch.rng.standard_normal(action.shape, dtype=np.float32), -most, most)
     later = np.clip(np.tanh(target.act(batch.next_obs)) + noise, -1, 1)

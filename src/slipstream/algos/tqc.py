@@ -1,6 +1,6 @@
-"""Truncated quantile critics (Kuznetsov et al. 2020, arXiv 2005.04269): SAC whose critics say how returns are spread.
+"""Truncated quantile critics (TQC, Kuznetsov et al. 2020, arXiv 2005.04269): SAC with distributional critics.
 
-The greatest of all their quantiles are left out of the target, which overestimates less the more are.
+The target drops the largest of the pooled quantiles, which reduces overestimation.
 """
 
 from __future__ import annotations
@@ -62,20 +62,22 @@ class Hyperparameters(sac.Hyperparameters):
         if self.dropped >= self.quantiles:
             raise ConfigError(f"algo.dropped: {self.dropped} leaves none of the {self.quantiles} quantiles")
         if self.chosen:
-            raise ConfigError(f"algo.chosen: {self.chosen} is an option of sac; here algo.dropped is against optimism")
+            raise ConfigError(
+                f"algo.chosen: {self.chosen} is an option of sac; tqc controls overestimation with algo.dropped"
+            )
 
 
 def critics(hyper: Hyperparameters) -> Critics:
-    """What judges actions."""
+    """The specification of the quantile Q-networks."""
     return Critics(hyper.critics, hyper.quantiles, layer_norm=hyper.layer_norm)
 
 
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: Batch, steps: int, horizon: int, target: ActorCritic
 ) -> tuple[Tensor, dict[str, float]]:
-    """The loss of one batch as `sac.loss`, with critics that give quantiles.
+    """The loss of one batch as in `sac.loss`, with quantile critics.
 
-    Each learns by quantile regression (eq. 11) what all quantiles of the targets are, but for the greatest (eq. 9).
+    Each critic is trained by quantile regression (eq. 11) on the pooled target quantiles without the largest (eq. 9).
     """
     import torch
 
@@ -110,7 +112,7 @@ def differentiate(
     hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
     target: ActorCriticDerivative,
 ) -> dict[str, float]:  # fmt: skip
-    """What `loss` and its backward pass do, without autograd."""
+    """The gradient of `loss`, derived by hand."""
 
     def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
         pooled = np.sort(later.transpose(1, 0, 2).reshape(batch.samples, -1))
@@ -129,10 +131,10 @@ def differentiate(
 
 
 def quantile_huber(q: Array, y: Array, weight: Array) -> tuple[float, Array]:
-    """The critics' loss, and its derivative by their quantiles `[critics, N, quantiles]`, for targets `[N, M]`.
+    """The quantile Huber loss and its gradient for quantiles `[critics, N, quantiles]` and targets `[N, M]`.
 
-    Huber's loss is c (e - c / 2) and its derivative c, the error within its bounds; errors above 0 count twice the
-    quantile's level, the others twice the rest to 1. Rows come last in memory, as theirs is the one long axis.
+    With the error e clipped to c, the Huber loss is c (e - c / 2) and its derivative c. The weight is 2 tau for e > 0,
+    else 2 (1 - tau). The batch axis is last in memory because it is the only long one.
     """
     import torch
 

@@ -1,1 +1,1 @@
-"""The command line, one file or folder for each of its words; none imports another."""
+"""The command line: one file or folder for each command. No command imports another."""

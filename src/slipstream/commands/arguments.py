@@ -1,4 +1,4 @@
-"""What commands are given without a flag, as their help names it."""
+"""The commands' positional arguments, with their names in the help."""
 
 from typing import Annotated
 

@@ -26,7 +26,7 @@ ZOO_NEEDS = {"atari/": "multi_agent_ale_py", "butterfly/pistonball": "pymunk"}  
 
 
 def environments() -> list[dict[str, Any]]:
-    """Every registered environment: id, whether it has a preset or a vector form, what it lacks here."""
+    """Every registered environment: its id, whether it has a preset or a vectorized version, and what is missing."""
     import gymnasium as gym
 
     from slipstream.envs import atari, families
@@ -43,7 +43,7 @@ def environments() -> list[dict[str, Any]]:
             found.append({"id": f"{start}*", "preset": False, "vector": package == "ale_py", "needs": needs})
     for name, spec in sorted(gym.registry.items()):
         if str(spec.entry_point).startswith("ale_py") and not atari.owns(name):
-            continue  # the same games once more, without the usual preprocessing
+            continue  # the same games without the usual preprocessing
         needs = "" if not callable(spec.entry_point) else "moved to a package of its own"
         for module, (package, extra) in NEEDS.items():
             if str(spec.entry_point or spec.vector_entry_point).startswith(module) and not installed(package):
@@ -74,7 +74,7 @@ def parts() -> dict[str, dict[str, str]]:
 
 
 def _first_line(file: Path) -> str:
-    tree = ast.parse(file.read_text(encoding="utf-8"))  # to import a rule would import torch
+    tree = ast.parse(file.read_text(encoding="utf-8"))  # importing a rule would import torch
     text = (ast.get_docstring(tree) or "").partition("\n")[0]
     return text.split(": ", 1)[-1]
 
@@ -91,7 +91,7 @@ def _announced_line(module: str) -> str:
 
 @dataclasses.dataclass(frozen=True)
 class Envs:
-    """Environments installed here; a word narrows the list."""
+    """List the installed environments; a word filters the list."""
 
     word: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="WORD")] = ""
     json: bool = False
@@ -117,10 +117,10 @@ def envs_command(arguments: list[str]) -> int:
 
 @dataclasses.dataclass(frozen=True)
 class Algos:
-    """Algorithms, update rules, samplers of replay and compressions; of one algorithm, its hyper-parameters."""
+    """List algorithms, update rules, replay buffer samplers and compressors, or one algorithm's hyperparameters."""
 
     name: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="ALGORITHM")] = ""
-    """A name of the list, a module, or a file of your own, which is checked."""
+    """An algorithm's name, or a module or file of your own, which is then validated."""
     json: bool = False
     """Print one JSON object."""
 
@@ -138,7 +138,7 @@ def algos_command(arguments: list[str]) -> int:
         print(f"{kind.title} (--{option})")
         for name, text in found[kind.what].items():
             print(f"  {name:<12} {text}")
-    print("\nOne of your own is given by its file or module: --algorithm ./myalgo.py")
+    print("\nName a custom algorithm by its file or module: --algorithm ./myalgo.py")
     return 0
 
 
@@ -147,7 +147,7 @@ def _one(name: str, as_json: bool) -> int:
     if as_json:
         put({"name": name, "hyperparameters": dataclasses.asdict(hyper)})
         return 0
-    print(f"{name}: {'fulfils the contract; ' if is_path(name) else ''}hyper-parameters and their defaults")
+    print(f"{name}: {'fulfils the contract; ' if is_path(name) else ''}hyperparameters and their defaults")
     for key, value in dataclasses.asdict(hyper).items():
         print(f"  --algo.{key.replace('_', '-'):<24} {value}")
     return 0

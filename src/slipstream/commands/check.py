@@ -29,8 +29,8 @@ from slipstream.training.assembly.environment import request
 from slipstream.training.session import probe
 from slipstream.training.session.configure import configure, request_of
 
-SLOW = 500  # steps a second below which the environment sets the pace of training
-CONVENTIONS = (  # advice of Gymnasium's checker that normalization and rescaling make needless, or that is said here
+SLOW = 500  # steps/s below which the environment is the bottleneck
+CONVENTIONS = (  # warnings of Gymnasium's checker that normalization makes needless, or that this check repeats
     "recommend using a symmetric", "value is -infinity", "value is infinity", "not having a spec",
     "is different from the unwrapped", "not within the observation space", "expecting a numpy array",
     "expecting numpy array dtype", "Casting input x", "eterministic", "is a NaN value", "is an inf value",
@@ -77,7 +77,7 @@ class EnvCheck:
         return all(problem.severity != "error" for problem in self.problems)
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return {"ok": self.ok, **asdict(self)}
 
     def __str__(self) -> str:
@@ -131,7 +131,7 @@ def check_env(env: Any, *, preset: bool = True, options: Run | None = None, **se
 
 
 class _Unusable(Exception):
-    """The environment cannot be made or stepped, which is among the problems."""
+    """The environment cannot be created or stepped; the cause is already listed as a problem."""
 
 
 def _unusable(error: BaseException) -> Problem:
@@ -144,9 +144,9 @@ def _unusable(error: BaseException) -> Problem:
 
 
 def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
-    """Run every check, one environment at a time but for the comparison of two copies."""
+    """Run every check, with one environment at a time except for the test of shared state."""
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # Gymnasium's passive checker says the same as its full one
+        warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker
         run, env = probe.opened(run, objects)
         with closing(env):
             relabels, played = probe.relabels(env), probe.play(run, env)
@@ -246,7 +246,9 @@ def _of_independence(found: random_play.Independence) -> Iterator[Problem]:
         text = "the same seed and actions gave another episode, so runs cannot be replayed bit for bit"
         yield Problem("warning", text, seeding)
     elif found.global_generator:
-        yield Problem("warning", "it uses a global random generator, which all copies in a process share", seeding)
+        yield Problem(
+            "warning", "it uses a global random generator, which all environments in a process share", seeding
+        )
 
 
 def _of_gymnasium(run: Run, objects: UserObjects) -> Iterator[Problem]:

@@ -72,7 +72,7 @@ The spaces, the algorithm, the network and whatever else the weights were traine
 
 
 def run(arguments: list[str], launcher: Launcher | None = None) -> int:
-    """Carry out a command; returns the exit code. Errors meant for the user are one message, no traceback."""
+    """Run a command and return its exit code. A user's error is one message without a traceback."""
     try:
         code = _dispatch(arguments, launcher)
         sys.stdout.flush()  # a short text is written only now
@@ -80,13 +80,13 @@ def run(arguments: list[str], launcher: Launcher | None = None) -> int:
     except SlipstreamError as e:
         return _told(e)
     except KeyboardInterrupt as e:
-        if isinstance(e.__context__, Interrupted):  # once more, while what the first has stopped was being closed
+        if isinstance(e.__context__, Interrupted):  # a second signal during the cleanup after the first
             return _told(e.__context__)
         return 143 if "SIGTERM" in e.args else 130
     except BrokenPipeError:  # the reader of our output has gone (`| head`)
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
-    except OSError as e:  # what a user can mend; anything else is a fault of ours and keeps its traceback
+    except OSError as e:  # the user can fix these; any other exception is a bug and keeps its traceback
         if limit := limit_of(e):
             print(f"slipstream: {limit}", file=sys.stderr)
             return 1
@@ -100,7 +100,7 @@ def run(arguments: list[str], launcher: Launcher | None = None) -> int:
 
 
 def _told(error: SlipstreamError) -> int:
-    """Say what is wrong, and return the exit code; no signal keeps it from being said."""
+    """Print the error and return the exit code; signals cannot interrupt the message."""
     stopped = isinstance(error, Interrupted)
     if stopped and signal.getsignal(signal.SIGINT) is not signal.default_int_handler:  # this is the command's process
         for number in (signal.SIGINT, signal.SIGTERM):
@@ -149,7 +149,7 @@ def _resume(arguments: list[str], launcher: Launcher | None) -> int:
         print(RESUME, end="")
         return 0
     env, arguments = without_env([canonical(argument) for argument in arguments])
-    arguments = first_named(arguments, "resume: which run? Such as: slipstream resume runs/CartPole-v1-a3c-…")
+    arguments = first_named(arguments, "resume: which run? For example: slipstream resume runs/CartPole-v1-a3c-…")
     directory = Path(arguments[0])
     if not is_run(directory):
         raise ConfigError(f"{directory}: no run there{near(directory)}")
@@ -171,7 +171,7 @@ def _finished(result: Any, as_json: bool) -> int:
         f"{s['seconds']:.1f} s: {s['steps_per_second']:,.0f} steps/s; peak memory {s['peak_memory_mib']:.0f} MiB"
     )
     if s["solved_at"] is not None:
-        after = s["seconds_to_solved"]  # None: before it was resumed
+        after = s["seconds_to_solved"]  # None: solved before the resume
         print(
             f"solved: mean return {s['mean_return']:.1f} over {s['episodes_in_mean']} episodes at step "
             f"{s['solved_at']:,}{'' if after is None else f', {after:.1f} s after the start'}"
@@ -209,32 +209,32 @@ def _finished(result: Any, as_json: bool) -> int:
 
 @dataclass(frozen=True)
 class Eval:
-    """Measure a run's newest policy on environments of its own."""
+    """Evaluate a run's latest policy in fresh environments."""
 
     run: RunPath
     """A run directory, or a checkpoint in it."""
     episodes: int | None = None
-    """Whole episodes to play; default: 100, of traffic 5."""
+    """Number of episodes; default: 100, or 5 for traffic."""
     sample: bool = False
-    """Sample actions instead of taking the most likely one."""
+    """Sample actions instead of taking the deterministic action."""
     copies: int = 16
-    """Environment copies."""
+    """Parallel environments."""
     seed: int | None = None
     """Seed of the episodes; default: the run's."""
     env: str | None = None
-    """Takes the place of the run's environment: an id, `file.py:Name` or `module:Name`."""
+    """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     env_kwargs: Mapping = field(default_factory=dict)
-    """Arguments that go over the run's, such as test data."""
+    """Environment arguments that override the run's, such as test data."""
     save: str | None = None
-    """File (.npz) for the episodes, from which another run may learn: `--replay.demonstrations FILE`."""
+    """Save the episodes to this .npz file, for `--replay.demonstrations FILE`."""
     json: bool = False
     """Print one JSON object."""
 
 
-HINT_SECONDS = 60.0  # of an evaluation, after which it says why it may last
+HINT_SECONDS = 60.0  # after this long, an evaluation prints why it may be slow
 CIRCLES = (
-    "slipstream: still playing. Where the most likely actions go round in circles, an episode lasts until its limit of "
-    "steps; --sample draws actions as in training"
+    "slipstream: still playing. If the deterministic policy is stuck in a loop, an episode lasts until its limit of "
+    "steps; --sample samples actions as in training"
 )
 
 
@@ -268,34 +268,34 @@ def _eval(arguments: list[str]) -> int:
     for name, mean in e.agents.items():
         print(f"of {name}  mean return {mean:.2f}")
     if e.cut:
-        print(f"{e.cut} episodes did not end within the limit of steps and count as they stood")
+        print(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
     return 0
 
 
 @dataclass(frozen=True)
 class Watch:
-    """Write a video of episodes played by a run's newest policy, or show them in a window."""
+    """Record a video of a run's latest policy, or show it in a window."""
 
     run: RunPath
     """A run directory, or a checkpoint in it."""
     episodes: int = 3
-    """Whole episodes to play."""
+    """Number of episodes."""
     out: str | None = None
     """File, .mp4 or .gif; default: videos/<env>-step<steps>.mp4 in the run directory."""
     fps: float | None = None
-    """Frames a second; default: what the environment asks for, else 30. A GIF has at most 50."""
+    """Frames per second; default: the environment's render_fps, or 30. A GIF has at most 50."""
     seed: int | None = None
     """Seed of the episodes; default: the run's."""
     stochastic: Annotated[bool, tyro.conf.arg(aliases=["--sample"])] = False
-    """Sample actions instead of taking the most likely one."""
+    """Sample actions instead of taking the deterministic action."""
     max_steps: int = 100_000
-    """Cut an episode after so many."""
+    """Truncate an episode after this many steps."""
     live: bool = False
     """Show a window instead of writing a file."""
     env: str | None = None
-    """Takes the place of the run's environment: an id, `file.py:Name` or `module:Name`."""
+    """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     env_kwargs: Mapping = field(default_factory=dict)
-    """Arguments that go over the run's."""
+    """Environment arguments that override the run's."""
     json: bool = False
     """Print one JSON object."""
 

@@ -21,18 +21,18 @@ def examine() -> list[dict[str, Any]]:
         ("classic", "pygame", "rendering of classic control"),
         ("atari", "ale_py", "Atari games"),
         ("mujoco", "mujoco", "MuJoCo's robots"),
-        ("robotics", "gymnasium_robotics", "robot arms and mazes with goals, of Gymnasium-Robotics"),
-        ("panda", "panda_gym", "robot arms with goals, of panda-gym"),
-        ("minigrid", "minigrid", "rooms with doors, keys and missions"),
+        ("robotics", "gymnasium_robotics", "Gymnasium-Robotics' goal-conditioned arms and mazes"),
+        ("panda", "panda_gym", "panda-gym's goal-conditioned arms"),
+        ("minigrid", "minigrid", "MiniGrid and BabyAI"),
         ("sumo", "libsumo", "road traffic simulated by SUMO"),
         ("cluster", "ray", "workers on other machines, by Ray"),
         ("federated", "flwr", "federated learning, by Flower"),
         ("minari", "minari", "demonstrations, of Minari"),
         ("envpool", "envpool", "environments stepped in C++ threads, of EnvPool"),
         ("openspiel", "pyspiel", "board games of OpenSpiel, and its tree search"),
-        ("pettingzoo", "mpe2", "environments of many agents, of PettingZoo"),
+        ("pettingzoo", "mpe2", "PettingZoo's multi-agent environments"),
         ("bench", "stable_baselines3", "comparisons with Stable-Baselines3"),
-        ("plot", "matplotlib", "pictures of learning curves"),
+        ("plot", "matplotlib", "plots of learning curves"),
         ("compare", "scipy", "comparisons of algorithms and update rules (slipstream compare)"),
         ("video", "imageio_ffmpeg", "videos of a policy at play (slipstream watch)"),
         ("export", "onnxruntime", "trained policies as ONNX files (slipstream export)"),
@@ -75,18 +75,18 @@ def _bfloat16() -> dict[str, Any]:
 
     native = native_bfloat16()
     if native is None:
-        text = "the processor does not say whether it computes bfloat16"
+        text = "the CPU does not report whether it supports bfloat16"
     elif native:
-        text = f"computed by the processor ({', '.join(native)}): --precision bfloat16 may be faster"
+        text = f"supported by the CPU ({', '.join(native)}): --precision bfloat16 may be faster"
     else:
-        text = "not computed by the processor (neither amx_bf16 nor avx512_bf16): --precision float32 is faster"
+        text = "not supported by the CPU (neither amx_bf16 nor avx512_bf16): --precision float32 is faster"
     return {"name": "bfloat16", "ok": bool(native), "text": text, "needed": False}
 
 
 def _sparse() -> dict[str, Any]:
     from slipstream.nets.sparse_backprop import MISSING
 
-    text = f"none, so sac, td3 and tqc are slower: {MISSING}" if MISSING else "sac, td3 and tqc skip ReLUs that are off"
+    text = f"none, so sac, td3 and tqc are slower: {MISSING}" if MISSING else "sac, td3 and tqc skip zero activations"
     return {"name": "sparse products", "ok": not MISSING, "text": text, "needed": False}
 
 
@@ -94,7 +94,7 @@ def _gpu() -> dict[str, Any]:
     import torch
 
     names = [torch.cuda.get_device_name(i) for i in range(torch.cuda.device_count())]
-    text = f"{', '.join(names)}: --device cuda" if names else "none that torch can use; learning is on the processor"
+    text = f"{', '.join(names)}: --device cuda" if names else "none that torch can use; learning is on the CPU"
     return {"name": "GPU", "ok": bool(names), "text": text, "needed": False}
 
 

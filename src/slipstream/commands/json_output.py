@@ -1,6 +1,6 @@
 """The one JSON object that a command with `--json` prints on standard output.
 
-Nothing else goes there: libraries and environments print what they like, in Python or beneath it.
+Output of libraries and environments, from Python or C, is redirected to standard error.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ import os
 import sys
 from typing import Any, TextIO
 
-_own: TextIO | None = None  # standard output, where all else that is printed goes to standard error
+_own: TextIO | None = None  # the real standard output
 
 
 def keep_apart() -> None:
-    """From now on let standard output have nothing but `put` puts there."""
+    """Reserve standard output for `put`."""
     global _own
     _own = open(os.dup(1), "w", encoding="utf-8")  # noqa: SIM115  (as long as the process lives)
     os.dup2(2, 1)

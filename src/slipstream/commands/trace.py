@@ -37,10 +37,10 @@ Spans = NDArray[np.void]
 
 @dataclass(frozen=True)
 class TraceOptions:
-    """Where the time of a run went, and what holds it up; of a run trained with --trace also a timeline."""
+    """Show a run's time budget and bottleneck; for a run trained with --trace also write a timeline."""
 
     run: RunPath
-    """A run directory; the run may still go on."""
+    """A run directory; the run may still be training."""
     last: float = 20.0
     """Seconds of the timeline: the last ones; 0: all that is kept."""
     out: str | None = None
@@ -68,7 +68,7 @@ def trace_command(arguments: list[str]) -> int:
 
 
 def table(workers: list[dict[str, Any]]) -> str:
-    """Shares of each worker's time, a line each; kinds that nobody spends time on are left out."""
+    """Fractions of each worker's time, one line each; unused phases are left out."""
     kinds = [k for k in WHAT if any(w["shares"][k] >= 0.0005 for w in workers)]
     wide = max(len(w["name"]) for w in workers)
     lines = [" " * wide + "".join(f"{k:>13}" for k in kinds)]

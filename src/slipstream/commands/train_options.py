@@ -27,8 +27,8 @@ from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, nearest
 
 OF_THE_COMMAND = {"preset": True, "run": None, "config": None, "show": "auto", "notify": "", "json": False}
-MARK = "# Found by `slipstream search"  # how a file begins that a search has written
-ENV_WANTED = "train: which environment? Such as: slipstream train CartPole-v1"
+MARK = "# Found by `slipstream search"  # the first line of a file that a search has written
+ENV_WANTED = "train: which environment? For example: slipstream train CartPole-v1"
 
 
 def yaml_option(kind: type, asked: str) -> Any:
@@ -67,7 +67,7 @@ def parse(options: Run, arguments: list[str], prog: str) -> Any:
 
 
 def _options_class(hyper: type) -> type:
-    """The command line of a run whose algorithm has the hyper-parameters `hyper`."""
+    """The command line of a run whose algorithm has the hyperparameters `hyper`."""
 
     class Options(Run):
         pass
@@ -100,7 +100,7 @@ def options_of(cls: type, where: str = "") -> dict[str, Any]:
 
 
 def _check_names(arguments: list[str], cls: type, prog: str) -> None:
-    """Refuse an option that there is not, naming the one that is meant.
+    """Reject an unknown option, and suggest the nearest.
 
     Raises:
         ConfigError: there is one.
@@ -224,7 +224,7 @@ def _shown(arguments: list[str], env: str | None, values: dict[str, Any], preset
     algorithm = _value_of(arguments, "--algorithm") or values.get("algorithm")
     if preset and not values and env is not None and has_preset(env, algorithm):
         text = _value_of(arguments, "--hierarchy.every") or ""
-        every = int(text) if text.isdecimal() else None  # what is no number is refused with the other options
+        every = int(text) if text.isdecimal() else None  # a non-number is rejected later, by the parser
         values = preset_for(env, algorithm, _value_of(arguments, "--explore"), every)
     else:
         provided = {**flat(values), **dict.fromkeys(option_names(arguments)), "algorithm": algorithm}
@@ -283,7 +283,7 @@ def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:
 
 
 def _spelled_out(arguments: list[str]) -> list[str]:
-    """The same with what a2c stands for."""
+    """The arguments with `a2c` expanded."""
     if _value_of(arguments, "--algorithm") != "a2c":
         return arguments
     rule = _value_of(arguments, "--update")

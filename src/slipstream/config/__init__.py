@@ -1,1 +1,1 @@
-"""A run's options: sections, checks, presets, and what exists by name."""
+"""A run's options: groups, checks, presets and the registry."""

@@ -1,4 +1,4 @@
-"""An environment's arguments as YAML and JSON hold them, without pickle: they come back with their types.
+"""Serialization of an environment's arguments to YAML and JSON with their types, without pickle.
 
 A value that these formats lack is a mapping with the key `$type`. A large or unknown value stays outside the
 configuration, which holds an `External` in its place.

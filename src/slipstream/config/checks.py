@@ -1,4 +1,4 @@
-"""Every cross-check of a run's options, before anything is started."""
+"""Validation of a run's options against each other, before anything starts."""
 
 from __future__ import annotations
 
@@ -44,20 +44,21 @@ def _check_rule(run: Run, workers: int | str) -> None:
     for name in ("staleness_scaling", "delay_compensation") if run.update_rule.replicated else ():
         if getattr(r, name) != getattr(Rule(), name):
             raise ConfigError(
-                f"rule.{name}: {getattr(r, name)} is for gradients that come late; under {run.update!r} each is "
+                f"rule.{name}: {getattr(r, name)} is for stale gradients; under {run.update!r} each is "
                 "applied to the weights it came from"
             )
     parse_compression(run.compress)
 
 
 def _check_cluster(run: Run) -> None:
-    """What goes over a network: messages to a learner or a server, and nothing that needs common memory."""
+    """A cluster needs a learner, a server or gossip, and excludes features that need shared memory."""
     if not run.cluster:
         return
     said = f"cluster: {run.cluster}"
     if not run.has_hub and not run.update_rule.replicated:
         raise ConfigError(
-            f"{said} does not go with update: {run.update!r}, as that needs common memory; what has a learner goes "
+            f"{said} is incompatible with update: {run.update!r}, as that needs shared memory; a cluster supports "
+            "algorithms with a learner "
             "(impala, appo, dqn, sac, td3, tqc), and a3c and ppo with update: server, sync or gossip"
         )
     for name, value, plain in (
@@ -65,11 +66,11 @@ def _check_cluster(run: Run) -> None:
         ("split.inference", run.split.inference, "local"),
     ):  # fmt: skip
         if value != plain:
-            raise ConfigError(f"{said} does not go with {name}: {value}, which needs common memory or files")
+            raise ConfigError(f"{said} is incompatible with {name}: {value}, which needs shared memory or files")
 
 
 def _check_exploration(run: Run) -> None:
-    """An ensemble needs an algorithm that learns one; any can learn from a reward for what is new."""
+    """`ucb` needs an algorithm with an ensemble; the other bonuses suit all algorithms."""
     if not 0 <= run.explore_bonus < float("inf"):
         raise ConfigError(f"explore_bonus: {run.explore_bonus} is not a positive number")
     if run.explore != "ucb":
@@ -78,16 +79,18 @@ def _check_exploration(run: Run) -> None:
         able = ", ".join(name for name in names("algorithm") if find_algorithm(name).ENSEMBLE)
         raise ConfigError(
             f"explore: ucb is for algorithms that learn an ensemble of values ({able}), not for {run.algorithm!r}; "
-            "counts and rnd go with all"
+            "all algorithms support counts and rnd"
         )
     if getattr(run.algo, "quantiles", 0):
-        raise ConfigError(f"algo.quantiles: {run.algo.quantiles} does not go with explore: ucb")
+        raise ConfigError(f"algo.quantiles: {run.algo.quantiles} is incompatible with explore: ucb")
     if run.split.inference != "local":
-        raise ConfigError("split.inference: server does not go with explore: ucb: it says an ensemble's mean alone")
+        raise ConfigError(
+            "split.inference: server is incompatible with explore: ucb: it returns only the ensemble's mean"
+        )
 
 
 def _check_hierarchy(run: Run) -> None:
-    """Levels that take turns are for algorithms that know of these."""
+    """A hierarchy needs an algorithm that supports turn-taking agents."""
     h = run.hierarchy
     if h.every < 0 or not 0 < h.reach < float("inf"):
         name, value = ("every", h.every) if h.every < 0 else ("reach", h.reach)
@@ -96,7 +99,7 @@ def _check_hierarchy(run: Run) -> None:
         raise ConfigError("hierarchy.frozen: true is for a trained lower level: name its run by hierarchy.lower")
     if not h.every:
         if h.lower:
-            raise ConfigError(f"hierarchy.lower: {h.lower} is for an agent of two levels: give hierarchy.every, too")
+            raise ConfigError(f"hierarchy.lower: {h.lower} is for a hierarchical agent: give hierarchy.every, too")
         return
     if not find_algorithm(run.algorithm).TURNS:
         able = ", ".join(name for name in names("algorithm") if find_algorithm(name).TURNS)
@@ -108,17 +111,17 @@ def _check_hierarchy(run: Run) -> None:
     }
     for option in (option for option, other in provided.items() if other):
         value = flat(run_to_dict(run))[option]
-        raise ConfigError(f"{option}: {value} does not go with hierarchy.every, whose levels have a network each")
+        raise ConfigError(f"{option}: {value} is incompatible with hierarchy.every, whose levels have a network each")
 
 
 def _check_evaluation(run: Run) -> None:
     """Options of evaluations: in range, and given only where there are any."""
     for name, low in (("every", 0), ("episodes", 1), ("patience", 0)):
         if (value := getattr(run, f"evaluate_{name}")) < low:
-            raise ConfigError(f"evaluate_{name}: {value} is too small, the least is {low}")
+            raise ConfigError(f"evaluate_{name}: {value} is too small; the minimum is {low}")
     for name, none in () if run.evaluate_every else (("target", None), ("patience", 0), ("env_kwargs", {})):
         if (value := getattr(run, f"evaluate_{name}")) != none:
-            raise ConfigError(f"evaluate_{name}: {value} needs evaluations: say how often with evaluate_every")
+            raise ConfigError(f"evaluate_{name}: {value} needs evaluations: set evaluate_every")
 
 
 def _check_split(run: Run) -> None:
@@ -135,7 +138,7 @@ def _check_split(run: Run) -> None:
         return
     if run.update != "lock":
         raise ConfigError(
-            f"update: {run.algorithm!r} has one learner, whose updates nobody else's can meet; {run.update!r} is for "
+            f"update: {run.algorithm!r} has one learner, so there are no concurrent updates; {run.update!r} is for "
             "workers that act and learn (a3c, ppo): use update: lock"
         )
     if run.has_replay:
@@ -143,7 +146,8 @@ def _check_split(run: Run) -> None:
             if getattr(s, name) != getattr(Split(), name):
                 raise ConfigError(
                     f"split.{name}: {getattr(s, name)} is an option of algorithms that learn from rollouts as they "
-                    f"come (impala, appo), not of {run.algorithm!r}, which draws from replay: see replay.batch"
+                    f"come (impala, appo), not of {run.algorithm!r}, which samples from a replay buffer: see "
+                    "replay.batch"
                 )
         return
     if s.double_buffer and run.copies % 2:
@@ -158,18 +162,18 @@ def _check_split(run: Run) -> None:
     if s.batch > slots * run.worker_count:
         raise ConfigError(
             f"split.batch: {s.batch} rollouts are more than the {slots * run.worker_count} that {run.worker_count} "
-            "actors can have under way; raise split.queue"
+            "actors can have in flight; raise split.queue"
         )
 
 
 def _check_replay(run: Run) -> None:
-    """Options of replay: in range, and meant for an algorithm that learns from it."""
+    """Validate the replay buffer's options, and that the algorithm has one."""
     r = run.replay
     if not run.has_replay:
         for name, value in vars(r).items():
             if value != getattr(Replay(), name):
                 raise ConfigError(
-                    f"replay.{name}: {value} is an option of algorithms that learn from replay (dqn), "
+                    f"replay.{name}: {value} is an option of algorithms with a replay buffer (dqn, sac, td3, tqc), "
                     f"not of {run.algorithm!r}"
                 )
         return
@@ -180,17 +184,17 @@ def _check_replay(run: Run) -> None:
     if run.replay_rows < least:
         raise ConfigError(
             f"replay.capacity: {r.capacity} is too small for {run.worker_count} actors with {run.copies} copies each: "
-            f"the least is {least * run.worker_count * run.copies}"
+            f"the minimum is {least * run.worker_count * run.copies}"
         )
 
 
 def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> list[str]:
-    """Options that were given and change nothing, each with the reason.
+    """Options that were set but have no effect, each with the reason.
 
     Args:
         run: checked.
         mlp: whether the torso is fully connected.
-        deviations: whether actions are drawn with standard deviations.
+        deviations: whether actions are sampled with standard deviations.
         images: whether there are convolutions.
         goals: whether the environment has goals.
     """
@@ -223,13 +227,15 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         why = "replay.hindsight is none" if run.replay.hindsight == "none" else "the environment has no goals"
         reasons |= dict.fromkeys(("replay.relabelled", "replay.moved", "replay.filtered"), why)
     if find_algorithm(run.algorithm).critics:
-        reasons["net.log_std"] = "algo.noise is the spread of actions" if "noise" in algo else "each state has its own"
+        reasons["net.log_std"] = (
+            "algo.noise sets the action noise" if "noise" in algo else "the standard deviation depends on the state"
+        )
         if not mlp or net.activation != "relu":
             reasons["net.sparse"] = "the torso is not an MLP of relu units"
         elif run.split.threads > 1:
-            reasons["net.sparse"] = "several split.threads make dense products"
+            reasons["net.sparse"] = "several split.threads use dense matrix multiplication"
     else:
-        reasons["net.sparse"] = f"{run.algorithm} has no critics of actions"
+        reasons["net.sparse"] = f"{run.algorithm} has no Q-networks"
     if "ladder_alpha" in algo:
         ladder = algo["explore"] == "ladder"
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")
@@ -260,10 +266,10 @@ def check_run(run: Run) -> Run:
     least = {"copies": 1, "total_steps": 0, "target_window": 1, "seed": 0, "workers": 0, "population": 1}
     for name, low in {**least, "population_every": 0}.items():
         if getattr(run, name) != "auto" and getattr(run, name) < low:
-            raise ConfigError(f"{name}: {getattr(run, name)} is too small, the least is {low}")
+            raise ConfigError(f"{name}: {getattr(run, name)} is too small; the minimum is {low}")
     _check_evaluation(run)
     if run.population > 1 and run.cluster:
-        raise ConfigError(f"population: {run.population} does not go with cluster: {run.cluster}; use one of them")
+        raise ConfigError(f"population: {run.population} is incompatible with cluster: {run.cluster}; use one of them")
     if not 0 < run.reward_scale < float("inf"):
         raise ConfigError(f"reward_scale: {run.reward_scale} is not a positive number")
     if run.observation_scale and len(run.observation_scale) != len(run.observation_offset):
@@ -274,7 +280,7 @@ def check_run(run: Run) -> Run:
     if run.time_limit < 0:
         raise ConfigError(f"time_limit: {run.time_limit} is negative; 0 leaves episodes as they are")
     if not 0 <= run.normalize_epsilon < float("inf"):
-        raise ConfigError(f"normalize_epsilon: {run.normalize_epsilon} is negative or no number")
+        raise ConfigError(f"normalize_epsilon: {run.normalize_epsilon} is negative or NaN")
     if not re.fullmatch(r"cpu|cuda(:\d+)?", run.device):
         raise unknown("device", run.device, ["cpu", "cuda", "cuda:0"])
     run.watch.check()
@@ -284,21 +290,19 @@ def check_run(run: Run) -> Run:
     if any(h < 1 for h in run.net.hidden):
         raise ConfigError(f"net.hidden: {run.net.hidden} has a layer without units")
     if run.net.core_size < 1:
-        raise ConfigError(f"net.core_size: {run.net.core_size} is too small, the least is 1")
+        raise ConfigError(f"net.core_size: {run.net.core_size} is too small; the minimum is 1")
     for name in ("window", "heads"):
         if getattr(run.net, name) < 1:
-            raise ConfigError(f"net.{name}: {getattr(run.net, name)} is too small, the least is 1")
+            raise ConfigError(f"net.{name}: {getattr(run.net, name)} is too small; the minimum is 1")
     if run.net.critic == "separate" and (run.net.core != "none" or run.net.torso not in ("auto", "mlp")):
         raise ConfigError("net.critic: separate is for a plain MLP; with a core or your own torso use shared")
     workers = run.workers or usable_cores()
     if workers != "auto" and workers > 1024:
-        raise ConfigError(f"workers: {workers} is too many, the most is 1024")
+        raise ConfigError(f"workers: {workers} is too many; the maximum is 1024")
     algorithm = find_algorithm(run.algorithm)
     algorithm.check(run.algo)
     if algorithm.critics is not None and run.device != "cpu":
-        raise ConfigError(
-            f"device: {run.device!r} is not for {run.algorithm!r}, which learns on the processor: use cpu"
-        )
+        raise ConfigError(f"device: {run.device!r} is not for {run.algorithm!r}, which learns on the CPU: use cpu")
     _check_rule(run, workers)
     if run.update_rule.in_place and run.check_reads:
         raise ConfigError(
@@ -325,7 +329,7 @@ def check_run(run: Run) -> Run:
 
 
 def check_resumed(old: Run, new: Run) -> None:
-    """Raise ConfigError where a run cannot go on with other options, as its weights belong to those it had."""
+    """Raise ConfigError if a resumed run changes options that its weights depend on."""
     may_change = {name: getattr(new.replay, name) for name in ("place", "learners", "capacity", "save_mib")}
     same = dataclasses.replace(old, replay=dataclasses.replace(old.replay, **may_change))
     for fixed in (

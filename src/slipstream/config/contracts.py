@@ -1,7 +1,7 @@
-"""What a module must offer to be an algorithm, an update rule, a sampler of replay or a compression of gradients.
+"""The interfaces of algorithms, update rules, replay buffer samplers and gradient compressors.
 
-Each contract is a dataclass with the names of that module: a field without a default must be there, one with a default
-may be left out. `registry.py` fills them, once, and says what is missing.
+Each is a dataclass of the names that a module provides; fields with a default are optional. `registry.py` fills them
+once, and reports what is missing.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Contract:
 
 @dataclass(frozen=True)
 class Critics:
-    """Networks that say what actions are worth, and how their policy explores."""
+    """The specification of an algorithm's Q-networks and exploration noise."""
 
     count: int = 2
     quantiles: int = 1
@@ -70,7 +70,7 @@ class Algorithm(Contract):
     REQUIRED: ClassVar[tuple[str, ...]] = (
         "rollout_steps", "gamma", "optimizer", "epsilon", "rmsprop_decay", "max_gradient_norm",
     )  # fmt: skip
-    """Hyper-parameters that are read outside the algorithm."""
+    """Hyperparameters that are read outside the algorithm."""
 
     Hyperparameters: type
     """A frozen dataclass; every field has a default. A method `check()` may raise ConfigError."""
@@ -81,40 +81,36 @@ class Algorithm(Contract):
     differentiate: Callable[..., dict[str, float]] | None = None
     """`differentiate(hyper, net, rollout, steps, horizon) -> terms`: `loss` and its gradient without autograd."""
     prepare: Callable[..., dict[str, Any]] | None = None
-    """`prepare(hyper, policy, rollout, rng) -> data`: a rollout that is gone over in minibatches."""
+    """`prepare(hyper, policy, rollout, rng) -> data`: prepares a rollout for minibatching."""
     minibatch: Callable[..., Any] | None = None
-    """`minibatch(data, part)`: what `loss` gets then."""
+    """`minibatch(data, part)`: one minibatch, as `loss` gets it."""
     too_far: Callable[..., bool] | None = None
-    """`too_far(hyper, terms)`: whether the rest of the rollout is left."""
+    """`too_far(hyper, terms)`: whether to skip the remaining minibatches."""
     explore: Callable[..., Any] | None = None
-    """`explore(hyper, steps, horizon, copies, total)`: shares of random actions; then outputs are values."""
+    """`explore(hyper, steps, horizon, copies, total)`: each environment's epsilon; outputs are then Q-values."""
     target_update: Callable[..., float] | None = None
-    """`target_update(hyper, since)`: how far the target network goes to the online one, `since`
-    updates after it last went."""
+    """`target_update(hyper, since)`: the Polyak coefficient, `since` updates after the target's last update."""
     critics: Callable[..., Critics] | None = None
-    """`critics(hyper)`: what judges actions; then the policy acts by numbers within bounds, and `explore` says how
-    often these are drawn at random."""
+    """`critics(hyper)`: the Q-networks, for bounded continuous actions; `explore` then gives the random fraction."""
     SPLIT: bool = False
-    """Workers only act; a learner makes gradients of their rollouts."""
+    """Workers are actors, and a separate learner computes the gradients."""
     REPLAY: bool = False
-    """The learner draws from replay."""
+    """The learner samples from a replay buffer."""
     BONUS: bool = False
-    """It adds `rollout.bonus` to its advantages or, with replay, `batch.bonus` to the values of actions that follow,
-    where that is there; else what is new is part of the rewards."""
+    """It adds `rollout.bonus` to its advantages, or `batch.bonus` to the next Q-values; else rewards get the bonus."""
     TURNS: bool = False
-    """Its advantages, or what it draws from replay, know of who waits for its next turn (`rollout.waits`)."""
+    """Its returns handle agents that wait for their turn (`rollout.waits`)."""
     ENSEMBLE: bool = False
-    """Its loss learns each member of an ensemble, where `policy.ensemble` is there."""
+    """Its loss trains each member of `policy.ensemble`, if there is one."""
     SEARCH: dict[str, Any] = field(default_factory=dict)
-    """Where `slipstream search` looks for each hyper-parameter (or option, `replay.batch`): (lowest, highest), or a
-    list."""
+    """The search space of each hyperparameter (or option, as `replay.batch`): (low, high), or a list."""
     PRESETS: dict[str, dict[str, Any]] = field(default_factory=dict)
     """Options that are known to work, by environment id or pattern; `*` are those for any other."""
 
     def verify(self, where: str) -> None:
         """Raise ConfigError where the parts do not fit each other."""
         if not is_dataclass(self.Hyperparameters):
-            raise ConfigError(f"{where}: `Hyperparameters` is no dataclass")
+            raise ConfigError(f"{where}: `Hyperparameters` is not a dataclass")
         there = {f.name: f for f in fields(self.Hyperparameters)}
         lacking = [n for n in self.REQUIRED if n not in there]
         if lacking:
@@ -125,19 +121,21 @@ class Algorithm(Contract):
         if self.prepare is not None and self.minibatch is None:
             raise ConfigError(f"{where} has `prepare` but lacks `minibatch(data, part)`")
         if self.REPLAY and not self.SPLIT:
-            raise ConfigError(f"{where}: `REPLAY = True` needs `SPLIT = True`: a learner of its own draws from replay")
+            raise ConfigError(
+                f"{where}: `REPLAY = True` needs `SPLIT = True`: a separate learner samples from the replay buffer"
+            )
         if self.critics is not None and not self.REPLAY:
-            raise ConfigError(f"{where}: `critics` needs `REPLAY = True`: they learn from what is drawn from replay")
+            raise ConfigError(f"{where}: `critics` needs `REPLAY = True`: they learn from the replay buffer")
 
     def check(self, hyper: Any) -> None:
-        """Raise ConfigError where a value of hyper-parameters is out of range, if the algorithm looks at them."""
+        """Raise ConfigError for hyperparameters out of range, if the algorithm has a `check`."""
         own = getattr(hyper, "check", None)
         if own is not None:
             own()
 
     @property
     def by_value(self) -> bool:
-        """Whether it acts by the values of actions, of which there are few."""
+        """Whether the algorithm is value-based, with discrete actions."""
         return self.explore is not None and self.critics is None
 
 
@@ -185,7 +183,7 @@ class UpdateRule(Contract):
 
 @dataclass(frozen=True)
 class ReplaySampler(Contract):
-    """One file of `experience/replay_buffer/samplers/`, or a module of the user's: which transitions are drawn."""
+    """A file of `experience/replay_buffer/samplers/`, or a user's module: which transitions are sampled."""
 
     FORMS: ClassVar[dict[str, str]] = {"Sampler": "a class `Sampler(cells, options)`"}
 

@@ -87,13 +87,13 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
     if facts.goals and not facts.images and facts.actions == "gaussian" and facts.bounded:
         found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
     if asked.get("exclusive"):
-        found.append(("appo", "so that the only environment is not held up by learning"))
+        found.append(("appo", "so that the only environment is not blocked by learning"))
     return [*found, ("ppo", "the default")]
 
 
 def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: bool = False) -> Derived:
     """The options that lie under `asked`. An algorithm of the user's keeps its own hyperparameters."""
-    if asked.get("hierarchy.every"):  # its sub-goals are in raw units, and a trained lower level must fit
+    if asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
         return {}, ["a hierarchical agent has the algorithm's own defaults"]
     steps = [_normalization(facts, asked, own_torso or "." in asked.get("net.torso", "")), _agents(facts, asked)]
     if algorithm in TUNED:

@@ -101,7 +101,7 @@ def read_config(path: str | Path) -> dict[str, Any]:
 
 
 def check_format(number: Any, where: str | Path) -> None:
-    """Refuse what a newer version has written.
+    """Reject what a newer version has written.
 
     Raises:
         ConfigError: it is newer.

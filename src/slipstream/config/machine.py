@@ -13,7 +13,7 @@ from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
-# the environment of every worker: processes are the parallelism, not threads inside them
+# The environment variables of every worker: parallelism comes from processes, not threads.
 SINGLE_THREADED = {
     **dict.fromkeys(
         (
@@ -31,8 +31,7 @@ SINGLE_THREADED = {
     "PYGAME_HIDE_SUPPORT_PROMPT": "1",
 }
 
-# where a learner has several threads, they sleep while they wait for each other and leave the cores to actors (measured
-# on two cores: a fifth faster); the user's own choice goes before
+# A learner's threads sleep while they wait, which leaves the cores to the actors. The user's setting wins.
 PATIENT = {"OMP_WAIT_POLICY": "PASSIVE"}
 
 CPUINFO = Path("/proc/cpuinfo")
@@ -101,7 +100,7 @@ def usable_cores() -> int:
 
 
 def free_memory() -> float:
-    """MiB that this process may still use: what the machine has left, or its cgroup, if that is less."""
+    """MiB of RAM available to this process: the machine's, or its cgroup's if that is less."""
     import psutil
 
     free = [psutil.virtual_memory().available]
@@ -122,9 +121,9 @@ def single_threaded() -> None:
 
 @contextmanager
 def one_thread() -> Iterator[None]:
-    """One thread for each library call in this process, as workers have; the user's settings come back after.
+    """Limit numerical libraries to one thread, and restore the user's settings afterwards.
 
-    Several wait for each other at every small layer: on a machine that trains meanwhile that took six times as long.
+    Threads synchronize at every small layer, which is six times as slow on a busy machine.
     """
     import torch  # not at the top: the supervising process does without it
     from threadpoolctl import threadpool_limits
@@ -160,7 +159,7 @@ def _versions() -> dict[str, str]:
 
 
 def native_bfloat16() -> tuple[str, ...] | None:
-    """The processor's instructions for bfloat16, or None where it does not say."""
+    """The CPU's bfloat16 instructions, or None if it does not report them."""
     try:
         text = CPUINFO.read_text(encoding="utf-8")
     except OSError:

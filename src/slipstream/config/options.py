@@ -159,7 +159,7 @@ class Rule:
     """Decay of the mean square in adaptive DC-ASGD."""
 
     def under_way(self, workers: int) -> int:
-        """Gradients that each of so many workers may have sent and not applied: `pipeline`, or what 0 stands for."""
+        """The number of gradients that each worker may have in flight: `pipeline`, or its default."""
         return self.pipeline or (2 if workers > 1 and self.quorum == 1 and self.max_staleness is None else 1)
 
     def check(self) -> None:
@@ -167,7 +167,7 @@ class Rule:
         for name, low in [("quorum", 1), ("pipeline", 0), ("every", 1), ("max_staleness", 0)]:
             value = getattr(self, name)
             if value is not None and value < low:
-                raise ConfigError(f"rule.{name}: {value} is too small, the least is {low}")
+                raise ConfigError(f"rule.{name}: {value} is too small; the minimum is {low}")
         if not self.delay_lambda >= 0:
             raise ConfigError(f"rule.delay_lambda: {self.delay_lambda} is negative")
         if not 0 <= self.delay_momentum < 1:
@@ -199,7 +199,7 @@ class Split:
         """Raise ConfigError where a value is out of range, or meant for an inference server and there is none."""
         for name in ("queue", "batch", "max_lag", "threads"):
             if getattr(self, name) < 1:
-                raise ConfigError(f"split.{name}: {getattr(self, name)} is too small, the least is 1")
+                raise ConfigError(f"split.{name}: {getattr(self, name)} is too small; the minimum is 1")
         for name in ("inference_batch", "inference_wait"):
             if not getattr(self, name) >= 0:
                 raise ConfigError(f"split.{name}: {getattr(self, name)} is negative")
@@ -247,7 +247,7 @@ class Pool:
 
 @dataclass(frozen=True)
 class Chain:
-    """What is drawn from replay for a network with a memory: `steps` to learn from, after `burn_in` others."""
+    """A sequence sampled for a recurrent policy: `burn_in` steps, then `steps` to learn from."""
 
     steps: int
     burn_in: int
@@ -302,7 +302,7 @@ class Replay:
         """Raise ConfigError where a value is out of range."""
         for name in ("capacity", "batch", "start", "sequence"):
             if getattr(self, name) < 1:
-                raise ConfigError(f"replay.{name}: {getattr(self, name)} is too small, the least is 1")
+                raise ConfigError(f"replay.{name}: {getattr(self, name)} is too small; the minimum is 1")
         for name in ("samples_per_insert", "updates_per_step", "alpha", "save_mib", "burn_in", "learners"):
             if not getattr(self, name) >= 0:
                 raise ConfigError(f"replay.{name}: {getattr(self, name)} is negative")
@@ -315,13 +315,12 @@ class Replay:
             )
 
     def check_sequences(self, rollout_steps: int) -> None:
-        """Raise ConfigError where sequences would not do; `rollout_steps` is 0 where the network has no memory."""
+        """Validate the sequence options; `rollout_steps` is 0 for a feed-forward network."""
         if not rollout_steps:
             for name in ("sequence", "burn_in"):
                 if getattr(self, name) != getattr(Replay(), name):
                     raise ConfigError(
-                        f"replay.{name}: {getattr(self, name)} is an option of networks with a memory; "
-                        "use net.core: lstm"
+                        f"replay.{name}: {getattr(self, name)} is an option of recurrent networks; use net.core: lstm"
                     )
         elif self.sequence < rollout_steps:
             raise ConfigError(

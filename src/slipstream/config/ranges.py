@@ -22,7 +22,7 @@ def check_ranges(
     """
     for name in at_least_one:
         if not (value := getattr(options, name)) >= 1:
-            raise ConfigError(f"{where}{name}: {value} is too small, the least is 1")
+            raise ConfigError(f"{where}{name}: {value} is too small; the minimum is 1")
     for name in fractions:
         if not 0 <= (value := getattr(options, name)) <= 1:
             raise ConfigError(f"{where}{name}: {value} is not between 0 and 1")

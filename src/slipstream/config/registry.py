@@ -1,8 +1,8 @@
-"""What exists by name: algorithms, update rules, samplers of replay, compressions. Ours, and the user's own.
+"""The registry of algorithms, update rules, replay buffer samplers and compressors, built-in and custom.
 
-A name is one of ours (a file in its room), a path (`./myalgo.py`), a module (`mypackage.myalgo`), or what an installed
-package announces as an entry point of the group `slipstream.algorithms`, `slipstream.rules`, `slipstream.samplers` or
-`slipstream.compressions`. Whatever it is, it must fulfil its contract (contracts.py).
+A name is a built-in one (a file in its package), a path (`./myalgo.py`), a module (`mypackage.myalgo`), or an entry
+point in the group `slipstream.algorithms`, `slipstream.rules`, `slipstream.samplers` or `slipstream.compressions`. Each
+must implement its interface (contracts.py).
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ class Kind:
 
     what: str  # the group of entry points is slipstream.{what}
     title: str
-    room: str  # the package of ours
+    room: str  # the package of the built-in ones
     contract: type[Contract]
     example: str  # a file of the user's
 
     @property
     def folder(self) -> Path:
-        """Where ours are, one file each."""
+        """The folder of the built-in ones, one file each."""
         return PACKAGE.joinpath(*self.room.split(".")[1:])
 
 
@@ -64,21 +64,21 @@ def find_algorithm(name: str) -> Algorithm:
 
 
 def spelled_out(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Options of a run in which `a2c` is what it stands for: a3c under the rule sync.
+    """The options with `a2c` expanded to a3c under the rule sync.
 
     Raises:
-        ConfigError: it is to go with another rule.
+        ConfigError: another rule is given.
     """
     if options.get("algorithm") != "a2c":
         return dict(options)
     update = options.get("update", "sync")
     if update != "sync":
-        raise ConfigError(f"update: {update!r} does not go with a2c, which is a3c under sync; take a3c")
+        raise ConfigError(f"update: {update!r} is incompatible with a2c, which is a3c under sync; take a3c")
     return {**options, "algorithm": "a3c", "update": "sync"}
 
 
 def hyperparameters(name: str) -> type:
-    """The dataclass of hyper-parameters of an algorithm; raises as `find_algorithm`."""
+    """The dataclass of hyperparameters of an algorithm; raises as `find_algorithm`."""
     return find_algorithm(name).Hyperparameters
 
 
@@ -114,13 +114,13 @@ def parse_compression(spec: str) -> Callable[..., Any]:
 
 @functools.cache
 def names(option: str) -> list[str]:
-    """Ours: the files of a room. No table to edit."""
+    """The built-in names: the files of the package."""
     return sorted(f.stem for f in KINDS[option].folder.glob("*.py") if not f.stem.startswith("_"))
 
 
 @functools.cache
 def announced(option: str) -> dict[str, str]:
-    """Those of installed packages: name -> `module`."""
+    """The entry points of installed packages: name -> `module`."""
     group = f"slipstream.{KINDS[option].what}"
     return {e.name: e.value for e in importlib.metadata.entry_points(group=group)}
 
@@ -131,7 +131,7 @@ def is_path(name: str) -> bool:
 
 
 def whole_name(name: str) -> str:
-    """A name as it is written down: a path from the root, as later commands are given elsewhere."""
+    """A name as it is stored: a path becomes absolute, as later commands may run elsewhere."""
     return str(Path(name).expanduser().resolve()) if is_path(name) else name
 
 
@@ -166,7 +166,8 @@ def _found(option: str, name: str) -> Any:
     if is_path(name):
         path = Path(name).expanduser().resolve()
         try:
-            return _loaded(option, name, str(path), path.stat().st_mtime_ns)  # edited in a notebook's life: loaded anew
+            # edited in a notebook's life: loaded again
+            return _loaded(option, name, str(path), path.stat().st_mtime_ns)
         except OSError as e:
             raise ConfigError(f"{option}: {name}: {e.strerror}") from None
     return _loaded(option, name)
@@ -193,7 +194,7 @@ def _import(option: str, name: str, dotted: str) -> ModuleType:
         if dotted.startswith(missing):
             near = unknown(option, name, [*names(option), *announced(option)])
             own = f" No module of yours is called {name!r} either." if "." in name else ""
-            raise ConfigError(f"{near}{own} One of your own is given as ./{KINDS[option].example}") from None
+            raise ConfigError(f"{near}{own} Name a custom one by its file, as in ./{KINDS[option].example}") from None
         raise ConfigError(f"{option}: {name} cannot be imported: {e}") from e
 
 
@@ -205,7 +206,7 @@ def import_file(option: str, path: str) -> ModuleType:
     """
     path = str(Path(path).expanduser().resolve())
     if not path.endswith(".py"):
-        raise ConfigError(f"{option}: {path} is no Python file (.py)")
+        raise ConfigError(f"{option}: {path} is not a Python file (.py)")
     name = f"{Path(path).stem}_{blake2b(path.encode(), digest_size=4).hexdigest()}"
     spec = importlib.util.spec_from_file_location(name, path)
     assert spec is not None

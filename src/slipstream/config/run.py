@@ -1,4 +1,4 @@
-"""A run as data: environment, algorithm, rule and limits; YAML in and out; every cross-check.
+"""The configuration of a run: environment, algorithm, update rule and limits.
 
 The hyperparameters of an algorithm live beside it (`algos/NAME.py`); here they are one nested
 dataclass whose type depends on `algorithm`.
@@ -148,7 +148,7 @@ class Run:
 
     @property
     def server_waits(self) -> bool:
-        """Whether a server waits for every worker: so it is with `sync` on a cluster, where workers cannot meet."""
+        """Whether a server waits for every worker, as under `sync` on a cluster, which has no shared barrier."""
         return bool(self.cluster) and self.update == "sync"
 
     @property
@@ -158,27 +158,27 @@ class Run:
 
     @property
     def has_learner(self) -> bool:
-        """Whether workers only act, and one learner makes gradients of their rollouts: the algorithm says so."""
+        """Whether the algorithm has actors and a separate learner."""
         return find_algorithm(self.algorithm).SPLIT
 
     @property
     def bonus(self) -> float:
-        """`explore_bonus`, or the usual one."""
+        """`explore_bonus`, or its default."""
         return self.explore_bonus or {"none": 0.0, "counts": 0.1, "rnd": 0.5, "ucb": 1.0}[self.explore]
 
     @property
     def has_replay(self) -> bool:
-        """Whether that learner draws from replay what actors have put there."""
+        """Whether the learner samples from a replay buffer."""
         return find_algorithm(self.algorithm).REPLAY
 
     @property
     def replay_rows(self) -> int:
-        """Steps that are kept of each copy of the environment."""
+        """The replay buffer's capacity in timesteps per environment."""
         return self.replay.capacity // (self.worker_count * self.copies)
 
     @property
     def n_step(self) -> int:
-        """Steps of the returns that are learned from replay: a hyperparameter that an algorithm may have."""
+        """Steps of the returns that are learned from the replay buffer: a hyperparameter that an algorithm may have."""
         return int(vars(self.algo).get("n_step", 1))
 
     @property
@@ -188,28 +188,28 @@ class Run:
 
     @property
     def least_rows(self) -> int:
-        """Steps to keep at least, as rows that are about to be overwritten are not drawn.
+        """The minimum of `replay_rows`; timesteps that are about to be overwritten are not sampled.
 
-        Those are two rollouts, what follows a transition, and a stack of frames.
+        These are two rollouts, the n-step horizon and a frame stack.
         """
         before = 0 if self.chain is None else self.chain.burn_in + self.chain.steps
         return int(4 * (self.algo.rollout_steps + self.n_step + 8 + before))
 
     def as_new(self) -> Run:
-        """The same for a run that begins now: what older runs do without is on, unless this one says no."""
+        """The configuration of a new run: compatibility switches are on unless they were turned off."""
         names = ("net", "algo", "replay") if self.has_replay else ("net", "algo")
         groups = {name: switched_on(group) for name in names if (group := getattr(self, name))}
         return replace(switched_on(self), **groups, exclusive=bool(self.exclusive))
 
     def with_learners(self, cores: int) -> Run:
-        """The same with as many learners as pay on so many cores, where `replay.learners` leaves that open."""
+        """The configuration with `replay.learners` chosen for this many cores, if it is unset."""
         if self.replay.learners or not self.has_replay:
             return self
         return replace(self, replay=replace(self.replay, learners=min(2, cores)))
 
     @property
     def chain(self) -> Chain | None:
-        """What is drawn from replay in place of single transitions: None where the network has no memory."""
+        """The sequences that are sampled for a recurrent policy; None for a feed-forward one."""
         return None if self.net.core == "none" else Chain(self.replay.sequence, self.replay.burn_in)
 
     @property
@@ -239,7 +239,7 @@ class Run:
 
     @property
     def unrepeatable(self) -> str:
-        """Why the run cannot be executed again bit for bit; empty where it can."""
+        """Why the run has no deterministic replay; empty if it has one."""
         if self.update_rule.in_place:
             return (
                 f"a run under {self.update} cannot be replayed: its workers write the weights at the same time without "
@@ -247,21 +247,21 @@ class Run:
             )
         if self.split.inference == "server":
             return (
-                "a run with an inference server cannot be replayed: which observations met in a forward pass, and with "
+                "a run with an inference server cannot be replayed: which observations shared a forward pass, and with "
                 "which weights, is a matter of timing that is not recorded. With split.inference: local it can"
             )
         if self.cluster and self.update_rule.replicated:
             return (
                 f"a run under {self.update} on a cluster cannot be replayed: each node applies gradients by itself, "
-                "and when they heard of one another is not recorded. On one machine it can"
+                "and the timing of their exchanges is not recorded. On one machine it can"
             )
         if self.device != "cpu":
-            return "a run on a GPU cannot be replayed: it adds up in another order each time. With device: cpu it can"
+            return "a run on a GPU cannot be replayed: its reductions are not deterministic. With device: cpu it can"
         return ""
 
     @property
     def recorded(self) -> bool:
-        """Whether the schedule is written, from which the run can be executed again."""
+        """Whether the schedule is recorded for deterministic replay."""
         return self.record and not self.unrepeatable
 
     @property
@@ -281,9 +281,9 @@ class Run:
 
     @property
     def slots_per_actor(self) -> int:
-        """Rollouts of an actor that may be waiting, learned from or being collected, so that `max_lag` can hold.
+        """The most rollouts that an actor may have in flight for `max_lag` to hold.
 
-        A rollout is learned from after those that were begun before it: at most this many of each actor.
+        Rollouts are consumed in the order in which they began.
         """
         s = self.split
         parts = self.halves
@@ -298,7 +298,7 @@ def _rebuilt(values: dict[str, Any]) -> Run:
 
 @dataclass
 class UserObjects:
-    """Things that cannot be written in YAML, given in Python: they override the run's names.
+    """Python objects that YAML cannot hold; they override the names in the configuration.
 
     Attributes:
         env: a factory of environments, or the name of another environment.

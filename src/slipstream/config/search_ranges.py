@@ -1,4 +1,4 @@
-"""Where a search looks: a range or a list of values for each option, as algorithms state them and users write them."""
+"""Search spaces: a range or a list of values for each option, from the algorithm or the user."""
 
 from __future__ import annotations
 
@@ -20,45 +20,45 @@ if TYPE_CHECKING:
     from numpy.random import Generator
 
 FORM = "a range such as 1e-5..1e-2, or a list of values"
-ANEW = 0.05  # chance that a perturbed value is any
-WIDE = 10  # times the lowest: from there on sizes count, not differences
+ANEW = 0.05  # the probability that a perturbation resamples the value
+WIDE = 10  # high / low from which a range is logarithmic
 
 
 @dataclass(frozen=True)
 class Range:
-    """Any number from `low` to `high`, whole if both are."""
+    """The numbers from `low` to `high`; integers if both are."""
 
     low: float
     high: float
 
     @property
     def whole(self) -> bool:
-        """Whether it is of whole numbers."""
+        """Whether the range is of integers."""
         return isinstance(self.low, int) and isinstance(self.high, int)
 
     @property
     def log(self) -> bool:
-        """Whether sizes count, not differences."""
+        """Whether the range is logarithmic."""
         return self.low > 0 and self.high >= WIDE * self.low
 
     def with_value(self, value: Any) -> Range:
-        """Wide enough for a value, too; but 0, which has no size, is as good as the lowest."""
+        """The range widened to include a value; on a logarithmic scale 0 counts as the lower end."""
         if not isinstance(value, int | float) or (self.log and value <= 0):
             return self
         return Range(min(self.low, value), max(self.high, value))
 
     def nearest(self, value: Any) -> Any:
-        """Of this range, as Optuna keeps it."""
+        """The nearest value in the range, as Optuna stores it."""
         return min(max(value, self.low), self.high)
 
     def draw(self, rng: Generator) -> Any:
-        """Any of them."""
+        """Sample a value."""
         if self.log:
             return self._kept(math.exp(rng.uniform(math.log(self.low), math.log(self.high))))
         return self._kept(rng.uniform(self.low, self.high))
 
     def perturbed(self, value: Any, rng: Generator) -> Any:
-        """One that is a fifth larger or smaller, or now and then any."""
+        """The value changed by 20 %, or occasionally resampled."""
         if rng.random() < ANEW:
             return self.draw(rng)
         return self._kept(value * (1.2 if rng.random() < 0.5 else 0.8))
@@ -68,7 +68,7 @@ class Range:
         return round(value) if self.whole else float(value)
 
     def suggest(self, trial: optuna.Trial, name: str) -> Any:
-        """One of them for a trial."""
+        """Sample a value for a trial."""
         if self.whole:
             return trial.suggest_int(name, int(self.low), int(self.high), log=self.log)
         return trial.suggest_float(name, self.low, self.high, log=self.log)
@@ -81,40 +81,42 @@ class Choice:
     values: tuple[Any, ...]
 
     def with_value(self, value: Any) -> Choice:
-        """With a value among them."""
+        """The choices with a value added."""
         return self if value in self.values else Choice((*self.values, value))
 
     def nearest(self, value: Any) -> Any:
-        """Of these, as Optuna keeps it."""
+        """The nearest choice, as Optuna stores it."""
         return json.dumps(value if value in self.values else self.values[0])
 
     def draw(self, rng: Generator) -> Any:
-        """Any of them."""
+        """Sample a value."""
         return self.values[int(rng.integers(len(self.values)))]
 
     def perturbed(self, value: Any, rng: Generator) -> Any:
-        """The same or one beside it, or now and then any."""
+        """The same or an adjacent choice, or occasionally any."""
         if rng.random() < ANEW or value not in self.values:
             return self.draw(rng)
         at = self.values.index(value) + int(rng.integers(-1, 2))
         return self.values[min(max(at, 0), len(self.values) - 1)]
 
     def suggest(self, trial: optuna.Trial, name: str) -> Any:
-        """One of them for a trial."""
+        """Sample a value for a trial."""
         return json.loads(str(trial.suggest_categorical(name, [json.dumps(v) for v in self.values])))
 
 
 def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[str, Range | Choice]:
-    """What is searched, by the dotted names of options: what users give, else what the algorithm states.
+    """The search space by dotted option names: the user's, else the algorithm's.
 
-    With `widen` the algorithm's are made wide enough for what the run has now, which is the first to be tried.
+    `widen` extends the algorithm's ranges to the run's current values, which are tried first.
 
     Raises:
         ConfigError: a range is empty, or there is no such option.
     """
     stated = provided or find_algorithm(run.algorithm).SEARCH
     if not stated:
-        raise ConfigError(f"ranges: {run.algorithm!r} states none (SEARCH); give some with --ranges, each {FORM}")
+        raise ConfigError(
+            f"ranges: {run.algorithm!r} has no search space (SEARCH); give some with --ranges, each {FORM}"
+        )
     options = flat(run_to_dict(run))
     found: dict[str, Range | Choice] = {}
     for name, value in stated.items():
@@ -130,7 +132,7 @@ def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[st
 
 
 def changeable(run: Run) -> dict[str, Range | Choice]:
-    """What the algorithm states of options that a run may change when it goes on.
+    """The algorithm's search space, limited to the options that can change during a run.
 
     Raises:
         ConfigError: there is none.
@@ -145,7 +147,9 @@ def changeable(run: Run) -> dict[str, Range | Choice]:
             continue
         found[name] = range_
     if not found:
-        raise ConfigError(f"population: {run.algorithm!r} states no range of what a run may change on its way (SEARCH)")
+        raise ConfigError(
+            f"population: {run.algorithm!r} has no search range for an option that can change during a run (SEARCH)"
+        )
     return found
 
 

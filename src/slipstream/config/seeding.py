@@ -21,7 +21,7 @@ class Role(IntEnum):
     EVALUATION = 3
     COMPRESSION = 4
     OPPONENTS = 5
-    NOISE = 6  # in what is learned from a batch; of a learner and a version
+    NOISE = 6  # noise in a batch's loss; keyed by learner and version
 
 
 def seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:

@@ -19,7 +19,7 @@ CLEAR = 20_000  # characters up to which a wrong text is parsed again in Python,
 
 
 class _Once(yaml.constructor.SafeConstructor):
-    """Refuses a key that stands twice, of which the last would win in silence."""
+    """Rejects duplicate keys, of which YAML would silently keep the last."""
 
     def flatten_mapping(self, node: yaml.MappingNode) -> None:
         """Take in what `<<` names, over which own keys win; raises ConstructorError where one of these comes again."""
@@ -33,7 +33,7 @@ class _Once(yaml.constructor.SafeConstructor):
             if isinstance(key, str):
                 key = key.replace("-", "_").lower()
             if key in seen:
-                problem = f"{key_node.value!r} stands there twice, first in line {seen[key]}"
+                problem = f"{key_node.value!r} appears twice, first in line {seen[key]}"
                 raise yaml.constructor.ConstructorError(None, None, problem, key_node.start_mark)
             seen[key] = key_node.start_mark.line + 1
         vars(node)["flattened"] = True
@@ -105,7 +105,7 @@ def _load(text: str, loader: Any, where: str | Path) -> Any:
 
 
 def _check_limits(events: Iterable[yaml.Event], where: str | Path) -> None:
-    """Follow the parser's events, which cost neither recursion nor copies, and refuse what would."""
+    """Follow the parser's events, which cost neither recursion nor copies, and reject what would."""
     anchors: dict[str | None, tuple[float, float]] = {}  # expanded size in characters, and depth
     opened: list[tuple[str | None, float, float]] = []  # of each open collection: anchor; size and deepest before it
     size = aliased = deepest = 0.0
@@ -138,7 +138,7 @@ MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF32_LE: "utf-32", codecs.BOM
 
 
 def decoded(data: bytes, path: str | Path) -> str:
-    """Text in the encoding that the file says it has; without a mark UTF-8, or UTF-16 where every second byte is 0.
+    """Decode by the byte order mark; without one as UTF-8, or as UTF-16 if every second byte is 0.
 
     Raises:
         ConfigError: it is in another (a code page), of which nothing says which; names the line.
@@ -147,7 +147,7 @@ def decoded(data: bytes, path: str | Path) -> str:
     if encoding == "utf-8" and b"\0" in data[:200]:
         encoding = "utf-16-le" if data[1:2] == b"\0" else "utf-16-be"
     try:
-        return data.decode(encoding).replace("\u00a0", " ")  # spaces as word processors write them
+        return data.decode(encoding).replace("\u00a0", " ")  # spaces as word CPUs write them
     except UnicodeDecodeError as e:
         line = data[: e.start].count(b"\n") + 1
         raise ConfigError(

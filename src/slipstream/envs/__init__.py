@@ -1,4 +1,4 @@
-"""Environments, one file for each family, all behind one batched interface; registry.py finds them by name.
+"""Environments, one file for each family, behind one batched interface; registry.py finds them by name.
 
-Row = one agent in one environment copy. See `rollout.Environment` and `rollout.Step`.
+A row is one agent in one parallel environment. See `rollout.Environment` and `rollout.Step`.
 """

@@ -1,10 +1,8 @@
-"""Atari games: ale-py's own vector form with the classic preprocessing, or Gymnasium's wrappers.
+"""Atari games: ale-py's vectorized environment with the classic preprocessing, or Gymnasium's wrappers.
 
-`AtariVectorEnv` steps the rows in threads outside the interpreter. Single frames are taken from it and
-stacked here, because its own stack begins an episode with black frames. Two of its options are not used:
-`episodic_life` starts the whole game again at each lost life, and `reward_clipping` hides the score.
-An error inside its threads is never reported, `recv` waits for ever; what could cause one, an action out
-of range, is refused before.
+`AtariVectorEnv` steps its environments in C++ threads. Frames are stacked here, because its own stack starts an episode
+with black frames. Its `episodic_life` restarts the whole game at a lost life and its `reward_clipping` hides the score,
+so neither is used. An error in its threads makes `recv` hang, so actions are range-checked first.
 """
 
 from __future__ import annotations
@@ -72,13 +70,13 @@ def owns(env: Any) -> bool:
 
 
 def drawn(kwargs: dict[str, Any], render_mode: str) -> dict[str, Any]:
-    """`env_kwargs` of the same game with pictures, as in `render_mode` of Gymnasium."""
+    """`env_kwargs` of the same game with rendering."""
     kept = {k: v for k, v in kwargs.items() if k not in ONLY_NATIVE}
     return {**kept, "wrappers": True, "render_mode": render_mode}
 
 
 def options(env_id: str, kwargs: dict[str, Any], sticky: float) -> Options:
-    """The options given over the defaults; raises ConfigError where they make no sense."""
+    """The options given over the defaults; raises ConfigError where they are invalid."""
     kinds = {f.name: type(f.default) for f in dataclasses.fields(Options)}
     for name, value in kwargs.items():
         if name not in kinds:
@@ -161,7 +159,7 @@ def _shape(o: Options) -> tuple[int, int, int]:
 
 
 class Stack:
-    """The last `frames` frames of every row, in a longer strip, so that a new one is written and none moves."""
+    """The last `frames` frames of every environment, in a longer strip so that a push moves no frames."""
 
     SLACK = 12
 
@@ -169,8 +167,8 @@ class Stack:
         self.frames, self.at, self.strip = frames, 0, np.zeros((rows, frames + self.SLACK, *shape), np.uint8)
 
     def push(self, frame: Array, starts: Array) -> Array:
-        """Add a frame `[rows, *shape]`; rows that start have no other. Returns a copy `[rows, frames, *shape]`."""
-        if self.at == self.SLACK:  # the end of the strip: go on at its beginning
+        """Add a frame `[rows, *shape]`, repeated at an episode's start. Returns `[rows, frames, *shape]`."""
+        if self.at == self.SLACK:  # the end of the strip: continue at its beginning
             self.strip[:, : self.frames] = self.strip[:, self.at :]
             self.at = 0
         self.at += 1
@@ -182,10 +180,10 @@ class Stack:
 
 
 class Atari(Native):
-    """Rows of a game in ale-py's vector form.
+    """A game in ale-py's vectorized environment.
 
-    Observations are `[stack, size, size]` bytes, the newest frame last (in colour: three channels a frame):
-    the one before, one frame on; where an episode starts, its first frame `stack` times.
+    Observations are `[stack, size, size]` bytes with the newest frame last (three channels per frame in colour). An
+    episode starts with its first frame repeated `stack` times.
 
     Attributes:
         stack: frames of an observation.
@@ -206,7 +204,7 @@ class Atari(Native):
         self.error: Exception | None = None
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         if self.sent and self.error is None:
             self.env.recv()
         self.sent = False
@@ -216,7 +214,7 @@ class Atari(Native):
         return self._stacked(frame, yes), None
 
     def step(self, action: Array) -> Step:
-        """Step every copy; where the environment raises, all copies are made anew."""
+        """Step every environment; where the environment raises, all environments are recreated."""
         self.send(action)
         return self.recv()
 
@@ -273,15 +271,15 @@ class Atari(Native):
         return self.frames.push(frame, starts).reshape(self.copies, *self.shape)
 
     def replace(self, row: int) -> None:
-        """Begin a new game in one copy at its next step."""
+        """Begin a new game in one environment at its next step."""
         self.again[row] = True
 
     def save(self) -> None:
-        """None: a vector form does not give the state of its emulators; resumed runs begin new games."""
+        """None: a vectorized environment does not give the state of its emulators; resumed runs begin new games."""
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
         """Impossible, see `save`."""
-        raise ValueError("the state of Atari's vector form cannot be restored")
+        raise ValueError("the state of Atari's vectorized environment cannot be restored")
 
     def close(self) -> None:
         """End the threads."""

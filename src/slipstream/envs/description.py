@@ -42,7 +42,7 @@ class Team:
 
 @dataclass(frozen=True)
 class Description:
-    """An environment without the environment.
+    """An environment's spaces and properties, without the environment.
 
     Attributes:
         observation_space: of a multi-agent environment, that of its first agent; `action_space` likewise.
@@ -84,7 +84,7 @@ class Description:
 
     @property
     def agents(self) -> int:
-        """Rows of each copy."""
+        """Rows of each environment."""
         return 1 if self.team is None else len(self.team.ids)
 
     @property

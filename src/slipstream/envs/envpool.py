@@ -1,6 +1,6 @@
 """EnvPool's environments: `envpool:NAME`, stepped in C++ threads outside the interpreter (Weng et al. 2022).
 
-Its own Gymnasium form does nearly all that a vector form has to; what is added is a seed for every reset.
+Its Gymnasium interface lacks only a seed for every reset, which this module adds.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def load(env_id: str) -> Any:
 
 
 class Pool:
-    """Rows of one environment. EnvPool takes a seed only when it is made, so every reset makes it anew."""
+    """Rows of one environment. EnvPool takes a seed only when it is made, so every reset makes it again."""
 
     def __init__(self, name: str, copies: int, kwargs: dict[str, Any]) -> None:
         self.name, self.kwargs = name, {"num_threads": 1, **kwargs, "num_envs": copies, "env_type": "gymnasium"}
@@ -51,12 +51,12 @@ class Pool:
         self.single_action_space = self.env.action_space
 
     def reset(self, seed: int) -> tuple[Any, dict[str, Any]]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         self.env = importlib.import_module("envpool").make(self.name, seed=seed, **self.kwargs)
         return self.env.reset()  # type: ignore[no-any-return]
 
     def step(self, action: Any) -> tuple[Any, ...]:
-        """Step every copy."""
+        """Step every environment."""
         return self.env.step(action)  # type: ignore[no-any-return]
 
     def close(self) -> None:

@@ -48,7 +48,7 @@ def load_all(wanted: str = "") -> None:
 
 
 def _hush() -> None:
-    """Gymnasium-Robotics tells everybody, in each process, what has changed in its Adroit hands."""
+    """Silence the notice about Adroit hands that Gymnasium-Robotics prints in every process."""
     try:
         notifications = importlib.import_module("farama_notifications").notifications
     except ImportError:

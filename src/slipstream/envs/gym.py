@@ -1,7 +1,5 @@
-"""Gymnasium environments as rows: the environment's own vector form where it has one, else copies
-stepped inside this process. Never a process and a pipe for each environment: that is slower (see
-docs/reference/architecture.md).
-"""
+"""Gymnasium environments as a batch: the vectorized version where there is one, else environments stepped in this
+process. A subprocess per environment would be slower (see docs/reference/architecture.md)."""
 
 from __future__ import annotations
 
@@ -82,7 +80,7 @@ def find(env_id: str) -> Any:
 
 
 def today(name: str) -> list[str]:
-    """What an id of an older version, or of none, means in whatever case: an Atari game, or the newest version."""
+    """The current id for an outdated, unversioned or miscased one: an Atari game, or the newest version."""
     base = re.sub(r"-v\d*$", "", name).lower()
     game = base if base == name.lower() else re.sub(r"(deterministic|noframeskip|-ram.*)+$", "", base)
     if game in (games := {n[4:-3].lower(): n for n in gym.registry if re.fullmatch("ALE/.*-v5", n)}):
@@ -92,7 +90,7 @@ def today(name: str) -> list[str]:
 
 
 class EnvFactory:
-    """Makes single copies of an environment, also where there is a vector form. Raises as `find`."""
+    """Makes single copies of an environment, also where there is a vectorized environment. Raises as `find`."""
 
     def __init__(self, env_id: str) -> None:
         self.env_id, self.spec = env_id, find(env_id)

@@ -49,7 +49,7 @@ class Feature:
 
 @dataclass
 class RandomPlay:
-    """What came of uniformly random actions.
+    """The result of uniformly random actions.
 
     Attributes:
         returns, lengths: of the episodes that ended.
@@ -157,7 +157,7 @@ def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Gen
 
 
 def _trajectory(env: Environment) -> list[Array]:
-    """Observations and rewards of the first copy under random actions that do not depend on the other copies."""
+    """Observations and rewards of the first environment under random actions that do not depend on the other copies."""
     n, rngs = env.agents, [np.random.default_rng(copy) for copy in range(env.copies)]
     with closing(env):
         obs, mask = env.reset()
@@ -185,7 +185,7 @@ class Independence:
 
     Attributes:
         repeats: the same seed and actions gave the same trajectory.
-        global_generator: the environment uses `random` or `numpy.random`, which all copies of a process share.
+        global_generator: the environment uses `random` or `numpy.random`, which all environments of a process share.
         conflict: why two copies cannot be open at once; empty if they can, or if that cannot be told.
     """
 
@@ -207,7 +207,7 @@ def independence(make: Callable[[int], Environment], two: bool) -> Independence:
             both = make(2)
         except Exception as e:
             cause = str(e) if isinstance(e, ConfigError) else f"{type(e).__name__}: {e}"
-            conflict = f"a second copy cannot be opened beside the first ({cause})"
+            conflict = f"a second environment cannot be opened beside the first ({cause})"
         else:
             if not _same(alone, _trajectory(both)) and repeats and not shared_generator:
                 conflict = "copies share state: stepping one changes the observations of another"

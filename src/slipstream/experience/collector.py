@@ -1,4 +1,4 @@
-"""Steps environments with a policy and fills rollouts. The order of time is that of rollout.py."""
+"""Collection of rollouts: steps environments with a policy. See rollout.py for the order of time."""
 
 from __future__ import annotations
 
@@ -42,10 +42,9 @@ class Collector:
         spans: Spans | None = None,
         numbers: NamedNumbers | None = None,
     ) -> None:
-        """`behaviour`: keep the log-probabilities of the actions taken, for a learner with other weights.
+        """`behaviour`: keep the actions' log-probabilities, for off-policy correction.
 
-        `raw`: normalize what is acted on only; rollouts hold what the environment gave. `numbers`: where what the
-        environment says of itself is summed up.
+        `raw`: normalize only the policy's input, and store raw observations. `numbers`: accumulates `info` metrics.
         """
         described = describe(env)
         self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
@@ -74,7 +73,7 @@ class Collector:
         self.rollout = Rollout(**made, stack=self.stack)
         self.raw_reward = np.zeros((T, B), np.float32)
         self.lost = np.zeros((T, B), bool)
-        self.side = np.ones((T, B), np.float32)  # -1 where the reward is not of whom an episode's return is of
+        self.side = np.ones((T, B), np.float32)  # -1 where the reward is the opponent's
         self.opponent = np.zeros((T, B), np.int32)  # number of the member of a pool that was played, 0 none
         self.success = np.full((T, B), np.nan, np.float32)  # what the environment says of it
         self.state = np.zeros((B, state_size), np.float32)  # recurrent state now
@@ -91,9 +90,9 @@ class Collector:
         return self.rollout if together([self], version, stopped) else None
 
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
-        """Fill the rollout; yields at every step: while it goes on in the environment if `overlap`."""
+        """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""
         r, norm = self.rollout, self.normalizer
-        env: Any = self.env  # `send` and `recv` are only where it steps beside the interpreter
+        env: Any = self.env  # `send` and `recv` exist only on asynchronous environments
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
         r.has_bootstrap[:] = False
@@ -154,14 +153,14 @@ class Collector:
         return obs.reshape(len(obs), self.stack, -1, *obs.shape[2:])
 
     def _open(self, obs_out: Array) -> None:
-        """Put what is seen first where the rollout begins."""
+        """Write the first observation of the rollout."""
         if self.stack == 1:
             obs_out[0] = self.obs
         else:
             obs_out[: self.stack] = self._frames(self.obs).swapaxes(0, 1)
 
     def _note(self, t: int, params: Array) -> None:
-        """Keep what of the choice at row t is not in the action itself."""
+        """Store the policy's outputs at step t, other than the action."""
         r, T = self.rollout, len(self.rollout.action)
         if self.behaviour:
             if self.params is None:
@@ -194,10 +193,10 @@ class Collector:
         if self.params is not None and r.log_prob is not None:
             r.log_prob[:] = distributions.log_prob(self.env.head, self.params, r.action, r.mask)
         paid = self.raw_reward
-        if self.reward_clip:  # learned from, never reported
+        if self.reward_clip:  # clipped for learning only; reported returns are raw
             paid = np.clip(paid, -1, 1)
             r.reward[:] = paid
-        # the spread that rewards are divided by is that of what is learned from
+        # The reward scale is estimated from the clipped rewards.
         statistics = self.normalizer.gather(self.raw, paid, r.valid, ended, self.discounted)
         if self.normalizer.invariant and not self.as_given:
             self._include(r, statistics)
@@ -235,7 +234,7 @@ class Collector:
                 self.returns[b], self.lengths[b] = 0.0, 0
 
     def save(self) -> tuple[dict[str, Any] | None, dict[str, Array]]:
-        """What it would go on from: the environment's values, None where its state cannot be had, and arrays."""
+        """The state for a resume: the environment's values (None if unavailable), and arrays."""
         arrays = {
             "obs": self.obs, "starts": self.starts, "state": self.state, "returns": self.returns,
             "lengths": self.lengths, "discounted": self.discounted,
@@ -249,7 +248,7 @@ class Collector:
         return env[0], arrays | {f"env.{k}": v for k, v in env[1].items()}
 
     def restore(self, env: dict[str, Any] | None, arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave.
+        """Continue from what `save` gave.
 
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
@@ -257,7 +256,7 @@ class Collector:
         if env is None:
             raise ValueError("the state of this environment cannot be saved")
         if arrays["obs"].shape != self.obs.shape:
-            raise ValueError("the number of environment copies has changed")
+            raise ValueError("the number of parallel environments has changed")
         self.env.restore(env, {k[4:]: v for k, v in arrays.items() if k.startswith("env.")})
         self.obs, self.starts = arrays["obs"].copy(), arrays["starts"].astype(bool)
         self.state, self.returns = arrays["state"].copy(), arrays["returns"].copy()
@@ -266,7 +265,7 @@ class Collector:
         self.selector.restore(arrays)
 
     def blank(self) -> None:
-        """Make a rollout of which nothing can be learned of the one that holds numbers that are not finite."""
+        """Mark a rollout with non-finite values as entirely invalid."""
         r = self.rollout
         r.valid[:], r.samples, r.moments = False, 0, np.zeros_like(r.moments)
         for array in (r.obs, r.reward, r.bootstrap, r.state):
@@ -274,7 +273,7 @@ class Collector:
                 array[~np.isfinite(array)] = 0
 
     def drop(self, rows: Array) -> None:
-        """Begin anew in `rows`: their copies gave numbers that are not finite."""
+        """Restart the environments in `rows`, which returned non-finite values."""
         for b in rows:
             self.env.replace(int(b))
             self.returns[b], self.lengths[b], self.discounted[b] = 0.0, 0, 0.0

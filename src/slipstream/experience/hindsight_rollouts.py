@@ -1,7 +1,7 @@
-"""Hindsight for rollouts: learned from again as if a goal that was reached in them had been wanted.
+"""Hindsight experience replay (HER) for on-policy rollouts: relabelling with achieved goals.
 
-Who acted wanted another goal. The ratio of the two policies' probabilities corrects for that (Rauber et al. 2019, arXiv
-1711.06006); V-trace bounds it.
+The actions were chosen for the original goal. Importance weights correct for that (Rauber et al. 2019, arXiv
+1711.06006), and V-trace truncates them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from slipstream.rollout import Rollout
 
 
 class HindsightRollouts:
-    """Adds to a rollout its own columns with other goals."""
+    """Appends relabelled copies of a rollout's columns."""
 
     def __init__(self, goals: Goals, times: int, scale: float) -> None:
         """`times` that each column is added; `scale` is that of its rewards."""

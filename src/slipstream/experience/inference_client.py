@@ -1,8 +1,7 @@
-"""What actors ask of the inference server, and its answers, in shared memory.
+"""The actors' side of the inference server: requests and responses in shared memory.
 
-Each collector has a mailbox for one question at a time: what it sees, the recurrent state of each row, and where
-episodes start. The answer is what its own network would have said. All that a row remembers is in the mailbox, so a
-server that is killed takes nothing along, and an actor that finds none computes its network itself and goes on.
+Each collector has a mailbox for one request: observations, hidden states and episode starts. The server keeps no state,
+so nothing is lost if it is killed; without a server an actor runs its own network.
 """
 
 from __future__ import annotations
@@ -97,7 +96,7 @@ class Mailbox:
 
 
 class Asking:
-    """What a collector acts by in place of its own network: the inference server's, and its own where that is away."""
+    """A collector's policy that uses the inference server, or the local network while the server is down."""
 
     def __init__(self, store: Store, box: Mailbox, snapshot: Snapshot, alone: Forward) -> None:
         """`alone` computes the network with the weights of `snapshot`."""

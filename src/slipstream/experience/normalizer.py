@@ -94,7 +94,7 @@ class Normalizer:
         np.clip(reward, -CLIP, CLIP, out=reward)
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
-        """Moments of this rollout's observations and discounted returns; `discounted [B]` goes on."""
+        """Moments of this rollout's observations and discounted returns; `discounted [B]` continues."""
         parts = []
         if self.obs and raw is not None:
             # every observation but the last row's, which opens the next rollout
@@ -116,7 +116,7 @@ class Normalizer:
 
 
 def of_returns(reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float) -> Vector:
-    """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` goes on."""
+    """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` continues."""
     seen = []
     for t in range(len(reward)):
         discounted *= gamma
@@ -127,7 +127,7 @@ def of_returns(reward: Array, valid: Array, ended: Array, discounted: Array, gam
 
 
 class Normalizers:
-    """One `Normalizer` for each network of a team, with the same methods. Rows of agents that are not there count not.
+    """One `Normalizer` for each network of a multi-agent team; absent agents are ignored.
 
     Moments lie side by side: of the observations of each network, then of the rewards of each. `columns [B]` says of
     which columns of the environment the rows of an argument are, where they are not all of them in order.
@@ -184,7 +184,7 @@ class Normalizers:
             reward[:, mine] = part
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
-        """Moments of this rollout's observations and discounted returns; `discounted [B]` goes on."""
+        """Moments of this rollout's observations and discounted returns; `discounted [B]` continues."""
         of_obs, of_reward = [], []
         for one, mine in zip(self.each, self._mine(np.arange(valid.shape[1])), strict=True):
             if self.obs and raw is not None:

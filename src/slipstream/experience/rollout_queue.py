@@ -1,8 +1,8 @@
-"""Rollouts on their way from actors to the learner: a ring of each actor in shared memory, and the batch made of them.
+"""The rollout queue from actors to the learner: a ring buffer per actor in shared memory.
 
-An actor collects straight into the next free slot of its ring; the learner copies rollouts from there into its batch,
-and that is the only copy. Rollouts of an actor are numbered from 1, and the number last learned from is part of the
-weights (`Slot.applied`): a learner that is killed goes on with the rollouts it had not done with, and with no other.
+An actor collects directly into its next free slot, and the learner's copy into its batch is the only one. Rollouts are
+numbered from 1, and the last consumed number is stored with the weights (`Slot.applied`), so a restarted learner
+continues with exactly the unconsumed rollouts.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class RolloutRing:
 
 
 class RolloutQueue:
-    """Rollouts of all actors, oldest policy first: what a learner has in place of a collector."""
+    """The learner's source of batches: all actors' rollouts, oldest policy first."""
 
     def __init__(
         self, run: Run, store: Store, arrays: Shapes, stack: int, shape: tuple[int, ...], sizes: tuple[int, ...],
@@ -126,7 +126,7 @@ class RolloutQueue:
         self.rings = [RolloutRing(store, a, arrays, stack) for a in range(store.layout.actors)]
         self.seen = [int(n) for n in store.current.applied]  # number of the last rollout of each that has been seen
         for ring, number in zip(self.rings, self.seen, strict=True):
-            ring.tally.acknowledge(number)  # learned from by a learner that died before it said so
+            ring.tally.acknowledge(number)  # consumed by a learner that died before it acknowledged
         self.queue: list[tuple[int, int, int]] = []  # (version, actor, number) that have arrived
         self.taken: tuple[tuple[int, int], ...] = ()  # (actor, number) in the batch
         self.sources: tuple[Source, ...] = ()  # the same for the record
@@ -144,7 +144,7 @@ class RolloutQueue:
         return Rollout(**cast(Any, made))
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
-        """The next batch; None if `stopped()`, or if all is learned from and nobody will send more for now.
+        """The next batch; None if `stopped()`, or if all is learned from and no process will send more for now.
 
         It is overwritten by the next call.
         """
@@ -170,14 +170,13 @@ class RolloutQueue:
         self.queue.sort()  # rollouts of an actor stay in order: its versions never fall
 
     def ready(self, version: int) -> int:
-        """Rollouts to learn from now; 0 to wait for more, or for actors that would be left too far behind.
+        """The number of rollouts to learn from now; 0 to wait.
 
-        Rollouts are learned from in the order of their versions. Those under way that are not in this batch come
-        after it, a batch each time: none may be older by then than `max_lag`. Where one would be, and is still being
-        collected, the learner waits until it can be in this batch.
+        Rollouts are consumed in the order of their versions, and none in flight may exceed `max_lag` by its turn. If
+        one that is still being collected would, the learner waits until it fits into this batch.
         """
         s, rows = self.run.split, self.store.rows[: self.store.layout.actors]
-        # who collects is looked up before what has arrived: a rollout sent in between would be in neither
+        # Read the collecting actors before the arrivals: a rollout sent in between would be in neither.
         collecting = rows[rows[:, Counter.PHASE] == Phase.COLLECT, Counter.PULLED]
         self.store.fence()
         self.poll()

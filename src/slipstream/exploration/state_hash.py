@@ -1,7 +1,7 @@
-"""What of observations counts as the same place, and which places each episode has been to.
+"""State hashing for count-based exploration, and the visits within each episode.
 
-Where every episode has a grid or a map of its own, what is new in the whole run says little: what is new in the episode
-is what leads on (Raileanu & Rocktaschel 2020, arXiv 2002.12292; Zhang et al. 2020, arXiv 2012.08621).
+In procedurally generated environments episodic novelty is more useful than global novelty (Raileanu & Rocktaschel 2020,
+arXiv 2002.12292; Zhang et al. 2020, arXiv 2012.08621).
 """
 
 from __future__ import annotations
@@ -18,24 +18,23 @@ from slipstream.nets.images import image_like
 from slipstream.rollout import Array
 
 BITS = 14
-BUCKETS = 1 << BITS  # that are told apart; states whose places are the same are taken for one
+BUCKETS = 1 << BITS  # states that share a bucket count as one
 BIT = (1 << np.arange(BITS)).astype(np.float32)  # a product of such numbers is quicker, and exact
-CELLS = 16  # that each number is divided into where its bounds are known
-FEW = 8  # of such numbers; more would make every state a new one
+CELLS = 16  # bins per bounded feature
+FEW = 8  # the most features that are binned; with more, every state would be new
 
 
 class StateHash:
-    """The number of the place of each observation."""
+    """Maps each observation to a bucket."""
 
     def __init__(self, encoder: Observations, width: int) -> None:
-        """`width`: numbers in an encoded observation, of stacked frames in one.
+        """`width`: the features of an encoded observation, or of one frame of a stack.
 
-        Choices, and a few numbers with bounds, are told apart as they are, if there are not too many of their
-        combinations: then their places may coincide. Others are told apart by the sides of random planes that they lie
-        on: what is alike is alike there, too.
+        Discrete features and a few bounded ones are indexed directly, with collisions if there are many combinations.
+        Others are hashed by random hyperplanes (SimHash), so that similar states share buckets.
         """
         self.encoder, space = encoder, encoder.space
-        if encoder.parts is not None:  # numbers as their bytes, then pictures
+        if encoder.parts is not None:  # numbers as their bytes, then images
             width -= 3 * encoder.parts.numbers
         rng = np.random.default_rng(0)
         planes = rng.standard_normal((width + 1, BITS)).astype(np.float32)
@@ -77,7 +76,7 @@ class StateHash:
 
 
 class Visits:
-    """The places that the episodes that go on have been to."""
+    """The buckets visited in each open episode."""
 
     def __init__(self, rows: int, buckets: int) -> None:
         self.visited = np.zeros((rows, buckets), bool)
@@ -104,24 +103,24 @@ class Visits:
 
 
 def is_discrete(space: spaces.Space[Any]) -> bool:
-    """Whether what differs at all is another place."""
+    """Whether any difference makes another state."""
     return all(exact(leaf) for leaf in leaves(space))
 
 
 def exact(space: spaces.Space[Any]) -> bool:
-    """Whether each value is a state of its own: choices, texts, and pictures of a few cells."""
+    """Whether each value is its own state: discrete spaces, texts and small grid images."""
     return not isinstance(space, spaces.Box) or (is_picture(space) and not image_like(space.shape or ()))
 
 
 def any_box(space: spaces.Space[Any]) -> bool:
-    """Whether there are numbers among the choices."""
+    """Whether the space has a continuous part."""
     return any(isinstance(leaf, spaces.Box) for leaf in leaves(space))
 
 
 def number(space: spaces.Space[Any]) -> tuple[list[int], int]:
-    """Factors of the numbers that an observation is encoded as, by which each combination gets a number of its own.
+    """Mixed-radix factors that give each combination of encoded features its own index, and their count.
 
-    Also says how many there are. A choice is encoded as a 1 among zeros. Numbers have `CELLS` values, bits two.
+    A discrete feature is one-hot. A continuous one has `CELLS` bins, and a bit has two.
     """
     factors: list[int] = []
     total = 1

@@ -1,1 +1,1 @@
-"""Networks: torsos, cores, heads, and the paths they act by."""
+"""Networks: torsos, recurrent cores, heads, and their acting and learning paths."""

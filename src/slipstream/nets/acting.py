@@ -117,7 +117,7 @@ def forward_for(policy: Policy | MultiPolicy) -> tuple[Forward, Forward]:
 
 
 def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:
-    """Parameters of one step computed on a device, and what brings it the policy's weights when they have changed."""
+    """A forward function on a device, and a function that copies new weights there."""
     if name == "cpu":
         return forward_for(policy)[0], lambda: None
     device.select(name)

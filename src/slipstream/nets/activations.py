@@ -1,4 +1,4 @@
-"""What comes between the layers of an MLP, in torch and in NumPy, by the names of `net.activation`."""
+"""The activations of an MLP in torch and NumPy, by the names of `net.activation`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _silu(x: Array) -> Array:
 
 
 IN_TORCH: dict[str, Callable[[Tensor], Tensor]] = {"tanh": torch.tanh, "relu": torch.relu, "silu": F.silu}
-# these write over what they are given
+# These work in place.
 IN_NUMPY: dict[str, Callable[[Array], Array]] = {
     "tanh": lambda x: np.tanh(x, out=x),
     "relu": lambda x: np.maximum(x, 0, out=x),

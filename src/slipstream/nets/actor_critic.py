@@ -1,4 +1,4 @@
-"""A policy with critics of its actions, for algorithms that learn from replay to act by numbers (SAC, TD3, TQC)."""
+"""An actor with Q-networks, for off-policy algorithms with continuous actions (SAC, TD3, TQC)."""
 
 from __future__ import annotations
 
@@ -23,20 +23,25 @@ from slipstream.nets.torsos import MLP
 
 
 class ActorCritic(Policy):
-    """The policy is what acts; the critics say what an action is worth, all of them in one batched product a layer."""
+    """A policy and an ensemble of Q-networks, which take one batched matrix multiplication per layer."""
 
     def __init__(
         self, shape: tuple[int, ...], head: Head, net: Net, critics: Critics, torso: Any = None,
         parts: Parts | None = None, explore: str = "none",
     ) -> None:  # fmt: skip
         if net.core != "none":
-            raise ConfigError(f"net.core: {net.core!r} does not go with critics of actions, which remember nothing")
+            raise ConfigError(
+                f"net.core: {net.core!r} is incompatible with Q-networks for continuous actions, which are feed-forward"
+            )
         if net.critic not in ("auto", "separate"):
-            raise ConfigError(f"net.critic: {net.critic!r} does not go with critics of actions, which are apart")
+            raise ConfigError(
+                f"net.critic: {net.critic!r} is incompatible with Q-networks for continuous actions, which are "
+                "always separate"
+            )
         noise = net.log_std if critics.noise is None else math.log(max(critics.noise, 1e-20))
         super().__init__(shape, head, replace(net, critic="shared", log_std=noise), torso, parts=parts)
-        self.novelty = None  # behind the critics, as who acts has no use for it
-        del self.v  # the critics tell
+        self.novelty = None  # placed after the critics, as actors do not need it
+        del self.v  # the critics replace the value head
         self.critics = critics
         self.noise = None if self.log_std is None else self.log_std.detach().clone()
         plain = isinstance(self.torso, MLP)
@@ -53,12 +58,12 @@ class ActorCritic(Policy):
 
     @property
     def deviations(self) -> Tensor | None:
-        """Those of today's options: `log_std` comes with the weights, and has the noise that their run began with."""
+        """The log standard deviations under the current options; the stored `log_std` is the run's initial noise."""
         return self.noise
 
     @property
     def resting(self) -> tuple[tuple[int, int], ...]:
-        """See `Layout`: what acts."""
+        """See `Layout`: the actor's weights."""
         return ((0, self.own_weights),)
 
     @property
@@ -69,7 +74,7 @@ class ActorCritic(Policy):
     def forward(
         self, obs: Tensor, state: Tensor, starts: Tensor, carry: bool = True, whole: bool = False
     ) -> tuple[tuple[Tensor, Tensor], Tensor]:
-        """Distribution parameters `[T, B, P]`, the least of the values of the mean action `[T, B]`, and the state."""
+        """Distribution parameters `[T, B, P]`, the minimum Q-value of the mean action `[T, B]`, and the state."""
         T, B = obs.shape[:2]
         flat = obs.reshape(T * B, *self.shape)
         params = self.parameters_of(flat)
@@ -84,14 +89,14 @@ class ActorCritic(Policy):
         return params if self.noise is None else torch.cat([params, self.noise.expand_as(params)], -1)
 
     def q_values(self, obs: Tensor, action: Tensor, frozen: bool = False) -> Tensor:
-        """Values `[critics, N, quantiles]` of actions `[N, components]`; `frozen`: not to be learned from."""
+        """Q-values `[critics, N, quantiles]` of actions `[N, components]`; `frozen`: as constants."""
         with self._half(obs):
             return self._judged(obs, action, frozen).float()
 
     judge = q_values  # for algorithms that were copied from an earlier sac.py
 
     def _half(self, obs: Tensor) -> Any:
-        """Where gradients are made: the precision that was asked for."""
+        """The autocast context for learning, in the requested precision."""
         half = self.precision == "bfloat16" and torch.is_grad_enabled()
         return torch.autocast(obs.device.type, torch.bfloat16) if half else nullcontext()
 

@@ -1,9 +1,8 @@
-"""Cores: memory between torso and heads, over `[T, B, F]` with a state `[B, S]` and `starts [T, B]`.
+"""Recurrent cores between torso and heads, over `[T, B, F]` with a hidden state `[B, S]` and `starts [T, B]`.
 
-`core(x, state, starts, carry) -> (features [T, B, out_features], state)`. The state is zeroed where an episode
-starts, in acting and in learning alike. With `carry=False` the state after the last step is not wanted (learning
-never does) and the one given comes back: episodes are then computed side by side instead of one after another.
-`starts` lies in this machine's memory, where it is looked at, whatever device the rest is on.
+`core(x, state, starts, carry) -> (features [T, B, out_features], state)`. The state is zeroed at an episode's start, in
+acting and learning. With `carry=False`, as in learning, the input state is returned and episodes are computed in
+parallel. `starts` is always on the CPU.
 """
 
 from __future__ import annotations
@@ -41,11 +40,11 @@ class LSTM(nn.Module):
                 return lstm_backprop.act(self.cell, x, state, starts)
         if inside and not carry:
             return self._episodes(x, state, starts), state
-        # one call of the cell for each stretch without a start
+        # One call of the cell for each span without an episode start.
         cuts = [0, *(t for t in range(1, len(x)) if inside and bool(starts[t].any())), len(x)]
         outputs = []
         for begin, end in pairwise(cuts):
-            # where, not times: a NaN in an old state must not survive the start of an episode
+            # Select rather than multiply: a NaN in an old state must not survive an episode's start.
             state = torch.where(starts[begin].to(x.device).unsqueeze(-1), torch.zeros(()), state)
             out, state = self._run(x[begin:end], state)
             outputs.append(out)
@@ -57,10 +56,10 @@ class LSTM(nn.Module):
         return out, torch.cat([h[0], c[0]], -1)
 
     def _episodes(self, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:
-        """Each stretch of an episode is a column of its own; those of like length are computed in one call.
+        """Compute each episode fragment as its own column, batching fragments of similar length.
 
-        A call of the cell costs mostly its overhead: `[T, B]` with an episode's start in every other row would be
-        T/2 calls otherwise. Columns shorter than the longest of their call run on over rows nobody reads.
+        A call of the cell costs mostly overhead, and frequent episode starts would otherwise need up to T calls.
+        Shorter columns are padded.
         """
         T, B = x.shape[:2]
         first = starts.numpy().T.copy()

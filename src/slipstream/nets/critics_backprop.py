@@ -1,8 +1,7 @@
-"""Learning without autograd for a policy with critics of its actions: the derivative of `ActorCritic`, written out.
+"""The hand-written backward pass of `ActorCritic`.
 
-The time of an update is that of its sixteen products of matrices, if little else is done. So what goes through the same
-layers does so together, and on the way back rows and units that add nothing are left out.
-Gradients agree with autograd's to 1e-5.
+An update's time is dominated by its sixteen matrix multiplications. So inputs to the same layers are batched, and the
+backward pass skips rows and units with zero gradient. Gradients agree with autograd's to 1e-5.
 """
 
 from __future__ import annotations
@@ -18,10 +17,10 @@ from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array
 
-Room = dict[int, list[Array]]  # memory for what comes out of the layers but the last, by rows
+Room = dict[int, list[Array]]  # buffers for the hidden activations, by batch size
 Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
-LARGE = 192 * 192  # weights of a layer from which on it pays to look at which of its units are on,
-PICKING = 180  # and what it costs to pick some of them out: as much as so many rows of its product
+LARGE = 192 * 192  # the layer size from which skipping inactive units pays,
+PICKING = 180  # and the cost of gathering the active ones, in rows of the matrix multiplication
 THROUGH_RELU, THROUGH_TANH = torch.ops.aten.threshold_backward.grad_input, torch.ops.aten.tanh_backward.grad_input
 SILU, THROUGH_SILU = torch.ops.aten.silu.out, torch.ops.aten.silu_backward.grad_input
 
@@ -37,7 +36,7 @@ class Layers:
         self.results: Room = {}
         self.folds = self.relu and len(weights) > 2 and weights[-1].shape[1] == 1 and weights[-2].numel() >= LARGE
         self.seen: list[Array] = []  # what went into each layer
-        self.sums: list[Tensor] = []  # and into each SiLU, whose slope cannot be told from what comes out
+        self.sums: list[Tensor] = []  # the pre-activations, which SiLU's derivative needs
 
     def _begin(self, inputs: Array) -> None:
         rows = len(inputs)
@@ -60,10 +59,10 @@ class Layers:
         return torch.addmm(b, x, w).numpy()
 
     def backward(self, grad: Array, first: int, learned: int) -> Array:
-        """Fill the gradients; returns the derivative by the sums of the first layer, `[M, units]`.
+        """Fill the gradients; returns the gradient with respect to the sums of the first layer, `[M, units]`.
 
         Args:
-            grad: `[M, outputs]`, the derivative by M of the rows that came out.
+            grad: `[M, outputs]`, the gradient with respect to M of the rows that came out.
             first: the first of these.
             learned: of these, how many from the first on the layers learn from.
         """
@@ -86,9 +85,9 @@ class Layers:
             layer -= 1
 
     def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
-        """Learn from the first rows; returns for the others the derivative by what went in, from number `first` on.
+        """Backpropagate: weight gradients from the first rows, input gradients (from input `first` on) for the others.
 
-        Rows without a slope are left out: of several critics only the least tells the policy anything.
+        Rows with zero gradient are skipped: only the minimum critic passes a gradient to the policy.
         """
         found = np.zeros((len(grad) - learned, self.widths[0] - first), np.float32)
         telling = np.flatnonzero(grad[learned:].any(1))
@@ -110,11 +109,10 @@ class Layers:
         torch.sum(grad, 0, out=b)
 
     def _last_two(self, grad: Tensor, seen: list[Tensor], learned: int) -> Tensor | None:
-        """Fill the last hidden layer's gradients and return the derivative by its inputs; None if that saves nothing.
+        """Fill the last hidden layer's gradients and return its input gradient; None if that saves nothing.
 
-        With one output, a unit's slope is the output's times the unit's weight, in the rows where it is on. So units
-        that are on in all rows share one column of the products, as do those that are on in none: often half of a
-        critic's units, after a few hundred updates.
+        With one output, a unit's gradient is the output's times the unit's weight where the unit is active. So units
+        that are active in all rows share one column, as do those that are never active: often half of a critic's units.
         """
         rows = len(grad) + learned  # of both products
         if rows < 2 * PICKING:
@@ -143,7 +141,7 @@ class Layers:
 
 
 class ActorCriticDerivative:
-    """What `ActorCritic` says, and its gradient; arrays in and out, as NumPy is sooner done with the small ones."""
+    """The forward and backward pass of `ActorCritic`, on arrays, as NumPy has less overhead than torch."""
 
     def __init__(self, policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers) -> None:
         """`policy` has been flattened, so that its gradients are there; one that does not learn needs less memory."""
@@ -162,16 +160,16 @@ class ActorCriticDerivative:
             for c in range(policy.critics.count)
         ]  # fmt: skip
         if not learns:
-            for critic in self.critics:  # one after the other, in memory that is in the processor's cache then
+            for critic in self.critics:  # one critic at a time, so that its buffers stay in the CPU cache
                 critic.results = self.critics[0].results
         self.log_temperature = policy.log_temperature
 
     def act(self, obs: Array) -> Array:
-        """What the network puts out `[N, outputs]`."""
+        """The policy network's outputs `[N, outputs]`."""
         return self.actor.forward(self.inputs(obs))
 
     def improve(self, grad: Array, first: int) -> None:
-        """Fill the policy's gradients, given the derivative by what the network put out last, from row `first` on."""
+        """Fill the policy's gradients from the gradient of its last outputs, from row `first` on."""
         self.actor.backward(grad, first, len(grad))
 
     def q_values(self, obs: Array, action: Array) -> Array:
@@ -186,9 +184,9 @@ class ActorCriticDerivative:
         return [critic.forward(x if c == 0 else x[:others]) for c, critic in enumerate(self.critics)]
 
     def learn(self, grads: Sequence[Array] | Array, learned: int) -> Array:
-        """Fill the critics' gradients, given the derivative by the values said last, from their first rows.
+        """Fill the critics' gradients from the first rows of the gradient with respect to the last Q-values.
 
-        Returns the derivative by the actions of the other rows, `[N - learned, components]`.
+        Returns the action gradient of the other rows, `[N - learned, components]`.
         """
         at = self.critics[0].widths[0] - self.policy.head.action_shape[0]
         each = reversed(list(zip(self.critics, grads, strict=True)))

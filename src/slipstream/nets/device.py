@@ -1,7 +1,7 @@
-"""Computing on a GPU: a network's copy there, filled from this machine's memory, and its gradient brought back.
+"""Computing on a GPU: a device copy of a network, with transfers of weights and gradients.
 
-Weights stay in the flat vector that they are pulled into, and gradients come back to theirs. Observations travel with
-each call, distribution parameters and values come back: losses and all else need not know where a network computes.
+The flat weight and gradient vectors stay on the CPU. Inputs and outputs are transferred at each call, so losses need
+not know the device.
 """
 
 from __future__ import annotations

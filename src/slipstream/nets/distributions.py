@@ -1,8 +1,8 @@
-"""What actions look like, and how they are drawn from a network's output: the acting side, in NumPy.
+"""Action distributions for acting, in NumPy.
 
-Parameters are the last axis: logits for choices (one block after the other for several), means then log
-standard deviations for Gaussian ones. The learning side is nets/heads.py. No torch here: the supervising
-process imports this.
+Parameters are on the last axis: logits for discrete actions (one block per component), or means and then log standard
+deviations. nets/heads.py is the learning side. The supervising process imports this module, so it does not import
+torch.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ LOG_STD = -20.0, 2.0  # bounds of the log standard deviations that a network giv
 
 @dataclass(frozen=True)
 class Head:
-    """What actions look like.
+    """The action distribution.
 
     Attributes:
-        kind: `categorical` (one choice), `multi` (several), `gaussian`, or `mixed` (choices, then numbers); for critics
-            of actions, which know no bounds, `squashed` (tanh of a Gaussian whose deviation is an output, too) or
-            `noisy` (tanh of the output, then noise).
-        sizes: choices of each component; one 1 for each dimension of a Gaussian.
+        kind: `categorical` (one discrete component), `multi` (several), `gaussian`, or `mixed` (discrete, then
+            continuous); with Q-networks `squashed` (tanh of a Gaussian whose deviation is an output, too) or `noisy`
+            (tanh of the output, then noise).
+        sizes: the number of actions of each component; one 1 for each dimension of a Gaussian.
         numbers: of `mixed`, how many dimensions are Gaussian.
     """
 
@@ -49,12 +49,12 @@ class Head:
 
     @property
     def parameters(self) -> int:
-        """Both together: what an action is drawn from."""
+        """The total number of distribution parameters."""
         return self.outputs + self.deviations
 
     @property
     def action_shape(self) -> tuple[int, ...]:
-        """Shape of one action: () for a single choice, else (components,)."""
+        """The shape of one action: () for a single discrete one, else (components,)."""
         return () if self.kind == "categorical" else (len(self.sizes) + self.numbers,)
 
     @property
@@ -64,16 +64,16 @@ class Head:
 
     @property
     def choices(self) -> int:
-        """Choices of all components, each of which may be masked."""
+        """The total number of discrete actions, each of which may be masked."""
         return 0 if self.kind in ("gaussian", "squashed", "noisy") else sum(self.sizes)
 
     @property
     def halves(self) -> tuple[Head, Head]:
-        """Of `mixed`, its choices and its numbers."""
+        """The discrete and the continuous head of a `mixed` one."""
         return Head("multi", self.sizes), Head("gaussian", (1,) * self.numbers)
 
     def cut(self, params: Any, action: Any = None, mask: Any = None) -> tuple[tuple[Any, Any, Any], tuple[Any, Any]]:
-        """Of `mixed`, what belongs to its choices (parameters, actions, mask) and to its numbers; arrays or tensors."""
+        """Split a `mixed` head's parameters, actions and mask into the discrete and the continuous part."""
         n, m = sum(self.sizes), len(self.sizes)
         choices = params[..., :n], None if action is None else action[..., :m], None if mask is None else mask[..., :n]
         return choices, (params[..., n:], None if action is None else action[..., m:])
@@ -86,7 +86,7 @@ def _halves(params: Array) -> tuple[Array, Array]:
 
 
 def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
-    """Draw actions `[B, ...]` from parameters `[B, P]` (Gumbel-max for choices)."""
+    """Sample actions `[B, ...]` from parameters `[B, P]` (Gumbel-max for discrete actions)."""
     if head.kind in ("gaussian", "squashed", "noisy"):
         mean, log_std = _halves(params)
         noise = rng.standard_normal(mean.shape, dtype=np.float32)
@@ -126,7 +126,7 @@ def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None
 
 
 def differentiable(head: Head, params: Array, action: Array, mask: Array | None = None) -> tuple[Array, Array, Slope]:
-    """log pi(a|s) and the entropy of pi(.|s), `[...]`, and what turns derivatives by these into those by `params`.
+    """log pi(a|s) and the entropy, `[...]`, and a function that backpropagates their gradients to `params`.
 
     As `log_prob_and_entropy` of nets/heads.py, for learning without autograd (nets/numpy_backprop.py).
     """
@@ -194,7 +194,7 @@ def q_values(params: Array, value: Array, dueling: bool) -> Array:
 
 
 def by_action(grad: Array, action: Array, choices: int, dueling: bool) -> tuple[Array, Array | None]:
-    """Derivatives by a network's outputs `([..., A], [...])`, given those by the values of `action`, `[...]`."""
+    """The gradients of a network's outputs `([..., A], [...])`, from those of the Q-values of `action`."""
     out = np.zeros((grad.size, choices), np.float32)
     out[np.arange(grad.size), action.reshape(-1)] = grad.reshape(-1)
     if dueling:
@@ -203,7 +203,7 @@ def by_action(grad: Array, action: Array, choices: int, dueling: bool) -> tuple[
 
 
 def mode(head: Head, params: Array, mask: Array | None = None) -> Array:
-    """The most likely actions `[B, ...]`."""
+    """The deterministic actions `[B, ...]`."""
     if head.kind in ("gaussian", "squashed", "noisy"):
         mean = _halves(params)[0]
         return mean if head.kind == "gaussian" else np.tanh(mean)

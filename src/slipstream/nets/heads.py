@@ -77,7 +77,7 @@ def quantile_values(q: Tensor, spread: Tensor) -> Tensor:
 
 
 def quantile_loss(found: Tensor, target: Tensor, huber: bool = True) -> Tensor:
-    """How badly quantiles `found [..., N]` describe what `target [..., M]` are equally likely samples of, `[...]`.
+    """The quantile regression loss `[...]` of quantiles `found [..., N]` for target samples `target [..., M]`.
 
     2/N times the quantile Huber loss of Dabney et al. 2018 (arXiv 1710.10044, eq. 10 with kappa 1): N = 1 is Huber's
     loss, and gradients do not grow with N. Without `huber` 2/N times that of their eq. 8, where errors count linearly.

@@ -1,4 +1,4 @@
-"""Which observations are images that convolutions can look at, by their shape alone; and observations in parts."""
+"""Recognition of image observations by their shape, and the layout of observations that mix vectors and images."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass
 
 SMALLEST = 36  # pixels a side below which the convolutions have nothing left
-LEAST = 5  # pixels a side below which nothing is a picture
+LEAST = 5  # pixels a side below which nothing is an image
 MOST_CHANNELS = 16
 TORSOS = ("nature", "nips", "a3c", "impala", "small", "codes", "board")  # those of torsos.py that take images
 
@@ -38,7 +38,7 @@ def image_like(shape: tuple[int, ...]) -> bool:
 
 @dataclass(frozen=True)
 class Parts:
-    """What a row of bytes holds: `numbers` floats, then pictures of these shapes, then up to 3 bytes of nothing."""
+    """The layout of a row of bytes: `numbers` floats, then images of these shapes, then up to 3 bytes of padding."""
 
     numbers: int
     pictures: tuple[tuple[int, ...], ...]

@@ -1,8 +1,7 @@
-"""An LSTM over whole rollouts and its derivative, written out in NumPy.
+"""An LSTM over whole rollouts with a hand-written backward pass, in NumPy.
 
-torch's own sets no state to zero on its way, so it is called once for every stretch of an episode. Here an episode may
-begin at any step, and learning takes half the time then. Arrays are `[T, units, B]`, columns last: products with few
-columns are the faster thus.
+torch's LSTM cannot reset its state within a sequence, so it needs one call per episode fragment; this one takes half
+the time when episodes are short. Arrays are `[T, units, B]`, which is faster for small batches.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from slipstream.rollout import Array
 
 
 class Seen(NamedTuple):
-    """What a rollout left behind for the derivative."""
+    """The activations that the backward pass needs."""
 
     rows: Array
     """Inputs `[T * B, F]`."""
@@ -73,7 +72,7 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
 
 
 def grads(grad: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
-    """The derivative by the gates before they were squashed, `[4 H, T * B]`, given that by the outputs `[T, H, B]`."""
+    """The gradient of the gates' pre-activations `[4 H, T * B]`, from that of the outputs `[T, H, B]`."""
     T, H, B = grad.shape
     i, f, new, out = seen.gates.reshape(T, 4, H, B).swapaxes(0, 1)
     through = out * (1 - seen.squashed**2)  # from an output to its cell

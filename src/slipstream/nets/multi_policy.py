@@ -17,18 +17,17 @@ from slipstream.rollout import Array, Batch
 
 
 class MultiPolicy(nn.Module):
-    """Has the interface of `Policy`: each column goes to the network whose number is the last feature of its rows.
+    """A `Policy` that routes each column to the network whose index is its last feature.
 
-    A column is of one agent, so all its rows have the same number (policy_mapping.py). Where networks differ in what
-    they see, do or remember, each has the first features, outputs and numbers of a row's state, and the rest are 0;
-    what an agent cannot do is masked by the environment.
+    A column belongs to one agent (policy_mapping.py). A network with smaller inputs, outputs or hidden state uses the
+    first entries, and the rest are 0. The environment masks the actions that an agent lacks.
     """
 
     def __init__(self, members: dict[str, Policy], shape: tuple[int, ...], head: Head) -> None:
         """`members` in the order of their numbers; `shape` and `head` are those of a row."""
         super().__init__()
         named = {f"{i}_{re.sub(r'[^0-9A-Za-z_]', '_', name)}": one for i, (name, one) in enumerate(members.items())}
-        self.members = nn.ModuleDict(named)  # which refuses dots, and names of its own attributes
+        self.members = nn.ModuleDict(named)  # which rejects dots, and names of its own attributes
         self.each: list[Policy] = list(members.values())
         self.shape, self.head = shape, head
         self.state_size = max(one.state_size for one in self.each)
@@ -76,7 +75,7 @@ class MultiPolicy(nn.Module):
         return (torch.cat(params, 1)[:, back], torch.cat(values, 1)[:, back]), after
 
     def drawn(self, batch: Batch) -> list[tuple[Array, Batch]]:
-        """Transitions by the network they are for: which of the batch, and these as it sees and does them."""
+        """A batch split by network: the indices, and the transitions in that network's spaces."""
         made = []
         for g, (one, mine) in enumerate(zip(self.each, self.networks(batch.obs[None]), strict=True)):
             width = one.head.action_shape[0]
@@ -101,7 +100,7 @@ class MultiPolicy(nn.Module):
 
     @property
     def resting(self) -> tuple[tuple[int, int], ...]:
-        """See `Layout`: what acts and what judges, of each network."""
+        """See `Layout`: the actor's and the critics' weights of each network."""
         spans, begin = [], 0
         for one in self.each:
             size = pieces(one)[1]
@@ -114,7 +113,7 @@ class MultiPolicy(nn.Module):
     def clip(self, gradient: Tensor, norm: float, most: float) -> float:
         """Scale the part of each network in the flat gradient to a norm of at most `most`; returns the norm of all.
 
-        What one learns does not depend on the others.
+        So no network's learning depends on the others.
         """
         parts = torch.split(gradient, [pieces(one)[1] for one in self.each])
         norms = [float(torch.linalg.vector_norm(part)) for part in parts]

@@ -1,7 +1,6 @@
-"""Networks that tell what is new, and what is not yet known for sure; they are part of a policy's weights.
+"""The networks of RND and of Q-ensembles, which are part of a policy's weights.
 
-Some of their weights never change: no gradient reaches them. They travel with the others all the same, so that every
-worker, checkpoint and replay has them.
+Their fixed parts get no gradient, but are stored with the rest, so that every worker and checkpoint has them.
 """
 
 from __future__ import annotations
@@ -14,14 +13,14 @@ from torch import Tensor, nn
 
 from slipstream.rollout import Array
 
-OUTPUTS = 64  # numbers that are to be foretold of an observation
+OUTPUTS = 64  # the size of the target network's embedding
 MEMBERS = 10  # of an ensemble
 
 
 class Novelty(nn.Module):
-    """Random network distillation (Burda et al. 2018, arXiv 1810.12894): one network learns what a fixed one says.
+    """Random network distillation (Burda et al. 2018, arXiv 1810.12894): a predictor learns a fixed target network.
 
-    Where it errs, observations are new. `value` is what errors are to come.
+    The prediction error measures novelty. `value` is the value function of the intrinsic reward.
     """
 
     def __init__(self, torso: Callable[[], Any]) -> None:
@@ -36,7 +35,7 @@ class Novelty(nn.Module):
         with torch.no_grad():
             wanted = self.fixed(self.fixed_torso(obs))
         x = self.torso(obs)
-        # the torso learns to foretell alone: it would forget what is old for the sake of values
+        # Only the prediction loss trains the torso: the value loss would make it forget old states.
         return (self.guess(x) - wanted).square().mean(-1), self.value(x.detach()).squeeze(-1)
 
     def predict(self, seen: Array) -> tuple[Array, Array]:
@@ -55,10 +54,9 @@ class Novelty(nn.Module):
 
 
 class Members(nn.Module):
-    """How far from the mean each member of an ensemble thinks the value of an action (Osband et al. 2018, 1806.03335).
+    """Each ensemble member's deviation from the mean Q-value (Osband et al. 2018, arXiv 1806.03335).
 
-    Each has a function of its own at random that never changes, of size 1 wherever nothing has been learned: what has
-    not been seen they see differently.
+    Each member has a fixed randomized prior function of magnitude 1, so members disagree on unseen states.
     """
 
     def __init__(self, features: int, outputs: int, torso: Any) -> None:

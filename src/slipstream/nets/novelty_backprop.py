@@ -13,7 +13,7 @@ from slipstream.rollout import Array
 
 
 class NoveltyDerivative:
-    """What `Novelty` says and learns. Weights and gradients are its own memory."""
+    """The forward and backward pass of `Novelty`, on its own weights and gradients."""
 
     def __init__(self, novelty: Novelty) -> None:
         """`novelty` is part of a policy that has been flattened, so that its gradients are there."""
@@ -22,7 +22,7 @@ class NoveltyDerivative:
         self.fixed, self.guess, self.value = (linear(layer) for layer in (novelty.fixed, novelty.guess, novelty.value))
 
     def _look(self, seen: Array) -> tuple[Array, Array]:
-        """By how much the guess is wrong `[N, outputs]`, and the features `[N, F]` that it is made of."""
+        """The prediction error `[N, outputs]`, and the predictor's features `[N, F]`."""
         x = self.inputs(seen)
         features = self.torso.forward(x)
         wrong = self.guess.forward(features)
@@ -30,7 +30,7 @@ class NoveltyDerivative:
         return wrong, features
 
     def predict(self, seen: Array) -> tuple[Array, Array]:
-        """As `Novelty.judge`."""
+        """As `Novelty.predict`."""
         wrong, features = self._look(seen)
         return np.einsum("nk,nk->n", wrong, wrong) / np.float32(wrong.shape[1]), self.value.forward(features)[:, 0]
 

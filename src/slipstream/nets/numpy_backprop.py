@@ -1,7 +1,7 @@
-"""Learning without autograd: a plain MLP policy and its derivative, written out in NumPy.
+"""The hand-written forward and backward pass of an MLP policy, in NumPy.
 
-The time of a small network's backward pass is that of its hundred small operations; here there are some twenty. What
-is computed stays the same: gradients agree with autograd's to 1e-5. Weights and gradients are the policy's own memory.
+A small network's backward pass is dominated by call overhead: about a hundred operations in autograd, twenty here.
+Gradients agree with autograd's to 1e-5. Weights and gradients are views of the policy's own.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Linear(NamedTuple):
         return y
 
     def backward(self, x: Array, grad: Array) -> None:
-        """Fill the gradients, given what went in and the derivative by what came out."""
+        """Fill the gradients, given what went in and the gradient with respect to what came out."""
         np.matmul(grad.T, x, out=self.dw)
         np.add.reduce(grad, 0, out=self.db)  # half the time of `np.sum`
 
@@ -69,7 +69,7 @@ class Torso:
         return x
 
     def backward(self, grad: Array) -> None:
-        """Fill the gradients, given the derivative by the features of the first rows."""
+        """Fill the gradients, given the gradient with respect to the features of the first rows."""
         n = len(grad)
         for i in range(len(self.layers) - 1, -1, -1):
             y = self.seen[i + 1][:n]

@@ -24,7 +24,7 @@ from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.torsos import MLP, NAMES, OURS, PICTURES, Joined, keep_background
 
 ALIGN = 16  # float32 elements: each parameter starts on a cache line, whatever came before it
-PART = 256  # images that are looked at together where nothing is learned: what more would need does not fit a cache
+PART = 256  # images per forward pass without gradients; more would not fit the cache
 GAINS = {"pi": 0.01, "spread": 0.01, "v": 1.0, "core": 1.0}  # of first weights, see `initialize`
 
 
@@ -44,10 +44,9 @@ class Policy(nn.Module):
     ) -> None:  # fmt: skip
         """Build the network for observations of `shape`; `torso` overrides `net.torso` by a callable.
 
-        `own`: with `net.critic: central`, how many of the features what acts may see; the critic sees all.
-        `quantiles`: how many of each action's return are learned besides its value, see `quantile_values` of heads.py.
-        `parts`: what the bytes of an observation are that has pictures among its parts.
-        `explore`: what else is to be told of observations: `rnd`, `ucb`.
+        `own`: with `net.critic: central`, the number of features that the actor sees; the critic sees all. `quantiles`:
+        how many of each action's return are learned besides its value, see `quantile_values` of heads.py. `parts`: the
+        layout of an observation that mixes vectors and images. `explore`: the exploration network: `rnd`, `ucb`.
         """
         super().__init__()
         self.shape, self.head, self.net = shape, head, net
@@ -235,7 +234,7 @@ def make_torso(
 
 
 def _prepare_images(torso: Any, shape: tuple[int, ...], net: Net) -> None:
-    """Say what a torso takes from its images before it looks at them."""
+    """Configure a torso's image preprocessing."""
     torso.centre = net.centre
     if net.background:
         keep_background(torso, shape)

@@ -1,4 +1,4 @@
-"""By what means a learner computes its network: bfloat16, compiled code. What is computed stays the same."""
+"""How a learner computes its network: bfloat16 and `torch.compile`."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def _compile(policy: Policy) -> tuple[str, str]:
     policy.compile_learning()
     try:
         _rehearse(policy)
-    except Exception as e:  # whatever it lacks: the same numbers come without it
+    except Exception as e:  # whatever is missing, the eager network computes the same
         policy.compiled.clear()
         reason = " ".join(str(e).split("\n\n")[0].split()) or type(e).__name__
         return "warning", f"compile: the learner's network is not compiled, which only costs time: {reason[:300]}"

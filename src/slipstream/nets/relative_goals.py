@@ -1,6 +1,6 @@
-"""The way from what is reached to what is wanted, as an input of the network.
+"""Relative goals: the offset from the achieved to the desired goal as a network input.
 
-Rewards hang on a small difference of two large inputs. A first layer could form it, but is slow to learn that.
+Rewards depend on a small difference of two large inputs, which a first layer is slow to learn.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from torch import Tensor
 
 from slipstream.rollout import Array
 
-GAIN = 2.0  # with hindsight most ways are shorter than goals lie apart
+GAIN = 2.0  # under HER most offsets are smaller than the spread of the goals
 
 
 @dataclass(frozen=True)
 class RelativeGoals:
-    """Puts the way in the place of what is reached; nothing is lost, as what is wanted stays."""
+    """Replaces the achieved goal with the offset; the desired goal stays, so nothing is lost."""
 
     reached: slice
     wanted: slice

@@ -1,4 +1,4 @@
-"""Layers of ReLU units whose products skip the units that are off, forth and back, by the compiled `_sparse.c`."""
+"""ReLU layers whose forward and backward passes skip zero activations, with the compiled `_sparse.c`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ except ModuleNotFoundError:
 except ImportError as e:
     MISSING = str(e)
 
-SAMPLE = 32  # rows that tell whether a unit is mostly on; a wrong guess costs time only
+SAMPLE = 32  # rows sampled to estimate whether a unit is mostly active; a wrong guess costs only time
 MEAN = np.full(SAMPLE, 1 / SAMPLE, np.float32)
 
 
@@ -59,14 +59,15 @@ class SparseLayers(Layers):
                 grad, layer = product(grad, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
 
     def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
-        """See `Layers.by_inputs`; rows without a slope are zeros, and so cost little."""
+        """See `Layers.by_inputs`; rows without a gradient are zeros, and so cost little."""
         return np.asarray(self.backward(grad, 0, learned)[learned:] @ self.arrays[0][0][first:].T)
 
     def _from_one_output(self, grad: Array, before: Array, units: Array, ones: Array) -> Array:
-        """Fill the last hidden layer's gradients and return the derivative by the sums of the layer before it.
+        """Fill the last hidden layer's gradients; returns the gradient of the previous pre-activations.
 
-        A unit's slope is the output's times the unit's weight, where the unit is on. In a critic most are nearly always
-        on or nearly always off, so what is usual is computed once for all rows, and the products are of what differs.
+        A unit's gradient is the output's times the unit's weight where the unit is active. Most of a critic's units are
+        nearly always active or nearly never, so the common case is computed once, and only the exceptions are
+        multiplied.
         """
         (w, _), (out, _), (dw, db) = self.arrays[-2], self.arrays[-1], self.slopes[-2]
         scale, weight, learned = grad[:, 0], out[:, 0], len(ones)

@@ -1,10 +1,8 @@
-"""Torsos: observations `[N, *shape]` to features `[N, out_features]`. Floats as they come, uint8 images as bytes.
+"""Torsos (feature extractors): observations `[N, *shape]` to features `[N, out_features]`.
 
-Images are scaled to [0, 1] by dividing the first layer's weights: thousands of numbers instead of millions.
-Convolutions take each channel less its own mean (`centre`): what moves is a few pixels before a bright, constant
-ground, whose share of the features would have to be unlearned first.
-Convolutions run with channels last in memory (shapes are as ever): on CPUs learning takes about 0.7 (nature, a3c) and
-0.55 (impala) of the time; benchmarks/micro/networks.py measures it.
+Byte images are scaled to [0, 1] by dividing the first layer's weights, which are far fewer than the pixels. With
+`centre`, convolutions subtract each channel's mean, so that a bright constant background does not dominate the few
+moving pixels. They run channels-last in memory, which is faster on CPUs (benchmarks/micro/networks.py).
 """
 
 from __future__ import annotations
@@ -122,9 +120,9 @@ class Residual(nn.Module):
 
 
 class Small(nn.Module):
-    """For pictures of a few cells, such as boards seen from above: two convolutions of 3 x 3, then a layer.
+    """For small grid images: two 3 x 3 convolutions, then a linear layer.
 
-    With `codes` bytes say what is in a cell, not how bright it is: each of their bits is a channel.
+    With `codes`, bytes are categories rather than brightness, and each bit becomes a channel.
     """
 
     BITS = 4  # of a code
@@ -134,7 +132,7 @@ class Small(nn.Module):
         found = small_layout(shape)
         if found is None:
             raise ConfigError(
-                f"net.torso: this one is for pictures of {LEAST} to {SMALLEST - 1} pixels a side, observations are "
+                f"net.torso: this one is for images of {LEAST} to {SMALLEST - 1} pixels a side, observations are "
                 f"{shape}; use --net.torso auto"
             )
         before, height, width, self.last = found
@@ -145,7 +143,7 @@ class Small(nn.Module):
         self.out_features = features
 
     def forward(self, x: Tensor) -> Tensor:
-        """Features of a batch of pictures."""
+        """Features of a batch of images."""
         if not self.last:
             x = x.permute(0, 2, 3, 1)
         if self.codes:
@@ -160,8 +158,7 @@ class Small(nn.Module):
 
 
 class Board(nn.Module):
-    """For board games, in which it counts what stands side by side: each window of 4 x 4 cells through the same layer,
-    then a layer over all of them."""
+    """For board games: a shared layer over each 4 x 4 window, then a layer over all windows."""
 
     SIDE = 4  # of a window
 
@@ -204,7 +201,7 @@ NAMES = ("auto", "mlp", *PICTURES)
 
 
 class Joined(nn.Module):
-    """Observations in parts: each picture through convolutions of its own, the numbers through an MLP, side by side.
+    """For mixed observations: a CNN for each image and an MLP for the vectors, concatenated.
 
     They come as rows of bytes (`envs.spaces.Parts`), or as rows of floats in the same order, bytes as whole numbers.
     """
@@ -231,7 +228,7 @@ class Joined(nn.Module):
         return torch.cat(features, -1)
 
     def cut(self, x: Tensor) -> list[Tensor]:
-        """The pictures in a batch of observations."""
+        """The images in a batch of observations."""
         at, found = self.parts.numbers * (4 if x.dtype == torch.uint8 else 1), []
         for shape in self.parts.pictures:
             size = math.prod(shape)
@@ -262,7 +259,7 @@ def _image(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
 def keep_background(torso: nn.Module, shape: tuple[int, ...]) -> None:
     """Give convolutions for images of this shape a background, black until `remember_background`.
 
-    It is a parameter so that it goes wherever the weights go; nothing is learned of it.
+    The background is a parameter without a gradient, so that it is stored with the weights.
     """
     if isinstance(torso, Convolutions | Residual):
         torso.background = nn.Parameter(torch.zeros(_image(shape)[:3]), requires_grad=False)
@@ -281,10 +278,10 @@ def remember_background(network: nn.Module, seen: Tensor) -> None:
 
 
 def _enter(layer: nn.Module, x: Tensor, last: bool, centre: bool, background: Tensor | None) -> Tensor:
-    """The first convolution, of images as they come: scaled to [0, 1], less the background and each channel's mean.
+    """The first convolution of raw images, scaled to [0, 1], minus the background and each channel's mean.
 
-    The mean is that of every fourth pixel of every fourth line; of bytes a whole number, so that bfloat16 holds the
-    differences exactly. Where nothing is padded its share is taken from what comes out, which is smaller.
+    The mean is over every fourth pixel and line, and is rounded for bytes, so that bfloat16 holds the differences
+    exactly. Without padding its effect is subtracted from the output, which is smaller.
     """
     conv = cast(nn.Conv2d, layer)
     if last:

@@ -1,5 +1,5 @@
-"""How gradients become a new version of the weights, one rule a file; its name is its name on the command line.
+"""Update rules, one per file: how gradients become a new version of the weights.
 
-Every rule offers `pull(into) -> version`, `push(contribution)`, `leave()`, and says with `consistent`
-whether a pull is always one whole version.
+Each has `pull(into) -> version`, `push(contribution)` and `leave()`. `consistent` tells whether a pull is always one
+whole version.
 """

@@ -1,8 +1,8 @@
-"""Rule `gossip`: each worker keeps weights of its own, and averages them with a neighbour's now and then.
+"""Rule `gossip`: each worker keeps its own weights, and periodically averages them with a neighbour's.
 
-AD-PSGD (Lian et al. 2018, arXiv 1710.06952), and gossip-based actor-learners (Assran et al. 2019, arXiv 1906.04585).
-Nobody waits for anybody, and a gradient is applied to the weights it came from. What is evaluated and saved is the mean
-of all. `stepper.apply` does the averaging.
+AD-PSGD (Lian et al. 2018, arXiv 1710.06952) and gossip-based actor-learners (Assran et al. 2019, arXiv 1906.04585). No
+worker waits, and no gradient is stale. The mean of all replicas is evaluated and saved. `SharedOptimizer.apply` does
+the averaging.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from slipstream.store.parameters import Store
 if TYPE_CHECKING:
     from slipstream.store.optimizer import SharedOptimizer
 
-EVERY = 20  # pushes from one look at the disagreement to the next
+EVERY = 20  # pushes between measurements of the disagreement
 
 
 class Rule(lock.Rule):
-    """As `lock`, but for whose weights are read and changed."""
+    """As `lock`, on this worker's own replica."""
 
     replicated = True
 

@@ -37,7 +37,7 @@ class Rule:
         return float(rows[:, Counter.WRITES_BEGUN].sum()), float(rows[:, Counter.WRITES_DONE].sum())
 
     def pull(self, into: Snapshot) -> int:
-        """Copy the weights as they are; counts the pull if anybody was writing meanwhile."""
+        """Copy the weights as they are; counts the pull if another worker was writing."""
         store, slot = self.store, self.store.slots[0]
         version, steps = store.progress()
         begun, done = self._writes()
@@ -83,4 +83,4 @@ class Rule:
             self.store.lock.release()
 
     def leave(self) -> None:
-        """Nobody waits for this worker: nothing to do."""
+        """Nothing to do: no worker waits for this one."""

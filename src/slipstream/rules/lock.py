@@ -38,4 +38,4 @@ class Rule:
         count(self.store.row, contribution, staleness)
 
     def leave(self) -> None:
-        """Nobody waits for this worker: nothing to do."""
+        """Nothing to do: no worker waits for this one."""

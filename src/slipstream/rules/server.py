@@ -1,9 +1,9 @@
 """Rule `server`: a parameter server owns the weights, and workers send it gradients, optionally compressed.
 
-A worker goes on while one of its gradients is on the way, as in Downpour SGD (Dean et al. 2012), and waits at two. With
-a `quorum` it waits for each, as in K-async SGD (Dutta et al. 2018, arXiv 1803.01113), unless `pipeline` says more. With
-`max_staleness=s` it waits besides while it is more than s rollouts ahead of the slowest (stale-synchronous parallel, Ho
-et al. 2013): `quorum` = workers and s = 0 is `sync`.
+A worker continues with one gradient in flight, as in Downpour SGD (Dean et al. 2012), and waits at two. With a `quorum`
+it waits for each, as in K-async SGD (Dutta et al. 2018, arXiv 1803.01113), unless `pipeline` allows more. With
+`max_staleness=s` it also waits while it is more than s rollouts ahead of the slowest (stale-synchronous parallel, Ho et
+al. 2013): `quorum` = workers and s = 0 is `sync`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Rule:
         self.under_way = self.options.under_way(store.layout.actors)
         row = store.row
         clocks = [r[Counter.CLOCK] for r in store.rows[: store.layout.actors] if r[Counter.ACTIVE]]
-        row[Counter.CLOCK] = min(clocks, default=0)  # who joins is the slowest, not behind everybody
+        row[Counter.CLOCK] = min(clocks, default=0)  # a joining worker starts at the slowest one's clock
         row[Counter.ACTIVE] = 1
 
     def pull(self, into: Snapshot) -> int:
@@ -78,5 +78,5 @@ class Rule:
         return float(np.min(rows[rows[:, Counter.ACTIVE] == 1, Counter.CLOCK]))
 
     def leave(self) -> None:
-        """From now on nobody waits for this worker."""
+        """Stop the other workers from waiting for this one."""
         self.store.row[Counter.ACTIVE] = 0

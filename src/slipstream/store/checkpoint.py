@@ -29,7 +29,7 @@ from slipstream.store.parameters import Store
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
-WISH = ".save"  # a file whose being there asks for a checkpoint
+WISH = ".save"  # this file's presence requests a checkpoint
 
 
 def write_part(path: Path, values: dict[str, Any], arrays: Arrays) -> None:
@@ -57,7 +57,7 @@ def read_part(path: Path) -> tuple[dict[str, Any], Arrays]:
 
 
 def save_checkpoint(directory: Path, slot: Slot, state: dict[str, Any], workers: list[Path], keep: int) -> Path:
-    """Write `checkpoints/<steps>/` (`<steps>.1` if that exists) from a slot that nobody changes meanwhile.
+    """Write `checkpoints/<steps>/` (`<steps>.1` if that exists) from a slot that no process changes meanwhile.
 
     Args:
         directory: the run directory.
@@ -161,7 +161,7 @@ def ask(directory: Path) -> None:
 
 
 def asked(directory: Path) -> bool:
-    """Whether somebody has asked for a checkpoint since the last look."""
+    """Whether a checkpoint was requested since the last poll."""
     try:
         (directory / WISH).unlink()
     except OSError:
@@ -199,7 +199,7 @@ class Loaded:
         return kept | {i - before + workers: file for i, file in self.workers.items() if i >= before}
 
     def publish(self, store: Store) -> None:
-        """Make this the present version of a store that nobody uses yet.
+        """Make this the current version of a store that is not in use yet.
 
         Raises:
             ConfigError: it is of another network or optimizer.
@@ -245,7 +245,7 @@ class Loaded:
 
 
 def each_its_own(source: Array, target: Array, size: int) -> Array:
-    """State of workers that each had their own, for another number of them, or for one: the mean of all."""
+    """Adapt per-worker replicas to another number of workers, or to a single one, by their mean."""
     if source.shape == target.shape or len(source) % size or len(target) % size:
         return source
     return np.tile(source.reshape(-1, size).mean(0), len(target) // size)
@@ -259,7 +259,7 @@ def is_policy(path: Path) -> bool:
 
 @dataclass
 class SavedPolicy:
-    """What a file with a policy alone holds: to act with, not to train on from."""
+    """The contents of a policy-only file: enough to act, not to resume training."""
 
     path: Path
     state: dict[str, Any]

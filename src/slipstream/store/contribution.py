@@ -1,4 +1,4 @@
-"""What a worker offers: a gradient and what belongs to it; and how it is counted."""
+"""A worker's contribution: a gradient with its metadata, and its accounting."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from slipstream.store.counters import STALENESS_BINS, Counter
 
 @dataclass
 class Contribution:
-    """What a worker offers: one gradient and what belongs to it.
+    """One gradient of a worker, with its metadata.
 
     Attributes:
         gradient: float32 `[N]`, clipped; meaningless unless `finite`.
@@ -32,9 +32,9 @@ class Contribution:
         weight: rows the gradient is the mean of, if those are not `samples`.
         read: the weights it was computed from, where the rule asks for them.
         payload: the gradient as it is sent, where it is compressed.
-        taken: where a learner made it: the actors and numbers of the rollouts that are done with.
+        taken: where a learner made it: the actors and numbers of the rollouts that it consumes.
         fingerprint: of the rollout, if it was collected for this gradient; for the record.
-        sources: of a learner: the rollouts taken up for this gradient, in their order; for the record.
+        sources: of a learner: the rollouts used for this gradient, in their order; for the record.
     """
 
     gradient: NDArray[np.float32]

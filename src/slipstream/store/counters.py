@@ -1,7 +1,6 @@
-"""The numbers each worker keeps in shared memory: one row a worker, one writer a row.
+"""Each worker's counters in shared memory: one row per worker, one writer per row.
 
-All are sums since the worker's first start (a restarted worker goes on with its row), so that a
-reader needs no lock: it takes differences between two looks.
+All are cumulative, also across restarts, so a reader needs no lock: it takes differences between two polls.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ class Counter(IntEnum):
     PAUSED = 4  # last pause request it has obeyed
     ACTIVE = 5  # 1 while it takes part (the `sync` rule waits for active workers only)
     OFFERED = 6  # tick + 1 of the round its gradient is offered to (`sync`)
-    CLOCK = 7  # `server`: gradients of it that were applied, begun at the slowest worker's when it joins
+    CLOCK = 7  # `server`: its applied gradients, starting from the slowest worker's count
     # work
     ROLLOUTS = 8
     STEPS = 9  # environment steps, reset rows not counted
@@ -40,9 +39,9 @@ class Counter(IntEnum):
     T_PULL = 18
     T_WAIT = 19  # for the lock, or for the other workers in `sync`
     T_APPLY = 20
-    T_BLOCKED = 21  # share of T_WAIT spent on other workers (`sync`, `server`) rather than on the lock
+    T_BLOCKED = 21  # fraction of T_WAIT spent on other workers (`sync`, `server`) rather than on the lock
     T_IDLE = 22  # a server or learner: time with nothing to apply or to learn from
-    T_ENVIRONMENT = 23  # share of T_COLLECT in which environments were stepped
+    T_ENVIRONMENT = 23  # fraction of T_COLLECT in which environments were stepped
     T_SEND = 58  # handing over gradients or rollouts
     T_PAUSED = 59  # for a checkpoint
     # reads of the store
@@ -69,22 +68,22 @@ class Counter(IntEnum):
     # actors and a learner
     BYTES_ROLLOUTS = 49  # written by actors for the learner
     TAKEN = 50  # rollouts learned from
-    LAG = 51  # sum over those of the versions the learner was ahead
+    LAG = 51  # the summed policy lag of those rollouts
     LAG_MAX = 52
     ROLLOUTS_DROPPED = 53  # collected and not learned from
-    SAMPLES_AGAIN = 54  # replay: drawn again because they were overwritten meanwhile
-    SAMPLE_AGE = 55  # replay: sum over samples of the environment steps made since
-    REPLAY_SIZE = 56  # replay: transitions that can be drawn now
+    SAMPLES_AGAIN = 54  # samples that were overwritten during the copy, and resampled
+    SAMPLE_AGE = 55  # the summed age of the samples, in environment steps
+    REPLAY_SIZE = 56  # transitions in the replay buffer
     # an inference server
     PASSES = 60  # forward passes
     ANSWERED = 61  # observations in them
     T_QUEUED = 62  # sum over those of the time until their pass began
-    ALONE = 63  # observations for which an actor computed its network itself, as the server was away
+    ALONE = 63  # observations that an actor computed itself while the server was down
     HISTOGRAM = 64  # STALENESS_BINS numbers from here on
 
 
 ROW = Counter.HISTOGRAM + STALENESS_BINS
-RING = 4096  # finished episodes kept until the parent has looked
+RING = 4096  # finished episodes that are buffered for the parent
 
 
 class Phase(IntEnum):

@@ -1,4 +1,4 @@
-"""What lies where in the shared memory of the parameter store: control words, slots, and copies of them."""
+"""The layout of the parameter store's shared memory: control words, slots and snapshots."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PREFACE = 16384  # bytes for magic, length and the layout as JSON; a multiple wh
 
 LINE = 64  # bytes: everything begins on a cache line
 MESSAGE_HEAD = 2 * LINE  # room for the numbers of a contribution on its way to others
-NAMES, NAME_BYTES = 128, 64  # numbers that a run names itself, and the length of a name
+NAMES, NAME_BYTES = 128, 64  # the most dynamically named metrics, and the length of a name
 EPISODE = 6  # numbers of a finished episode: return, length, steps of the run, time, opponent, success (NaN: not said)
 
 
@@ -68,14 +68,13 @@ class Layout:
         uplink: rule `server`: messages in the ring of each worker, bytes of a compressed gradient, elements of the
             weights it was computed from (0: not sent). The last row of counters is then the server's.
         rollouts: where a learner learns, whose the last row then is: rollouts in each actor's ring, bytes of one.
-        replay: where it learns from replay instead: rows in the memory of each actor, bytes of it all.
-        apart: the file that replay is in, if not this one.
+        replay: the replay buffer's rows per actor, and its total bytes.
+        apart: the replay buffer's file, if not this one.
         questions: bytes of what an actor asks of an inference server, which has a row after that; 0: there is none.
         pieces: where each parameter begins in the weights, for checksums of each in the record.
         replicas: workers that have weights of their own (rule `gossip`), whose mean the slot's weights are.
-        resting: where spans of weights begin and end that an update leaves as they are where its gradient of all of
-            one is zero, with what the optimizer remembers of them: those of a policy that follows its critics now and
-            then, or of agents of whom nothing was drawn.
+        resting: the bounds of spans whose weights and optimizer state an update skips if their whole gradient is zero:
+            a delayed actor, or agents that are not in the batch.
         decaying: likewise those that weight decay shrinks.
     """
 
@@ -192,7 +191,7 @@ class Slot:
         # number of the last message of each worker (gradient or rollout) that is in these weights
         self.applied = np.frombuffer(memory, np.int64, layout.actors if layout.hub else 0, offset)
         offset += padded(self.applied.nbytes)
-        # with replay: rollouts of each actor that these weights' record holds
+        # with a replay buffer: rollouts of each actor that these weights' record holds
         self.noted = np.frombuffer(memory, np.int64, layout.actors if layout.replay[0] else 0, offset)
         self.numbers, self.body = as_memoryview(self.header), as_memoryview(self.weights)
 

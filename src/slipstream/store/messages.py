@@ -1,11 +1,10 @@
-"""How gradients travel from workers to the server of rule `server`.
+"""The transport of gradients from workers to the parameter server.
 
-A worker's end has `send`, `applied` and `in_flight`; the server's end has `arrived`, `receive` and `acknowledge`.
-Here both are a ring in the store's shared memory: nothing is pickled, and what is sent twice is one message. A
-network transport offers the same two ends, and carries weights down besides, which here are read from the store.
+A worker's end has `send`, `applied` and `in_flight`; the server's has `arrived`, `receive` and `acknowledge`. Both are
+a ring buffer in the store's shared memory, and nothing is pickled.
 
-Messages of a worker are numbered from 1. The number last applied is part of the weights (`Slot.applied`), so
-a server that dies between publishing and acknowledging applies nothing twice, and none that was acknowledged is lost.
+A worker's messages are numbered from 1. The last applied number is stored with the weights (`Slot.applied`), so a
+server that dies between publishing and acknowledging neither repeats nor loses a gradient.
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ class Message(NamedTuple):
 
 
 def attach(store: Store, weights: int) -> None:
-    """Refuse a worker whose weights are not those of the store.
+    """Reject a worker whose weights are not those of the store.
 
     Raises:
         ConfigError: the numbers of parameters differ.

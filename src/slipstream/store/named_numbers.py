@@ -1,6 +1,6 @@
-"""Numbers whose names only a run itself knows: terms of its algorithm's loss, and what environments say in `info`.
+"""Dynamically named metrics: the terms of an algorithm's loss, and numeric entries of `info`.
 
-Each worker adds to sums of its own in shared memory; a name gets its place when somebody first uses it.
+Each worker adds to its own sums in shared memory; a name gets its index on first use.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from slipstream.store.parameters import Store
 
 
 class NamedNumbers:
-    """One worker's sums, each with how many numbers it is of."""
+    """One worker's sums and counts."""
 
     def __init__(self, store: Store | None = None) -> None:
         """Without a store nothing is kept, as where a run is executed again."""

@@ -1,8 +1,7 @@
 """Stock `torch.optim` steps whose parameter and state tensors are views of a parameter slot.
 
-The kernels of the classes are called without these, which import torch._dynamo when first made (measured: 1.8 s and
-150 MB in every worker). For Adam that is the kernel itself: with a small network `torch.optim.adam.adam` takes four
-times as long. A test holds them equal to the classes, step by step.
+The optimizers' kernels are called directly: the classes import torch._dynamo, which costs each worker seconds and 150
+MB, and add overhead to every step. A test checks that the results equal the classes'.
 """
 
 from __future__ import annotations
@@ -59,8 +58,8 @@ class SharedOptimizer:
     ) -> None:  # fmt: skip
         """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
 
-        `target_update` says what part of its way to the online network the target network goes, so many updates after
-        it last went: 1 is a hard copy.
+        `target_update` returns the Polyak coefficient, given the updates since the target's last one; 1 is a hard
+        update.
         """
         self.target_update = target_update
         self.scratch = np.empty(BLOCK, np.float32)
@@ -74,7 +73,7 @@ class SharedOptimizer:
         self.resting, self.decaying, self.weight_decay = store.layout.resting, store.layout.decaying, weight_decay
         self.replicas, size = store.layout.replicas, store.layout.weights
         self.everything = [slice(0, size)]
-        self.awake: dict[tuple[bool, ...], list[slice]] = {}  # what is not at rest, by which spans are
+        self.awake: dict[tuple[bool, ...], list[slice]] = {}  # the active spans, by which spans rest
         # step count; weights, state, step count, of everything and of what was awake so far; of each replica
         self.views: dict[tuple[int, int], tuple[Any, list[list[Tensor]], dict[tuple[bool, ...], Any]]] = {}
         for slot in store.slots:
@@ -122,7 +121,7 @@ class SharedOptimizer:
             return
         steps[0] += 1.0
         if self.kind == "adam":
-            if self.resting:  # means of units that are dead fade to numbers so small that each takes 100 cycles
+            if self.resting:  # the moments of dead units decay to denormals, which are very slow
                 torch.set_flush_denormal(True)
             torch._fused_adam_(
                 weights, g, state[0], state[1], [], count, amsgrad=False, maximize=False,
@@ -157,7 +156,7 @@ class SharedOptimizer:
             numbers[STEPS] += c.samples
             for actor, number in c.taken:
                 slot.applied[actor] = max(int(slot.applied[actor]), number)
-            if c.worker == len(slot.noted) > 0:  # of several learners the first says what all may forget
+            if c.worker == len(slot.noted) > 0:  # the first learner decides which rollouts all may forget
                 for source in c.sources:
                     slot.noted[source.worker] += 1
             if not c.finite:
@@ -185,9 +184,9 @@ class SharedOptimizer:
         return True
 
     def meet(self, slot: Slot, worker: int) -> None:
-        """Average a worker's own weights with a neighbour's, if that is due: both go on with the mean.
+        """Average a worker's replica with a neighbour's, if that is due; both continue with the mean.
 
-        Who it is follows from the worker and its number of steps, so that a run can be executed again.
+        The neighbour is a function of the worker and its step count, so the run stays replayable.
         """
         steps, n = int(self.views[id(slot), worker][0][0]), self.replicas
         if n == 1 or (steps + 1) % self.options.every:
@@ -203,14 +202,14 @@ class SharedOptimizer:
         theirs[:] = mine
 
     def target(self, slot: Slot, version: int) -> None:
-        """Have the target network of `slot` follow its weights, which are those of `version`."""
+        """Update the target network of `slot` from its weights, which are those of `version`."""
         part = self.target_update(version - int(slot.numbers[Header.TARGET])) if self.target_update is not None else 0.0
         if not part:
             return
         target = slot.optimizer["target"]
         if part < 1:
             share = np.float32(part)
-            for first in range(0, len(target), BLOCK):  # which stay in the processor's cache from line to line
+            for first in range(0, len(target), BLOCK):  # which stay in the CPU's cache from line to line
                 followed = target[first : first + BLOCK]
                 step = self.scratch[: len(followed)]
                 np.subtract(slot.weights[first : first + BLOCK], followed, out=step)

@@ -61,9 +61,9 @@ ORDERED = os.uname().machine in ("x86_64", "amd64", "i386", "i686")  # stores an
 class Lock:
     """A lock the kernel releases when its holder dies: `flock` on a descriptor of this handle alone.
 
-    A `flock` belongs to the open file description: a descriptor inherited over fork would exclude
-    nobody. So each handle opens its own, refuses to be used by another process, and is closed in
-    forked children. Threads that share one handle are kept apart by a mutex besides.
+    A `flock` belongs to the open file description: a descriptor inherited over fork would exclude no one. So each
+    handle opens its own, rejects to be used by another process, and is closed in forked children. Threads that share
+    one handle are kept apart by a mutex besides.
     """
 
     def __init__(self, path: str) -> None:
@@ -128,7 +128,7 @@ def create(
                 made.append(Segment.reserve(layout.replay[1], place))
             except OSError as e:
                 raise ConfigError(
-                    f"replay.place: {layout.replay[1] / 2**20:,.1f} MiB of replay do not go into {place}: "
+                    f"replay.place: {layout.replay[1] / 2**20:,.1f} MiB of replay buffer do not fit into {place}: "
                     f"{e.strerror or e}; name a directory with room, or lower replay.capacity"
                 ) from None
             layout = replace(layout, apart=made[0].path)
@@ -312,7 +312,8 @@ class Store:
         if self.layout.moments < MANY:
             slot.bytes[:] = now.bytes
         else:
-            changed, slot.numbers[Header.MOMENTS] = slot.numbers[Header.MOMENTS], 0  # for who is killed on the way
+            # in case this writer is killed midway
+            changed, slot.numbers[Header.MOMENTS] = slot.numbers[Header.MOMENTS], 0
             if changed != now.numbers[Header.MOMENTS] or not changed:
                 slot.moments[:] = now.moments
             for part, same in zip(slot.others, now.others, strict=True):
@@ -326,7 +327,7 @@ class Store:
     def _publish(self, slot: Slot) -> None:
         if self.layout.checksums and not slot.numbers[Header.CHECKSUM]:
             slot.numbers[Header.CHECKSUM] = checksum(slot.weights)
-        if slot.numbers[Header.MOMENTS] <= 0:  # nobody has said that they are as before
+        if slot.numbers[Header.MOMENTS] <= 0:  # the moments were not declared unchanged
             slot.numbers[Header.MOMENTS] = slot.numbers[TICK]
         self.fence()
         self._words[TICK] = slot.numbers[TICK]

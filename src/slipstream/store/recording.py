@@ -1,8 +1,8 @@
-"""`schedule.bin`: the global order of pulls and applies, from which a run can be executed again.
+"""`schedule.bin`: the global order of pulls and updates, for deterministic replay.
 
-One entry a contribution, and one a rollout that a learner takes up, written under the store's lock before
-the tick that they belong to is published. A worker killed in between leaves entries beyond the published
-count, which the next writer overwrites: the record and the weights can never disagree.
+There is one entry per contribution and per rollout that a learner consumes, written under the store's lock before their
+tick is published. A worker killed in between leaves entries beyond the published count, which the next writer
+overwrites, so the record always agrees with the weights.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def source_of(e: Any) -> Source:
 
 
 def packed(tick: int, version: int, steps: int, checksum: int, contributions: Sequence[Any]) -> bytes:
-    """The entries of one tick: each contribution, after the rollouts that were taken up for it."""
+    """The entries of one tick: each contribution, after the rollouts that were consumed for it."""
     made = []
     for c in contributions:
         for s in c.sources:
@@ -133,7 +133,7 @@ def read(path: str | Path, count: int | None = None) -> NDArray[np.void]:
     """The first `count` entries of a record (all of them by default).
 
     Raises:
-        ConfigError: the file is missing, is no record, or is shorter than `count` entries.
+        ConfigError: the file is missing, is not a record, or is shorter than `count` entries.
     """
     file = Path(path)
     if not file.exists():

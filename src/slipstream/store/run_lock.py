@@ -43,9 +43,9 @@ def note_sigterm_handler(fd: int) -> None:
 
 
 def trainer(directory: Path) -> int | None:
-    """The process that trains in a run directory now: it holds the directory's lock. None if nobody does.
+    """The process that holds the run directory's lock, or None.
 
-    The lock is looked at, never taken: a run that starts in this moment would be refused.
+    The lock is inspected, never taken, as that would reject a run that starts at this moment.
     """
     file = directory / ".lock"
     with suppress(OSError, ValueError):

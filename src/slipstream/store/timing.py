@@ -1,7 +1,7 @@
-"""Where a worker's time goes: seconds in its row of counters, and with `--trace` every span of time in a file.
+"""A worker's time accounting: totals in its counters, and with `--trace` every span in a file.
 
-That file is a ring of records of fixed size, mapped into memory: writing one is a copy of 32 bytes, what a killed
-worker has written is there, and when it is full the oldest records are overwritten. `watch/trace.py` reads it.
+The file is a memory-mapped ring buffer of 32-byte records: a write is one copy, it survives a kill, and the oldest
+records are overwritten.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class Spans:
         return now
 
     def keep(self, file: Path, log: Callable[..., None]) -> None:
-        """From now on write every span to `file`; without room there the run goes on without."""
+        """From now on write every span to `file`; without room there the run continues without."""
         try:
             self.ring = Ring(file)
         except OSError as e:

@@ -1,7 +1,7 @@
-"""Waking a process that waits for another: instead of `sleep`, which takes 180 us for 50 and polls while it waits.
+"""Wake-ups between processes, which are faster than polling with `sleep`.
 
-A ring is a hint and may be lost: who waits looks at the condition itself, again and again. It is an empty datagram to
-an address without a file (Linux), so that nothing is left when a process is killed. Elsewhere waiting is sleeping.
+A wake-up is a hint and may be lost, so the waiter rechecks its condition. On Linux it is an empty datagram to an
+abstract socket, which leaves nothing behind after a kill. Elsewhere the waiter sleeps.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from time import perf_counter, sleep
 
-LONGEST = 5e-3  # seconds of a wait: for what nobody rings (a stop, a pause, a worker found dead), and for lost rings
+LONGEST = 5e-3  # the longest wait in seconds, for events without a wake-up (stop, pause, dead worker) and for lost ones
 NAP = 50e-6  # without bells
 SPIN = 1e-3  # seconds for which a wait may be busy
-SELDOM = 255  # most waits that are not, after one that was in vain
+SELDOM = 255  # the most waits without spinning after a spin that failed
 
 
 class Spinner:
-    """Waits busily where waits are short: a core that has gone to sleep is slow to wake, a virtual one above all.
+    """Busy-waits where waits are short, as a sleeping core is slow to wake.
 
-    Where they are long, or who is waited for needs this core or this interpreter, it fails, and tries ever more seldom.
+    It backs off exponentially where waits are long, or the awaited worker needs this core or interpreter.
     """
 
     def __init__(self) -> None:
@@ -75,12 +75,12 @@ class Bell:
             self.socket.recv(1)
 
     def ring(self, seat: int) -> None:
-        """Wake whoever has this seat, if anybody."""
+        """Wake the process at this seat, if there is one."""
         if self.socket is None:
             return
         if seat not in self.seats:
             self.seats[seat] = f"{self.name}{seat}".encode()
-        with suppress(OSError):  # nobody there yet, or rung so often already that it is full
+        with suppress(OSError):  # no listener yet, or its socket is full
             self.socket.sendto(b"", socket.MSG_DONTWAIT, self.seats[seat])
 
     def close(self) -> None:

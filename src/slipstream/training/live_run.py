@@ -1,4 +1,4 @@
-"""A run that goes on while the program does something else: for notebooks."""
+"""Training in the background, for notebooks."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ def start(
 ) -> LiveRun:
     """Train a policy in the background; the arguments are those of `train`.
 
-    Hooks are called from another thread. If the program ends before the run does, the run is stopped with a checkpoint.
+    Callbacks are called from another thread. If the program exits first, the run stops with a checkpoint.
 
     Raises:
-        ConfigError: the request makes no sense; nothing was started.
+        ConfigError: the options are invalid; nothing was started.
     """
     called = Callbacks(
         callbacks,
@@ -58,7 +58,7 @@ def start(
         env, run, torso, settings, show=show, options=options, launcher=None, callbacks=called, preset=preset
     )
     if not isinstance(pending.work, Segments):
-        raise ConfigError("population: a run in the background is one; use ss.train")
+        raise ConfigError("population: a background run cannot be a population; use ss.train")
     return LiveRun(pending, called.progress)
 
 
@@ -80,7 +80,7 @@ _idle: list[Background] = []
 
 
 class LiveRun:
-    """A run in the background: look at it, stop it, wait for it."""
+    """A run in the background, which can be inspected, stopped and awaited."""
 
     def __init__(self, pending: Pending, progress: Progress) -> None:
         self.directory: Path = progress.directory
@@ -119,7 +119,7 @@ class LiveRun:
 
     @property
     def running(self) -> bool:
-        """Whether it still goes on."""
+        """Whether the run is still training."""
         return not self._over.is_set()
 
     def _lines(self) -> list[dict[str, Any]]:
@@ -128,7 +128,7 @@ class LiveRun:
         return [json.loads(line) for line in text.splitlines(keepends=True) if line.endswith("\n")]
 
     def metrics(self) -> Any:
-        """What has been measured so far, as a pandas data frame: a row each second, a column for each metric."""
+        """The metrics so far as a pandas DataFrame: a row per second, a column per metric."""
         try:
             import pandas
         except ImportError:
@@ -136,7 +136,7 @@ class LiveRun:
         return pandas.DataFrame(self._lines())
 
     def plot(self, *names: str, axes: Any = None) -> Any:
-        """Draw metrics over environment steps, by default the mean return; returns matplotlib's axes."""
+        """Plot metrics against environment steps, by default the mean return; returns the matplotlib axes."""
         try:
             from matplotlib import pyplot
         except ImportError:
@@ -170,7 +170,7 @@ class LiveRun:
         self._progress.save()
 
     def change(self, **settings: Any) -> None:
-        """Go on with other options, such as `algo={"learning_rate": 1e-4}`."""
+        """Continue with other options, such as `algo={"learning_rate": 1e-4}`."""
         self._progress.change(**settings)
 
     def stop(self) -> Result:
@@ -182,7 +182,7 @@ class LiveRun:
         """Wait for the end, and return the result.
 
         Raises:
-            TimeoutError: it still goes on after `timeout` seconds.
+            TimeoutError: the run is still training after `timeout` seconds.
             Exception: what `train` would have raised.
         """
         self._over.wait(timeout)

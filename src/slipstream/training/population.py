@@ -1,10 +1,10 @@
-"""Population-based training (Jaderberg et al. 2017, arXiv 1711.09846).
+"""Population-based training (PBT, Jaderberg et al. 2017, arXiv 1711.09846).
 
-Members learn side by side with options of their own. From time to time the weakest go on from the weights of the
-strongest, with options that are nearly theirs.
+Members train in parallel with their own hyperparameters. At intervals the weakest copy the weights of the strongest,
+and perturb their hyperparameters.
 
-Each life of a member is a run directory of its own, `members/N-LIFE`: it ends where the member takes over another's
-checkpoint. `population.json` says who went on from whom; with it and the members' checkpoints a population is resumed.
+Each life of a member is a run directory, `members/N-LIFE`, which ends when the member copies another's checkpoint.
+`population.json` records the lineage; with the members' checkpoints it is enough to resume.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ from slipstream.watch import terminal
 from slipstream.watch.warnings import Warnings
 
 FILE = "population.json"
-SHARE = 0.25  # of the members give up their weights, and as many are copied
+SHARE = 0.25  # the fraction of members that are replaced, and that are copied
 ROUNDS = 10  # where population_every is 0
-ENOUGH = 10  # episodes of a slice that say how good it is; with fewer those before count, too
+ENOUGH = 10  # episodes needed to score a slice; with fewer, earlier ones count too
 SLICE = "slice.json"
 Life = dict[str, Any]
-"""Of a member: `member`, `life`, `parent` (the life it went on from), `from` and `steps`, `options`, `scores`."""
+"""Of a member: `member`, `life`, `parent` (the life it continued from), `from` and `steps`, `options`, `scores`."""
 
 
 def interval(run: Run) -> int:
@@ -70,14 +70,15 @@ class Population:
         self.warned: set[str] = set()
         self.over = threading.Event()
         self.results: dict[int, Result] = {}
-        self.solved = False  # a target reached in an earlier stretch does not stop this one
+        self.solved = False  # a target reached in an earlier segment does not stop this one
         self.begun = time.perf_counter()
         if resumed:
             state = json.loads((directory / FILE).read_text(encoding="utf-8"))
             self.round, self.steps, self.lives = int(state["round"]), int(state["steps"]), state["lives"]
             if self.steps >= run.total_steps:
                 raise ConfigError(
-                    f"total_steps: each member has its {run.total_steps:,} steps; give a larger --total-steps to go on"
+                    f"total_steps: each member has its {run.total_steps:,} steps; give a larger --total-steps to "
+                    "continue"
                 )
             self.solved = bool(state["solved"])
         else:
@@ -117,7 +118,7 @@ class Population:
         """Let them learn until the last step, or until one has reached the target.
 
         Raises:
-            Interrupted: Ctrl-C or SIGTERM; `resume` goes on.
+            Interrupted: Ctrl-C or SIGTERM; `resume` continues.
         """
         total, every = self.base.total_steps, interval(self.base)
         self.view.say(f"run {self.directory}: {self.base.population} members, {self.jobs} at a time")
@@ -137,7 +138,7 @@ class Population:
                 if asked:
                     raise Interrupted(
                         f"stopped by {asked[0]} at step {min(life['steps'] for life in self.now()):,} of each member; "
-                        f"`slipstream resume {shell_word(self.directory)}` goes on"
+                        f"`slipstream resume {shell_word(self.directory)}` continues it"
                     )
                 ranked = self._rank()
                 self._keep(ranked[0])
@@ -186,7 +187,7 @@ class Population:
         warnings = Warnings(place / "log.jsonl", self.warned)
         try:
             result = segments.run()
-        except RunFailed as e:  # with options that are too bad to go on with
+        except RunFailed as e:  # with options that are too bad to continue with
             self.view.say(f"member {life['member']} failed: {str(e).splitlines()[0]}")
             life["new"] = [life["steps"], None]
             return
@@ -211,7 +212,7 @@ class Population:
         return ranked
 
     def _select(self, ranked: list[Life]) -> None:
-        """The weakest, and all that have failed, go on from the strongest."""
+        """Replace the weakest and the failed members with copies of the strongest."""
         count = max(1, int(SHARE * len(ranked)))
         losers = [life for i, life in enumerate(ranked) if i >= len(ranked) - count or _score(life) == -math.inf]
         for nth, weak in enumerate(losers):
@@ -239,7 +240,7 @@ class Population:
                 if v != strong["options"][n]
             )
             self.view.say(
-                f"member {life['member']} goes on from member {strong['member']} with {changed or 'the same'}"
+                f"member {life['member']} continues from member {strong['member']} with {changed or 'the same'}"
             )
 
     def _keep(self, best: Life) -> None:
@@ -278,7 +279,7 @@ class Population:
 
 
 def _left(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
-    """What came of a slice that is over: its result, its steps and score."""
+    """The result of a slice that is over: its result, its steps and score."""
     s = json.loads((place / "summary.json").read_text(encoding="utf-8"))
     result = from_summary(s | {"run": str(place)}, objects)
     file = place / SLICE

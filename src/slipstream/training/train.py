@@ -1,4 +1,4 @@
-"""Train a policy, or go on training one: from the request to a session (session.py)."""
+"""`train` and `resume`: from a request to a session (session/session.py)."""
 
 from __future__ import annotations
 
@@ -48,26 +48,26 @@ def train(
 
     Args:
         env: a Gymnasium id, `file.py:Name` or `module:Name`, a class or function that makes an environment, or an
-            environment. A class or function with a parameter `env_index` gets a number of its own for each.
+            environment. A class or function with a parameter `env_index` gets a unique index for each environment.
         preset: False ignores the environment's preset. Without one the configuration is derived from the environment.
         run: directory of the run; default `runs/<env>-<algorithm>-<time>`.
         torso: a callable from observation shape to an nn.Module with `out_features`.
         show: `auto` (live on a terminal, else lines), `plain` or `none`.
         options: a whole configuration; without it the preset or the derived configuration is the base.
         launcher: a launcher that is already importing (the command line starts one early).
-        notify: a web address or a command that gets the run's figures as JSON when it ends, however it does.
+        notify: a web address or a command that gets the run's summary as JSON when it ends, also on failure.
         callbacks: one or several objects with methods `on_update`, `on_episode`, `on_evaluation` or `on_checkpoint`.
         hooks: another name for `callbacks`.
         on_update, on_episode, on_evaluation, on_checkpoint: functions that this process calls with the `Progress` of
-            the run, and with what has happened: an `Episode`, the figures of an evaluation, a checkpoint's path.
-        **settings: fields of `Run` laid over the base; nested ones as dictionaries or dotted names, as in
+            the run, and with the event: an `Episode`, the figures of an evaluation, a checkpoint's path.
+        **settings: fields of `Run` that override the base; nested ones as dictionaries or dotted names, as in
             `algo={"learning_rate": 1e-3}`. `algorithm` (or `algo`) may be a module, or the path of a file.
 
     Raises:
-        ConfigError: the request makes no sense; nothing was started.
+        ConfigError: the options are invalid; nothing was started.
         RunFailed: workers failed too often; the last checkpoint is kept.
         Interrupted: Ctrl-C or SIGTERM; the run was checkpointed.
-        Exception: what a hook has raised; the run was checkpointed.
+        Exception: what a callback has raised; the run was checkpointed.
     """
     called = Callbacks(
         callbacks,
@@ -145,10 +145,10 @@ def resume(
     on_episode: Callback | None = None, on_evaluation: Callback | None = None,
     on_checkpoint: Callback | None = None, **settings: Any,
 ) -> Result:  # fmt: skip
-    """Go on with a run from its newest whole checkpoint, with its own configuration.
+    """Resume a run from its newest intact checkpoint, with its own configuration.
 
-    `settings` are laid over that; every difference is shown and logged. `env` and `torso` are what the run was
-    trained with, where that cannot be imported; `notify`, `hooks` and those that follow are as of `train`.
+    `settings` override that configuration, and every difference is shown and logged. `env` and `torso` are needed where
+    the run's own cannot be imported. The other arguments are as in `train`.
 
     With another `env` or `env_kwargs`, or after the environment's code was edited, the best policy so far is kept as
     `checkpoints/best-until-STEP`, and evaluations and targets start again.
@@ -166,7 +166,7 @@ def resume(
         on_checkpoint=on_checkpoint,
     )
     if not (directory / "population.json").exists():
-        checkpoint.newest(directory)  # else there is nothing to go on from, whatever the options
+        checkpoint.newest(directory)  # else there is nothing to continue from, whatever the options
     old = load_config(directory / "config.yaml")
     if isinstance(env, str) and (env == old.env or ":" not in env):  # an id, which must be the run's
         settings["env"], env = env, None

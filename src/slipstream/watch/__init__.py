@@ -1,1 +1,1 @@
-"""Seeing what a run does: metrics, TensorBoard, one merged log, the terminal, memory and CPU."""
+"""Monitoring: metrics, TensorBoard, the log, the terminal, RAM and CPU."""

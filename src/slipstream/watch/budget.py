@@ -1,4 +1,4 @@
-"""Where the time of a run goes: shares of each worker's time, and in one sentence what holds the run up."""
+"""A run's time budget: the fractions of each worker's time, and its bottleneck in one sentence."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ WHAT = {  # kinds of time, as tables show them
     "pause": "checkpoints",
 }
 CURE = {
-    "environment": "a faster environment helps most (a vector form, fewer wrappers); more workers, if cores are free",
-    "act": "more copies (--copies) share the cost of each choice, and a smaller network makes it less",
+    "environment": "a faster environment helps most (vectorized, fewer wrappers); more workers, if cores are free",
+    "act": "more parallel environments (--copies) share each forward pass, and a smaller network makes it cheaper",
     "batch": "larger rollouts (--algo.rollout-steps) or fewer frames make batches cheaper",
     "gradient": "a smaller network, fewer epochs, or more workers if cores are free",
     "apply": "longer rollouts (--algo.rollout-steps) make fewer updates of the same steps",
@@ -42,10 +42,10 @@ CURE = {
 
 @dataclass(frozen=True)
 class Bottleneck:
-    """What holds a run up.
+    """A run's bottleneck.
 
     Attributes:
-        who: `workers`, `actors`, `learner` or `server`: whose time `share` is a share of.
+        who: `workers`, `actors`, `learner` or `server`: whose time `share` is a fraction of.
         kind: a key of `WHAT`.
         share: from 0 to 1.
         text: a sentence with the figures and what to try.
@@ -70,7 +70,7 @@ def times(row: Any, hub: bool) -> dict[str, float]:
 
 
 def shares(seconds: dict[str, float]) -> dict[str, float]:
-    """The same as shares of their sum."""
+    """The same as fractions of their sum."""
     total = sum(seconds.values()) or 1.0
     return {kind: s / total for kind, s in seconds.items()}
 
@@ -93,7 +93,7 @@ def traced(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
 
 
 def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
-    """Seconds of each worker: of the spans kept if the run is traced (it may still go on), else of its summary."""
+    """Seconds of each worker: of the spans kept if the run is traced (it may still continue), else of its summary."""
     found, hub = traced(directory), run.worker_count
     if found:
         sums = np.zeros((hub + len(run.hubs), ROW))
@@ -113,7 +113,7 @@ def budget(directory: str | Path, run: Run | None = None) -> dict[str, Any]:
     """Where the time of a run went, as plain data; `run` takes the place of its stored configuration.
 
     Returns:
-        `run`, `source` (`trace`: the spans that are kept, also of a run that goes on; `summary`: the whole run),
+        `run`, `source` (`trace`: the spans that are kept, also of a run that continues; `summary`: the whole run),
         `workers`: for each `name`, `seconds` and `shares` (by the keys of `WHAT`, their sum is 1), and
         `bottleneck`: the fields of `Bottleneck`.
 
@@ -138,7 +138,7 @@ def budget(directory: str | Path, run: Run | None = None) -> dict[str, Any]:
 
 
 def bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] | None) -> Bottleneck:
-    """What holds a run up, of the shares of its workers (or actors) and of its server or learner."""
+    """A run's bottleneck, from the time fractions of its workers or actors, and of its server or learner."""
     mean = {kind: sum(w[kind] for w in workers) / len(workers) for kind in WHAT}
     work = {kind: share for kind, share in mean.items() if kind not in ("lock", "wait")}
     if run.has_learner:
@@ -155,7 +155,7 @@ def bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] 
     said = f"{_percent(mean['wait'])} of the time"
     if hub is None:
         text = (
-            f"workers wait for each other {said}, for the slowest sets the pace: let each go on by itself "
+            f"workers wait for each other {said}, as the slowest sets the pace: update asynchronously "
             "(--update lock), or use no more workers than there are cores"
         )
     elif hub["wait"] < 0.5:
@@ -167,7 +167,7 @@ def bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] 
     else:
         text = (
             f"workers wait {said} until their gradients are applied, though the server is idle "
-            f"{_percent(hub['wait'])}: let more be on the way (--update.pipeline), or ask for a smaller --update.quorum"
+            f"{_percent(hub['wait'])}: let more be in flight (--update.pipeline), or ask for a smaller --update.quorum"
         )
     return Bottleneck("workers", "wait", mean["wait"], text)
 
@@ -178,7 +178,7 @@ def _split(run: Run, actors: dict[str, float], work: dict[str, float], learner: 
         most = max(work, key=lambda kind: work[kind])
         return Bottleneck(
             "learner", "wait", learner["wait"], f"the learner waits for rollouts {_percent(learner['wait'])} of the "
-            f"time: add actors (--workers) or copies (--copies); actors spend most on {WHAT[most]} "
+            f"time: add actors (--workers) or environments (--copies); actors spend most on {WHAT[most]} "
             f"({_percent(work[most])})"
         )  # fmt: skip
     if actors["wait"] < WAITS:
@@ -197,7 +197,7 @@ def _split(run: Run, actors: dict[str, float], work: dict[str, float], learner: 
 
 
 def _work(who: str, work: dict[str, float]) -> Bottleneck:
-    """Nobody waits much: what most of the time is spent on."""
+    """With little waiting: the phase that takes the most time."""
     most = max(work, key=lambda kind: work[kind])
     whose = "the learner's" if who == "learner" else f"the {who}'"
     text = f"{_percent(work[most])} of {whose} time goes to {WHAT[most]}, and little to waiting: {CURE[most]}"

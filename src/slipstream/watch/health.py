@@ -1,8 +1,7 @@
-"""Alarms: sentences about a run that is unwell, each said once and again only after it has recovered.
+"""Alarms about an unhealthy run; each is raised once, and again only after recovery.
 
-Every alarm is a function of the stream of metrics: `past`, lines of the whole run (thinned out as it grows), `recent`,
-those of the last half minute, and the run's options. It returns what is wrong, with the figures and what to try, or
-None. Lines are as in metrics.jsonl. What an ordinary run does must not raise any: limits are wide.
+An alarm is a function of the metrics (`past`: the whole run, thinned; `recent`: the last 30 s) and the options. It
+returns the problem with figures and a remedy, or None. The thresholds are wide, so an ordinary run raises none.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ Lines = Sequence[Line]
 
 WINDOW = 30.0  # seconds of `recent`
 LEAST = 10  # lines in it, at least: fewer say nothing
-PAUSE = 5.0  # seconds between two looks
+PAUSE = 5.0  # seconds between two polls
 KEPT = 400  # lines of `past`
 SETTLED = 60.0  # seconds until a run's memory and speed are its own
 RECOVERED = 60.0  # seconds without a complaint, after which an alarm may come again
@@ -32,9 +31,9 @@ GROWN, GROWN_MIB = 1.5, 200.0  # memory: times what it was, and at least so much
 SLOWER = 0.5  # steps/s, of what they were: the upper quarter now of the lower quarter then
 RANDOM = 0.02  # of the greatest entropy; of Gaussian actions the standard deviation, in units of half the range
 EXPLODED = 100.0  # gradient norm, times the greatest of the first half of the run
-STALE = 4.0  # updates, for each gradient that may be under way
-APART, APART_SHARE = 8.0, 0.5  # a worker's difference from the others: standard errors, and share of their size
-BUSY = 0.8  # share of the workers' time spent in the environment
+STALE = 4.0  # updates, for each gradient that may be in flight
+APART, APART_SHARE = 8.0, 0.5  # a worker's difference from the others: standard errors, and fraction of their size
+BUSY = 0.8  # fraction of the workers' time spent in the environment
 
 
 def of(lines: Lines, name: str) -> list[float]:
@@ -49,7 +48,7 @@ def middle(lines: Lines, name: str) -> float | None:
 
 
 def memory(past: Lines, recent: Lines, run: Run) -> str | None:
-    """Memory that goes on growing after a run has settled; replay may fill up.
+    """RAM that keeps growing after a run has settled, other than the replay buffer's.
 
     Mapped files are left out: their pages are shared with other programs, and count for more when those end.
     """
@@ -114,7 +113,7 @@ def entropy(past: Lines, recent: Lines, run: Run, actions: dict[str, Any]) -> st
     if now >= low or max(earlier) < low or recent[-1]["return"] > half_way or max(returns) == min(returns):
         return None
     return (
-        f"the policy's entropy is {now:.3f} nats, where {most:.2f} is an even choice, and its mean return "
+        f"the policy's entropy is {now:.3f} nats, where {most:.2f} is a uniform policy's, and its mean return "
         f"{recent[-1]['return']:.1f}, where it was {max(returns):.1f}: it has stopped exploring too soon. Raise "
         "--algo.entropy, or lower --algo.learning-rate"
     )
@@ -172,7 +171,8 @@ def environment(past: Lines, recent: Lines, run: Run) -> str | None:
         return None  # actors do little else, which is as it should be while the learner is kept busy
     used = f" ({cores:.1f} cores are busy)" if cores is not None else ""
     return (
-        f"the environment takes {100 * now:.0f} % of the workers' time{used}. Use its vector form or fewer wrappers if "
+        f"the environment takes {100 * now:.0f} % of the workers' time{used}. Use its vectorized environment or "
+        "fewer wrappers if "
         "it has any; more --workers if cores are free (`slipstream tune-workers` measures it)"
     )
 

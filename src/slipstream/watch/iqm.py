@@ -1,4 +1,4 @@
-"""The mean of the middle half, and how sure it is (Agarwal et al. 2021, arXiv 2108.13264)."""
+"""The interquartile mean (IQM) and its bootstrap interval (Agarwal et al. 2021, arXiv 2108.13264)."""
 
 from __future__ import annotations
 

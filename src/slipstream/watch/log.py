@@ -40,5 +40,5 @@ def read(directory: Path) -> list[dict[str, Any]]:
     for text in (directory / "log.jsonl").read_text(encoding="utf-8").splitlines():
         with suppress(json.JSONDecodeError):
             lines.append(json.loads(text))
-    # stable: lines of one run part keep their order (the clock begins anew with a reboot)
+    # stable: lines of one run part keep their order (the clock restarts with a reboot)
     return sorted(lines, key=lambda line: line["clock"])

@@ -1,4 +1,4 @@
-"""What a run measures, read from the workers' rows: differences between two looks."""
+"""What a run measures, read from the workers' rows: differences between two polls."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MEANS = {
     "gradient_norm_clipped": Counter.GRADIENT_NORM_CLIPPED,
     "clipped_share": Counter.CLIPPED,
 }
-INFO = "info/"  # names of what environments say of themselves begin so; all others are terms of the loss
+INFO = "info/"  # the prefix of metrics from `info`; all others are loss terms
 SHARES = {
     "collect_share": Counter.T_COLLECT,
     "gradient_share": Counter.T_GRADIENT,
@@ -61,16 +61,16 @@ class Episodes:
     new_returns: list[float] = field(default_factory=list)
     new_lengths: list[int] = field(default_factory=list)
     new_of: dict[int, list[float]] = field(default_factory=dict)  # returns of each worker's
-    pooled: bool = False  # returns are of games against the pool only: those against itself tell nothing
+    pooled: bool = False  # only games against the pool count: self-play returns are uninformative
     against: list[tuple[int, float]] = field(default_factory=list)  # new games against it: (opponent, return)
     successes: deque[float] = field(default_factory=deque)  # of the last episodes of which the environment says it
     agents: list[str] = field(default_factory=list)  # where there are many: returns are those of all together
     each: dict[str, deque[float]] = field(default_factory=dict)  # and these of each agent
-    told: bool = False  # whether somebody wants to hear of each episode
+    told: bool = False  # whether a callback receives each episode
     ended: list[tuple[Any, ...]] = field(default_factory=list)  # then: return, length, steps, worker, success
 
     def poll(self, store: Store, target: float | None) -> None:
-        """Take over what has ended since the last look; note where the target was first reached."""
+        """Take over what has ended since the last poll; note where the target was first reached."""
         if self.heads is None:
             self.heads = np.zeros(store.layout.workers, np.int64)
         fresh: list[tuple[float, ...]] = []
@@ -114,7 +114,7 @@ class Episodes:
 
     @property
     def success_rate(self) -> float | None:
-        """Share of the last `window` episodes that succeeded; None where environments do not say."""
+        """Fraction of the last `window` episodes that succeeded; None where environments do not say."""
         return sum(self.successes) / len(self.successes) if self.successes else None
 
     @property
@@ -138,7 +138,7 @@ class Meter:
         self.version, self.steps = store.progress()
 
     def poll(self) -> dict[str, Any]:
-        """Metrics of the time since the last look."""
+        """Metrics of the time since the last poll."""
         store, now = self.store, time.perf_counter()
         rows, before, seconds = store.rows.copy(), self.rows, max(1e-9, now - self.last)
         actors = store.layout.actors
@@ -201,7 +201,7 @@ class Meter:
         return out
 
     def _named(self) -> dict[str, Any]:
-        """Means since the last look of what only the run knows the names of; `terms` are those of the loss."""
+        """Means of the dynamically named metrics since the last poll; `terms` are the loss's."""
         store, now = self.store, self.store.all_named.copy()
         sums, self.named = (now - self.named).sum(0), now
         means = {n: float(s / count) for n, (s, count) in zip(names(store), sums.tolist(), strict=False) if count}
@@ -250,7 +250,7 @@ def hubs(store: Store) -> slice:
 
 
 def lag(total: NDArray[np.float64], rows: NDArray[np.float64]) -> dict[str, float]:
-    """How many versions the learner was ahead of the policies that had acted, and what it never learned from."""
+    """The policy lag, and the rollouts that the learner dropped."""
     return {
         "policy_lag_mean": float(total[Counter.LAG] / max(1.0, total[Counter.TAKEN])),
         "policy_lag_max": int(rows[:, Counter.LAG_MAX].max()),
@@ -259,9 +259,9 @@ def lag(total: NDArray[np.float64], rows: NDArray[np.float64]) -> dict[str, floa
 
 
 def inference(store: Store, rows: NDArray[np.float64], seconds: float) -> dict[str, float]:
-    """Of an inference server, if there is one: observations in a pass, and how long each waited for it to begin.
+    """The inference server's batch size, queueing time and load, and the fraction of observations computed without it.
 
-    And how busy it was, and for what share of the observations it was away, so that actors did without.
+    And how busy it was, and for what fraction of the observations it was away, so that actors did without.
     """
     if not store.layout.questions:
         return {}
@@ -276,7 +276,7 @@ def inference(store: Store, rows: NDArray[np.float64], seconds: float) -> dict[s
 
 
 def replay(total: NDArray[np.float64], rows: NDArray[np.float64], steps: int, seconds: float) -> dict[str, float]:
-    """How much is kept, how old what is drawn is (environment steps made since), and both rates."""
+    """The replay buffer's size, the samples' age in environment steps, and the insert and sample rates."""
     taken = total[Counter.TAKEN]
     return {
         "replay_size": int(rows[:, Counter.REPLAY_SIZE].max()),  # each learner says so

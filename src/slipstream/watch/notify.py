@@ -1,4 +1,4 @@
-"""Tell somebody that a run has ended: a web address or a command gets its figures as JSON."""
+"""Notification of a run's end: a URL or a command gets its summary as JSON."""
 
 from __future__ import annotations
 

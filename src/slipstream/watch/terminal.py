@@ -1,4 +1,4 @@
-"""What a person sees while a run goes on: a live view on a terminal, plain lines anywhere else."""
+"""Progress display: a live view on a terminal, plain lines elsewhere."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def age(m: dict[str, Any]) -> str:
 
 
 class Speed:
-    """How fast a count grows, from one of its changes to another: long rollouts arrive less often than looks."""
+    """The rate of a count, measured between its changes: long rollouts arrive less often than polls."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -153,7 +153,7 @@ class Live:
         self.console.print(text, style="yellow", highlight=False, markup=False)
 
     def close(self) -> None:
-        """Leave the last picture on the screen."""
+        """Leave the last image on the screen."""
         self.live.stop()
 
 

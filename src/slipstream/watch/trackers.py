@@ -41,7 +41,7 @@ class Trackers:
     """The parent's side: one process for each tracker that the run names."""
 
     def __init__(self, directory: Path, options: Watch, log: Log) -> None:
-        """Start them; each goes on where it was if the run is a resumed one."""
+        """Start them; each continues where it was if the run is a resumed one."""
         self.log = log
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         path = os.pathsep.join(p for p in sys.path if p)
@@ -57,7 +57,7 @@ class Trackers:
                     )  # fmt: skip
 
     def close(self, patience: float, outcome: Outcome = "finished") -> None:
-        """Let them send the rest; who needs longer than `patience` seconds is ended."""
+        """Let the trackers send the rest; one that needs longer than `patience` seconds is killed."""
         for process in self.processes.values():
             with suppress(OSError), cast(IO[bytes], process.stdin) as pipe:
                 pipe.write(outcome.encode())
@@ -178,7 +178,7 @@ class Sender:
             self.next = time.monotonic() + AGAIN
             if not self.told:
                 reason = " ".join(str(e).split())[:300] or type(e).__name__
-                self.log("warning", f"{self.name} takes no metrics, training goes on: {reason}")
+                self.log("warning", f"{self.name} takes no metrics, training continues: {reason}")
             self.told = True
 
     def _read(self) -> None:
@@ -190,7 +190,7 @@ class Sender:
         self.lines.seek(-len(line), os.SEEK_CUR)
 
     def _remember(self) -> None:
-        """Which run of the tracker's this is, and how far it is: a resume goes on with it."""
+        """Which run of the tracker's this is, and how far it is: a resume continues with it."""
         self.known["id"] = self.tracker.key if self.tracker is not None else None
         temporary = self.file.with_suffix(".part")
         temporary.write_text(json.dumps(self.known), encoding="utf-8")

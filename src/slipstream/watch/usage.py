@@ -1,4 +1,4 @@
-"""Memory, processors, disk and GPUs of a run. Every value may be missing; none ever stops training."""
+"""A run's use of RAM, CPUs, disk and GPUs. Any value may be missing; none ever stops training."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Usage:
         self.gpus = Gpus()
 
     def memory(self, pids: Pids) -> float | None:
-        """PSS of this process and `pids` now; keeps the peak, and the share of each group."""
+        """PSS of this process and `pids` now; keeps the peak, and the fraction of each group."""
         groups: dict[str, list[int]] = {"parent": [os.getpid()]}
         for pid, seat in pids.items():
             name = "parent" if seat is None else self.hubs.get(seat, "workers")
@@ -71,7 +71,7 @@ class Usage:
         return now or None
 
     def poll(self, pids: Pids) -> dict[str, Any]:
-        """Metrics: memory at the last look at it; the rest since the last call, and so missing at the first."""
+        """Metrics: memory at the last poll at it; the rest since the last call, and so missing at the first."""
         out: dict[str, Any] = {"memory_mib": sum(self.groups.values()) if self.groups else float("nan")}
         out |= {f"memory_{name}_mib": mib for name, mib in self.groups.items()}
         out["mapped_files_mib"] = self.files
@@ -120,7 +120,7 @@ class Gpus:
             self.handles = [pynvml.nvmlDeviceGetHandleByIndex(i) for i in range(pynvml.nvmlDeviceGetCount())]
 
     def poll(self) -> dict[str, float]:
-        """Share of the time that the busiest GPU was at work, and memory used on all, also by others."""
+        """Fraction of the time that the busiest GPU was at work, and memory used on all, also by others."""
         out: dict[str, float] = {}
         if self.handles:
             with suppress(Exception):

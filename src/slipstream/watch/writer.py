@@ -25,7 +25,7 @@ class Writer:
     """One a run. A full disk loses points, not the run."""
 
     def __init__(self, directory: Path, options: Watch, pieces: list[Any], first_step: int | None, log: Log) -> None:
-        """`pieces`: name, shape and offset of each parameter; `first_step`: where a resumed run goes on."""
+        """`pieces`: name, shape and offset of each parameter; `first_step`: where a resumed run continues."""
         self.directory, self.options, self.pieces, self.first_step = directory, options, pieces, first_step
         self.events: Any = None
         if first_step is not None:
@@ -60,7 +60,7 @@ class Writer:
     def _histograms(self, steps: int, store: Store) -> None:
         snapshot = Snapshot(np.zeros(store.layout.weights, np.float32), store.layout.moments)
         store.read(snapshot)
-        # the gradient asked for at the last look, if a worker has left one
+        # the gradient asked for at the last poll, if a worker has left one
         gradient = store.gradients[-1] if not store.control[Word.SAMPLE_WANTED] and store.gradients[-1].any() else None
         for name, shape, offset in self.pieces:
             span = slice(offset, offset + int(np.prod(shape)))
@@ -80,7 +80,7 @@ class Writer:
 
 
 def _cut(file: Path, first_step: int) -> None:
-    """Forget the lines after a checkpoint that a resumed run goes on from: it will do those steps again."""
+    """Forget the lines after a checkpoint that a resumed run continues from: it will do those steps again."""
     with suppress(OSError):
         raw, kept = file.read_bytes(), 0
         for line in raw.splitlines(keepends=True):

@@ -14,25 +14,25 @@ from slipstream.commands.json_output import put
 
 @dataclass(frozen=True)
 class ArenaOptions:
-    """Let trained policies and programs play a board game, everybody against everybody, and rate them.
+    """Play a round-robin tournament of a board game between trained policies and programs, and rate them.
 
-    A player is the directory of a run (or a checkpoint in it); RUN:N, the same looking N moves ahead; random; greedy,
-    which wins at once where it can and else moves at random; mcts:K, Monte-Carlo tree search with K simulations;
-    perfect, in small games.
+    A player is a run directory or checkpoint; RUN:N, that policy with an N-ply search; random; greedy, which takes an
+    immediate win and otherwise moves at random; mcts:K, Monte Carlo tree search with K simulations; or perfect, in
+    small games.
     """
 
     players: Annotated[
         tyro.conf.Positional[tuple[str, ...]], tyro.conf.arg(metavar="PLAYER [PLAYER ...]", help_behavior_hint="")
     ]
-    """Two or more."""
+    """Two or more players."""
     games: int = 1000
-    """Between each two players, an even number: half from each seat."""
+    """Games for each pair of players; an even number, half from each seat."""
     env: str | None = None
     """The game; default: that of the first run."""
     seed: int = 0
-    """Of openings, dice and players."""
+    """Seed of the openings, chance events and players."""
     opening: int | None = None
-    """Random moves at the beginning of each game; default: none, but 2 between two policies."""
+    """Random opening moves in each game; default: 0, or 2 between two deterministic policies."""
     json: bool = False
     """Print one JSON object."""
 
@@ -56,13 +56,13 @@ class PlayOptions:
     """Play a board game against a trained policy, in the terminal."""
 
     run: RunPath
-    """A run directory, or a checkpoint in it; RUN:N looks N moves ahead."""
+    """A run directory or checkpoint; RUN:N adds an N-ply search."""
     seat: Literal["0", "1", "random"] = "0"
-    """The player you are; 0 begins."""
+    """Your seat; player 0 moves first."""
     hints: bool = False
-    """Show what the policy thinks of your moves: probabilities, or values."""
+    """Show the policy's probabilities or Q-values for your moves."""
     json: bool = False
-    """Print one JSON object after the game; the game is on standard error then."""
+    """Print one JSON object after the game; the game itself then goes to standard error."""
 
 
 def play_command(arguments: list[str]) -> int:

@@ -1,10 +1,10 @@
 """Elo ratings of players from the games between them.
 
-The model is that of Bradley and Terry 1952 ("Rank analysis of incomplete block designs"): a player rated d above
-another is expected to score 1 / (1 + 10^(-d / 400)) against it; a draw is half a win. Ratings are those of the highest
-likelihood, with one drawn game more between each two players: without it a score of 100 % would have no finite one.
+The model is Bradley and Terry's (1952, "Rank analysis of incomplete block designs"): the expected score at a rating
+difference d is 1 / (1 + 10^(-d / 400)), and a draw is half a win. Ratings are maximum-likelihood estimates with a prior
+of one draw for each pair, which keeps the rating of a 100 % score finite.
 
-Games are counted in pairs, one from each seat: the two may begin alike, so they are resampled together.
+Games are resampled in pairs, one from each seat, because the two may share an opening.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from numpy.typing import NDArray
 from slipstream.rollout import Array
 
 SCALE = 400 / np.log(10)
-PRIOR = 1.0  # drawn games between each two players that were never played
-POINTS = np.arange(5) / 2  # what a pair of games can give a player
+PRIOR = 1.0  # virtual draws for each pair of players
+POINTS = np.arange(5) / 2  # a player's possible points from a pair of games
 UNSEEN = np.array([0.5, 0.0, 0.0, 0.0, 0.5])  # the prior game in a resample: half a pair lost, half a pair won
 RESAMPLES = 1000
 
@@ -33,7 +33,7 @@ class Rating:
     high: float
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -52,7 +52,7 @@ def rate(pairs: NDArray[np.int64], anchor: int | None = None, seed: int = 0) -> 
 
 
 def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
-    """Ratings `[..., P]` of the highest likelihood, by Newton's method.
+    """Maximum-likelihood ratings `[..., P]`, by Newton's method.
 
     Args:
         points: `[..., P, P]`, what i scored against j.
@@ -68,9 +68,9 @@ def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
         grad = (points - games * expected).sum(-1)
         weight = games * expected * (1 - expected)
         curvature = weight.sum(-1)[..., None] * np.eye(count) - weight
-        step = np.linalg.solve(curvature + 1, grad[..., None])[..., 0]  # + 1: keeps the sum of all where it is
+        step = np.linalg.solve(curvature + 1, grad[..., None])[..., 0]  # + 1 keeps the sum of the ratings fixed
         largest = np.abs(step).max(-1, keepdims=True)
-        x += step / np.maximum(1, largest)  # far from the best a whole step could overshoot
+        x += step / np.maximum(1, largest)  # a full step could overshoot far from the optimum
         if largest.max() < 1e-10:
             break
     base = x.mean(-1) if anchor is None else x[..., anchor]
@@ -86,7 +86,7 @@ def _table(pairs: Array) -> tuple[Array, Array]:
 
 
 def _resample(pairs: NDArray[np.int64], seed: int) -> NDArray[np.int64]:
-    """`[RESAMPLES, P, P, 5]`: as many pairs of games, drawn from those played and the prior one."""
+    """`[RESAMPLES, P, P, 5]`: bootstrap samples of the played pairs and the prior."""
     rng = np.random.default_rng(seed)
     drawn = np.zeros((RESAMPLES, *pairs.shape), np.int64)
     for i, j in zip(*np.triu_indices(len(pairs), 1), strict=True):

@@ -14,7 +14,7 @@ from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
 from slipstream.training.trained.policy import Policy, load
 
-MOST_HINTS = 10  # moves the policy likes best that are shown
+MOST_HINTS = 10  # the number of best moves that are shown
 
 
 @dataclass(frozen=True)
@@ -34,12 +34,12 @@ class Played:
     moves: list[int]
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
 def against(run: str | Policy, seat: str, hints: bool, read: TextIO, write: TextIO) -> Played:
-    """Play one game against a run's newest policy, with its most likely moves, or, as `RUN:N`, looking N moves ahead.
+    """Play one game against a run's deterministic policy; `RUN:N` adds an N-ply search.
 
     `seat` is 0, 1 or random.
 
@@ -49,7 +49,7 @@ def against(run: str | Policy, seat: str, hints: bool, read: TextIO, write: Text
     policy = load(parted(run)[0]) if isinstance(run, str) else run
     env = policy.run.env
     if not rows.owns(env):
-        raise ConfigError(f"run: {run} was trained on {env}, which is no board game")
+        raise ConfigError(f"run: {run} was trained on {env}, which is not a board game")
     game, rng = rows.load(env), np.random.default_rng()
     opponent = trained(policy, game, run if isinstance(run, str) else str(policy.checkpoint))
     number = int(rng.integers(2)) if seat == "random" else int(seat)
@@ -59,12 +59,12 @@ def against(run: str | Policy, seat: str, hints: bool, read: TextIO, write: Text
 def play(
     game: Game, opponent: Player, seat: int, rng: np.random.Generator, read: TextIO, write: TextIO, hints: bool = False
 ) -> Played:
-    """Play one game; the person is player `seat`. It is left by `q` or where the input ends.
+    """Play one game with the person as player `seat`; `q` or the end of the input quits.
 
     Args:
-        rng: draws what chance decides.
-        read: gives a move a line.
-        write: is told everything.
+        rng: samples chance events.
+        read: reads one move per line.
+        write: receives all output.
         hints: show what the opponent's policy thinks of the person's moves.
     """
 
@@ -96,7 +96,7 @@ def play(
 
 
 def _ask(position: Position, game: Game, read: TextIO, say: Any) -> int | None:
-    """The person's move; None if they want no more. What is no move is asked for again."""
+    """Read the person's move, asking again after invalid input; None if they quit."""
     legal = position.legal()
     allowed = ", ".join(_called(position, game, a) for a in legal)
     say(f"moves: {allowed}")
@@ -109,7 +109,7 @@ def _ask(position: Position, game: Game, read: TextIO, say: Any) -> int | None:
             return None
         if text.isdecimal() and int(text) in legal:
             return int(text)
-        why = f"move {int(text)} is not allowed here" if text.isdecimal() else f"{text!r} is no number of a move"
+        why = f"move {int(text)} is not allowed here" if text.isdecimal() else f"{text!r} is not a move number"
         say(f"{why}; moves: {allowed}")
 
 

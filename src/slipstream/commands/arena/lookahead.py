@@ -1,4 +1,4 @@
-"""Looking some moves ahead: every line of play that long, and what a policy thinks of where it ends (minimax)."""
+"""Minimax search to a fixed depth, with the policy's value estimate at the leaves."""
 
 from __future__ import annotations
 
@@ -12,18 +12,19 @@ from slipstream.envs.board_games.positions import Game, Position
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
-BATCH = 4096  # ends of lines that are looked at together
-SOONER = 1e-3  # of a result, lost with each move until it: wins are taken soon, losses put off
-SURE, LEAST = 0.9, 0.99  # shares of the most that can be won: thoughts beyond SURE stay below LEAST, which is certain
+BATCH = 4096  # leaves evaluated in one batch
+SOONER = 1e-3  # discount per ply, so that wins are taken early and losses delayed
+# fractions of the maximum return: estimates above SURE are squashed below LEAST, a certain result
+SURE, LEAST = 0.9, 0.99
 
 
 @dataclass(slots=True)
 class Node:
-    """A position within reach.
+    """A node of the search tree.
 
     Attributes:
-        value: what player 0 gets, where no line goes on.
-        shares: probability of each child, where chance moves.
+        value: player 0's value at a leaf.
+        shares: probability of each child, at a chance node.
     """
 
     mover: int
@@ -32,7 +33,7 @@ class Node:
     children: list[Node] = field(default_factory=list)
 
     def worth(self) -> float:
-        """What player 0 gets if both choose the best of their lines."""
+        """The minimax value for player 0."""
         if not self.children:
             return self.value
         after = [child.worth() for child in self.children]
@@ -44,19 +45,19 @@ class Node:
 def ahead(
     game: Game, plies: int, evaluate: Callable[[Sequence[Position]], Array], name: str
 ) -> Callable[[Sequence[Position]], list[int]]:
-    """The best move in each of some positions, looking `plies` moves ahead, those of the opponent among them.
+    """The best move in each position by a search of depth `plies`.
 
     Args:
-        game: what is played.
-        plies: at least 1. Lines multiply with each: seven moves in each position and four plies are 2,401.
-        evaluate: what who is to move in each of some positions gets in the end.
-        name: of who looks ahead, for errors.
+        game: the game.
+        plies: at least 1. Seven moves per position and four plies give 2,401 leaves.
+        evaluate: the value of each position for the player to move.
+        name: the player's name, for errors.
 
     Raises:
-        ConfigError: the game pays before its end.
+        ConfigError: the game has rewards before its end.
     """
     if not ends_pay(game):
-        raise ConfigError(f"players: {name} cannot look ahead in {game.name}, which pays before its end")
+        raise ConfigError(f"players: {name} cannot look ahead in {game.name}, which has rewards before its end")
     most = game.spiel.max_utility()
 
     def grow(position: Position, left: int, ends: list[tuple[Node, Position]]) -> Node:
@@ -94,7 +95,7 @@ def ahead(
 
 
 def below(values: Array, most: float) -> Array:
-    """Estimates, kept in their order, but less than any result that is certain."""
+    """Squash estimates monotonically, so that they stay below any certain result."""
     size = np.abs(values) / most
     size = np.minimum(size, SURE) + (LEAST - SURE) * np.tanh(np.maximum(size - SURE, 0))
     return np.asarray(most * np.copysign(size, values))

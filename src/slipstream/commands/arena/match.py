@@ -12,19 +12,19 @@ from slipstream.envs.board_games.positions import Game
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
 
-VARIED = 2  # random moves at the beginning of games that would else be the same over and over
-TRIES = 100  # at a beginning that does not end the game
+VARIED = 2  # random opening moves between deterministic players
+TRIES = 100  # attempts to find an opening that does not end the game
 
 
 @dataclass(frozen=True)
 class Tally:
-    """What came of the games of two players, told of the first of them.
+    """The results of two players' games, from the first player's side.
 
     Attributes:
         seats: wins, draws and losses as player 0 and as player 1.
         pairs: how often two games, one from each seat, gave it 0, 1/2, 1, 3/2 and 2 points.
         opening: random moves at the beginning of each game. The two games of a pair begin alike.
-        varied: the openings were added because both players always answer the same.
+        varied: the openings were added because both players are deterministic.
     """
 
     seats: tuple[tuple[int, int, int], tuple[int, int, int]]
@@ -40,21 +40,21 @@ class Tally:
 
     @property
     def score(self) -> float:
-        """Share of the points: a win is 1, a draw 1/2."""
+        """The fraction of the points: a win is 1, a draw 1/2."""
         wins, draws, losses = self.counts
         return (wins + draws / 2) / (wins + draws + losses)
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return {**asdict(self), "score": self.score}
 
 
 def play_games(game: Game, a: Player, b: Player, games: int, seed: Seed, opening: int | None = None) -> Tally:
-    """Play `games` games, half of them with `a` as player 0, and tell what came of them for `a`.
+    """Play `games` games, half of them with `a` as player 0; returns the results for `a`.
 
     Args:
-        opening: random moves at the beginning, the same from both seats. By default none; but two players that
-            always answer the same would play one game over and over, so without dice theirs begin with VARIED.
+        opening: random moves at the beginning, the same from both seats. By default none; two deterministic players in
+            a deterministic game get VARIED.
 
     Raises:
         ConfigError: `games` is not even, or such openings end the game.
@@ -82,15 +82,15 @@ def play_games(game: Game, a: Player, b: Player, games: int, seed: Seed, opening
 
 
 def check(games: int, opening: int | None) -> None:
-    """Refuse numbers that cannot be played."""
+    """Reject numbers that cannot be played."""
     if games < 2 or games % 2:
         raise ConfigError(f"games: {games} is not an even number of at least 2; half are played from each seat")
     if opening is not None and opening < 0:
-        raise ConfigError(f"opening: {opening} is too small, the least is 0")
+        raise ConfigError(f"opening: {opening} is too small; the minimum is 0")
 
 
 def _begin(game: Game, plies: int, rng: np.random.Generator) -> list[int]:
-    """The moves of a beginning: dice, then `plies` random moves; drawn again if they end the game."""
+    """Sample an opening of chance events and `plies` random moves that does not end the game."""
     for _ in range(TRIES):
         position = game.new()
         position.chance(rng)

@@ -1,4 +1,4 @@
-"""How much the best opponents would win against a player: NashConv, exactly, in small games."""
+"""Exact NashConv (exploitability) of a player in small games."""
 
 from __future__ import annotations
 
@@ -9,21 +9,20 @@ from slipstream.envs.board_games.positions import Game
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
 
-BATCH = 4096  # positions a player is asked about at once
+BATCH = 4096  # positions per batch
 
 
 def nash_conv(game: Game, player: Player) -> float:
-    """What best responses win against a player, from both seats together; 0 says it cannot be beaten.
+    """What best responses win against a player, summed over both seats; 0 means unbeatable.
 
-    NashConv of Lanctot et al. 2017 (arXiv 1711.00832): the sum of what each player of the strategy against itself
-    could gain alone. In a zero-sum game what they have is 0 together. The player is asked once about every
-    position, so the result holds for one that always answers the same, or always with equally good moves.
+    NashConv (Lanctot et al. 2017, arXiv 1711.00832) is the sum of each player's gain from deviating alone. The player
+    is queried once per position, so the result holds if it is deterministic or chooses among equally good moves.
 
     Raises:
         ConfigError: the game has too many positions, or the player's move depends on more than the position.
     """
     if player.remembers:
-        raise ConfigError(f"players: {player.name} has a memory: what it does depends on more than the position")
+        raise ConfigError(f"players: {player.name} is recurrent: its move depends on more than the position")
     graph = explore(game)
     asked = [i for i, mover in enumerate(graph.movers) if mover >= 0]
     answers: dict[int, int] = {}
@@ -36,5 +35,5 @@ def nash_conv(game: Game, player: Player) -> float:
             return min(after) if responder else max(after)
         return after[graph.actions[i].index(answers[i])]
 
-    best = [graph.values(partial(respond, who))[0] for who in (0, 1)]  # what player 0 gets then
+    best = [graph.values(partial(respond, who))[0] for who in (0, 1)]  # player 0's return
     return best[0] - best[1]

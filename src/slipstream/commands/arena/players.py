@@ -1,6 +1,6 @@
-"""Who plays: trained policies, and programs to measure them against.
+"""Players: trained policies, and programs to measure them against.
 
-A player is asked for its moves in many games at once.
+A player chooses its moves for a batch of games.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy, load
 
 Seed = int | np.random.SeedSequence
-FARTHEST = 9  # moves that may be looked ahead; all of tic-tac-toe
+FARTHEST = 9  # the maximum search depth; a whole game of tic-tac-toe
 
 __all__ = ["Player", "Seed", "is_program", "loaded", "parted", "player", "preferences", "trained"]
 
@@ -50,7 +50,7 @@ def player(spec: str | Policy, game: Game, seed: Seed, name: str | None = None) 
 
 
 def parted(spec: str) -> tuple[str, int]:
-    """`RUN` and how many moves ahead it looks, of `RUN:N`; 0 without it.
+    """Split `RUN:N` into the run and the search depth, which is 0 without `:N`.
 
     Raises:
         ConfigError: N is no such number.
@@ -72,7 +72,7 @@ def loaded(spec: str) -> Policy:
     spec, _ = parted(spec)
     if not Path(spec).is_dir() and not is_policy(Path(spec)):
         hint = "".join(f" Did you mean {n!r}?" for n in nearest(spec, PROGRAMS, 1))
-        raise ConfigError(f"players: {spec!r} is no directory of a run, and none of {', '.join(PROGRAMS)}.{hint}")
+        raise ConfigError(f"players: {spec!r} is neither a run directory nor one of {', '.join(PROGRAMS)}.{hint}")
     return load(spec)
 
 
@@ -80,7 +80,7 @@ def loaded(spec: str) -> Policy:
 
 
 def trained(policy: Policy, game: Game, name: str) -> Player:
-    """A policy with its most likely moves, or, where its name ends in `:N`, those that are best N moves ahead.
+    """A deterministic policy as a player; a name that ends in `:N` adds an N-ply search.
 
     Raises:
         ConfigError: it was not trained on a game of these rules.
@@ -99,7 +99,7 @@ def trained(policy: Policy, game: Game, name: str) -> Player:
 
 
 def preferences(policy: Policy, game: Game, position: Position) -> tuple[str, dict[int, float]]:
-    """What a policy thinks of the moves: `probability` or `value` (of algorithms that act by it), and it by move."""
+    """The policy's output for each move, and its kind: `probability`, or `value` for value-based algorithms."""
     rows, mask = _shown(policy, _own(policy, game, str(policy.checkpoint)), game, [position])
     outputs = _outputs(policy, rows)[0]
     legal = np.flatnonzero(mask[0])
@@ -110,7 +110,7 @@ def preferences(policy: Policy, game: Game, position: Position) -> tuple[str, di
 
 
 def worth(policy: Policy, rows: Array, mask: Array) -> Array:
-    """What who is to move gets in the end, `[N]`, as the policy sees it: its best value, or its critic's."""
+    """Values `[N]` for the player to move: the maximum Q-value, or the critic's value."""
     seen, state, starts = _asked(policy, rows)
     scale = np.float32(policy.run.reward_scale * policy.normalizer.reward_scale)
     if not by_value(policy.run):
@@ -125,7 +125,9 @@ def _own(policy: Policy, game: Game, name: str) -> Game:
     """The game a policy was trained on: `game`, or another of the same rules and numbers of actions."""
     env = policy.run.env
     if not boards.owns(env):
-        raise ConfigError(f"players: {name} was trained on {env}, which is no board game, and cannot play {game.name}")
+        raise ConfigError(
+            f"players: {name} was trained on {env}, which is not a board game, and cannot play {game.name}"
+        )
     if env == game.name:
         return game
     own = boards.load(env)
@@ -139,7 +141,7 @@ def _rules(game: Game) -> tuple[str, dict[str, Any]]:
 
 
 def _shown(policy: Policy, own: Game, game: Game, positions: Sequence[Position]) -> tuple[Array, Array]:
-    """What a policy sees `[N, *shape]` and may do `[N, actions]`; it remembers what came before."""
+    """Observations `[N, *shape]` and action masks `[N, actions]`; also restores a recurrent policy's hidden state."""
     if own is not game:
         positions = [own.new(p.history()) for p in positions]
     if policy.network.state_size:
@@ -157,7 +159,7 @@ def _shown(policy: Policy, own: Game, game: Game, positions: Sequence[Position])
 
 
 def _remind(policy: Policy, own: Game, positions: Sequence[Position]) -> None:
-    """Show a policy with a memory what came before, by both players, as in training: its rows are these games."""
+    """Feed a recurrent policy both players' earlier observations, as in training."""
     past = [_before(own, p) for p in positions]
     longest = max(map(len, past))
     policy.reset()
@@ -172,7 +174,7 @@ def _remind(policy: Policy, own: Game, positions: Sequence[Position]) -> None:
 
 
 def _before(own: Game, position: Position) -> list[Array]:
-    """What was seen before each move of a player that led to a position."""
+    """The observations before each move that led to a position."""
     seen: list[Array] = []
     earlier = own.new()
     for action in position.history():
@@ -190,7 +192,7 @@ def _outputs(policy: Policy, rows: Array) -> Array:
 
 
 def _asked(policy: Policy, rows: Array) -> tuple[Array, Array, Array]:
-    """What the network takes for `rows [N, *shape]`: they normalized, what it remembers, and where it begins."""
+    """The network's inputs for `rows [N, *shape]`: normalized observations, hidden state and episode starts."""
     n = len(rows)
     if policy.normalizer.obs:
         seen = np.zeros(rows.shape, np.float32)

@@ -1,4 +1,4 @@
-"""Everybody against everybody: the games, the ratings, and the table of both."""
+"""A round-robin tournament: the games, the ratings and their table."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ class Arena:
         games: between each two of them.
         players: their names.
         trained: checkpoint and steps of those that were trained.
-        matches: what came of the games of players i < j, told of i.
+        matches: the results of players i < j, from i's side.
         ratings: of each.
-        nash: NashConv of those of which it is known.
-        unknown: why it is not known of others that were trained.
+        nash: NashConv, where it can be computed.
+        unknown: why it cannot be computed for other trained players.
     """
 
     env: str
@@ -45,7 +45,7 @@ class Arena:
     unknown: list[str]
 
     def score(self, i: int, j: int) -> float:
-        """The share of points that i has won against j."""
+        """The fraction of the points that i has won against j."""
         return self.matches[i, j].score if i < j else 1 - self.matches[j, i].score
 
     def counts(self, i: int) -> tuple[int, int, int]:
@@ -55,7 +55,7 @@ class Arena:
         return wins, draws, losses
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         rows = []
         for i, name in enumerate(self.players):
             checkpoint, steps = self.trained.get(i, (None, None))
@@ -99,7 +99,7 @@ class Arena:
         plies = max(m.opening for m in self.matches.values())
         if varied:
             notes.append(
-                f"{', '.join(varied)}: both always answer the same, so these games begin with {plies} random moves, "
+                f"{', '.join(varied)}: both are deterministic, so these games begin with {plies} random moves, "
                 "each beginning played from both seats."
             )
         elif plies:
@@ -118,15 +118,15 @@ def arena(
     opening: int | None = None,
     tell: Callable[[str], None] = lambda line: None,
 ) -> Arena:
-    """Let players play against each other, everybody against everybody.
+    """Play a round-robin tournament.
 
     Args:
         specs: two players or more, see `slipstream.arena.players.player`.
         games: between each two, an even number.
         env: the game; default: that of the first run among the players.
-        seed: of everything that is drawn.
+        seed: the random seed.
         opening: random moves at the beginning of each game; default: see `play_games`.
-        tell: is given a line after each match.
+        tell: receives a line after each match.
 
     Raises:
         ConfigError: what is asked for cannot be played.
@@ -134,7 +134,7 @@ def arena(
     check(games, opening)
     names = [s for s in specs if isinstance(s, str)]
     if len(specs) < 2:
-        raise ConfigError(f"players: {len(specs)} given, the least is 2, such as: RUN random")
+        raise ConfigError(f"players: {len(specs)} given, the minimum is 2, such as: RUN random")
     if twice := [n for i, n in enumerate(names) if n in names[:i]]:
         raise ConfigError(f"players: {twice[0]!r} is given twice")
     known = [s if not isinstance(s, str) or is_program(s) else loaded(s) for s in specs]
@@ -175,7 +175,7 @@ def _env(known: Sequence[str | Policy], env: str | None) -> str:
         raise ConfigError("env: none of the players is a run, so say which game, such as --env openspiel:tic_tac_toe")
     name = runs[0].run.env if env is None else env
     if not boards.owns(name):
-        raise ConfigError(f"env: {name} is no game of two players; openspiel:NAME and pettingzoo:classic/NAME are")
+        raise ConfigError(f"env: {name} is not a two-player game; openspiel:NAME and pettingzoo:classic/NAME are")
     return name
 
 

@@ -1,8 +1,8 @@
 """`slipstream compare ENV`: the same task under a grid of algorithms and update rules, one run after another.
 
-Each run is a fresh process of `slipstream train` (one_run.py). The order goes seed by seed over the cells of the
-grid, so a slow minute of the machine hits all of them. A finished run leaves `compare.json` in its directory; a
-comparison that was killed goes on with the runs that lack one. What came of it is put together by report.py.
+Each run is a fresh `slipstream train` process (one_run.py). Runs are ordered by seed, so a slow period of the machine
+affects all cells. A finished run writes `compare.json`; an interrupted comparison continues with the runs that lack
+one. report.py presents the results.
 """
 
 from __future__ import annotations
@@ -45,10 +45,10 @@ Resolve = Callable[[list[str]], Run]
 
 @dataclass(frozen=True)
 class Options:
-    """Run a grid of algorithms and update rules on one environment, one run after another, and tabulate the cost.
+    """Train a grid of algorithms and update rules on one environment, one run at a time, and tabulate the results.
 
-    Options after `--` go to every `slipstream train`. The same command again, or `--out DIR` alone, goes on with a
-    comparison that was stopped.
+    Options after `--` go to every `slipstream train`. The same command, or `--out DIR` alone, resumes a stopped
+    comparison.
     """
 
     env: OptionalEnvName = ""
@@ -60,21 +60,21 @@ class Options:
     compress: str = "none"
     """Gradient compressions for the rule server, such as none,topk:0.01,topk:0.01+qsgd:8 (two entries with topk)."""
     explore: str = ""
-    """Ways of exploring, such as none,counts,rnd; by default then with the preset's algorithm and update rule."""
+    """Exploration methods, such as none,counts,rnd; the algorithm and update rule then default to the preset's."""
     seeds: int = 5
     """Seeds of each cell: 0, 1, 2 ..."""
     target: float | None = None
-    """Mean return to reach; default: the one of the environment's preset, else one found afterwards (see the docs)."""
+    """Mean return to reach; default: the preset's, or 90 % of the way to the best return of any run."""
     total_steps: int | None = None
-    """Environment steps after which a run has not reached the target; default: the preset's."""
+    """The step budget of each run; default: the preset's."""
     workers: int | None = None
     """Worker processes of each run; default: one for each usable core."""
     train: str = ""
     """Further options of `slipstream train` for every run, in one string; or put them after `--`."""
     out: str | None = None
-    """Directory of the comparison; default: runs/compare-<env>-<mark of the options>."""
+    """Directory of the comparison; default: runs/compare-<env>-<hash of the options>."""
     json: bool = False
-    """Print one JSON object on standard output; what is told meanwhile goes to standard error."""
+    """Print one JSON object on standard output; progress goes to standard error."""
 
 
 def parse(arguments: list[str]) -> Options:
@@ -90,7 +90,7 @@ def parse(arguments: list[str]) -> Options:
 
 @dataclass(frozen=True)
 class Cell:
-    """One way of training: algorithm, update rule with its options, compression, exploration (empty: the preset's)."""
+    """One configuration: algorithm, update rule with options, compression and exploration (empty: the preset's)."""
 
     algo: str
     update: str
@@ -105,7 +105,7 @@ class Cell:
 
     @property
     def label(self) -> str:
-        """What tables call it, such as `a3c server quorum=2 topk:0.01`; an only rule is understood."""
+        """The label in tables, such as `a3c server quorum=2 topk:0.01`; an algorithm's only rule is omitted."""
         words = [self.algo, "" if only_rule(self.algo) else self.update, *(f"{k}={v}" for k, v in self.rule)]
         words += ["" if self.compress == "none" else self.compress, self.explore and f"explore={self.explore}"]
         return " ".join(w for w in words if w)
@@ -224,10 +224,10 @@ def plan(options: Options, out: Path) -> list[Job]:
     """Every run, seed by seed over the cells.
 
     Raises:
-        ConfigError: an option makes no sense.
+        ConfigError: an option is invalid.
     """
     if options.seeds < 1:
-        raise ConfigError(f"seeds: {options.seeds} is too small, the least is 1")
+        raise ConfigError(f"seeds: {options.seeds} is too small; the minimum is 1")
     common = []
     for name, value in (
         ("target-return", options.target), ("total-steps", options.total_steps), ("workers", options.workers),
@@ -248,7 +248,7 @@ def plan(options: Options, out: Path) -> list[Job]:
 
 
 def as_preset(options: Options) -> bool:
-    """Whether ways of exploring alone are compared: then all else is as `slipstream train` has it."""
+    """Whether only exploration methods are compared; everything else is then as in `slipstream train`."""
     return bool(options.explore) and (options.algos, options.updates) == (Options.algos, Options.updates)
 
 
@@ -260,7 +260,7 @@ def _split(train: str) -> list[str]:
 
 
 def check(job: Job, resolve: Resolve) -> Run:
-    """What the run of a job will be: whatever `slipstream train` would refuse is refused before anything starts.
+    """The configuration of a job, validated as by `slipstream train` before anything starts.
 
     Raises:
         ConfigError: names the cell, and the option as `slipstream train` names it.
@@ -291,9 +291,9 @@ def remembered(options: Options) -> Options:
     saved = read_json(Path(options.out) / "plan.json") if options.out else {}
     if not saved:
         raise ConfigError(
-            f"out: {options.out} holds no comparison to go on with"
+            f"out: {options.out} holds no comparison to resume"
             if options.out
-            else "compare: which environment? Such as: slipstream compare CartPole-v1"
+            else "compare: which environment? For example: slipstream compare CartPole-v1"
         )
     if dataclasses.replace(options, out=None, json=False) != Options():
         raise ConfigError("compare: options of a comparison that exists are changed with its ENV given too")
@@ -305,7 +305,7 @@ def directory_of(options: Options) -> Path:
     if options.out:
         return Path(options.out)
     told = dataclasses.asdict(dataclasses.replace(options, seeds=0, json=False))
-    if not options.explore:  # comparisons made before there was this option stay where they are
+    if not options.explore:  # keeps the directory names of older comparisons
         del told["explore"]
     mark = hashlib.sha256(json.dumps(told, sort_keys=True).encode()).hexdigest()[:8]
     return Path("runs") / f"compare-{re.sub(r'[^A-Za-z0-9._-]+', '-', options.env.split(':')[-1])}-{mark}"
@@ -323,7 +323,7 @@ def command(options: Options) -> str:
 
 @contextmanager
 def claim(directory: Path, patience: float = 0.0) -> Iterator[None]:
-    """Hold a directory for this process, waiting so many seconds for it.
+    """Lock a directory for this process, waiting up to the given seconds.
 
     Raises:
         ConfigError: another process holds it.
@@ -359,11 +359,11 @@ def finished(job: Job) -> dict[str, Any] | None:
 
 
 def carry_out(job: Job) -> dict[str, Any]:
-    """Start a run anew and record what came of it.
+    """Start a run from scratch and record its result.
 
     Raises:
-        ConfigError: it was refused, as its like would be: no result of training.
-        Interrupted: somebody stopped it; it is not counted and starts anew next time.
+        ConfigError: the options were rejected.
+        Interrupted: the run was stopped; it is not counted and restarts next time.
     """
     if job.directory.exists():  # half done
         with claim(job.directory, 10.0):  # its processes die with the comparison that was killed, but not at once
@@ -390,7 +390,7 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
         resolve: the run that `slipstream train` would make of its arguments.
 
     Raises:
-        ConfigError: an option makes no sense, an extra is missing, or a run was refused.
+        ConfigError: an option is invalid, an extra is missing, or a run was rejected.
         Interrupted: Ctrl-C or SIGTERM; finished runs are kept.
     """
     require()
@@ -410,13 +410,13 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
             finished(job)
         write_file(out / "plan.json", json.dumps({"options": dataclasses.asdict(options)}, indent=1).encode())
         said = EXPLORING if as_preset(options) else described([job.cell for job in jobs])
-        say(f"{len(runs)} ways x {options.seeds} seeds = {len(jobs)} runs in {out}\n({said})")
+        say(f"{len(runs)} configurations x {options.seeds} seeds = {len(jobs)} runs in {out}\n({said})")
         try:
             aim = runs[0].target_return is not None
             measured = [_measure(job, f"[{n + 1}/{len(jobs)}]", aim, say) for n, job in enumerate(jobs)]
         except (KeyboardInterrupt, Interrupted) as e:
             why = f"stopped by {e.args[0] if e.args else 'SIGINT'}" if isinstance(e, KeyboardInterrupt) else str(e)
-            raise Interrupted(f"{why}; `slipstream compare --out {out}` goes on with the comparison") from None
+            raise Interrupted(f"{why}; `slipstream compare --out {out}` resumes the comparison") from None
         target = runs[0].target_return
         if not aim:
             target, measured = common_target(measured)

@@ -1,6 +1,6 @@
-"""One run of a comparison: a fresh process of `slipstream train`, watched from outside to its end, and its figures.
+"""One run of a comparison: a fresh `slipstream train` process, monitored to its end.
 
-What is the process's own (memory, CPU, GPU) is measured here, alike for all; the rest is read from what the run wrote.
+RAM, CPU and GPU use are measured from outside; all other figures come from the run's files.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from slipstream.training.processes.standby import VARIABLE
 from slipstream.version import __version__
 from slipstream.watch.usage import pss_mib
 
-SAMPLE_EVERY = 0.5  # seconds between looks at the processes of a run
+SAMPLE_EVERY = 0.5  # seconds between samples of a run's processes
 GPU_EVERY = 2.0
 GPU_QUERY = ("nvidia-smi", "--query-gpu=utilization.gpu", "--format=csv,noheader,nounits")
 CURVE = {**{k: k for k in ("steps", "wall", "updates", "return")}, "episodes": "return_episodes"}  # keys in metrics
@@ -37,7 +37,7 @@ STOP_SECONDS = 15.0  # a run that is told to stop saves a checkpoint, within 10 
 
 
 class Tree:
-    """Peak memory, CPU seconds and GPU use of a process and its descendants, from looks at them."""
+    """Peak RAM, CPU seconds and GPU use of a process and its descendants, by sampling."""
 
     def __init__(self, pid: int) -> None:
         self.pid, self.peak_mib = pid, 0.0
@@ -76,7 +76,7 @@ def execute(arguments: list[str]) -> dict[str, Any]:
         process = subprocess.Popen(
             [sys.executable, "-m", "slipstream", *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             stderr=errors, preexec_fn=lambda: die_with_parent(parent),
-            env={**os.environ, VARIABLE: "0"},  # so that all it takes is its own
+            env={**os.environ, VARIABLE: "0"},  # no standby launcher, so that all resource use is the run's own
         )  # fmt: skip
         try:
             used, tree = _watch(process)
@@ -86,7 +86,7 @@ def execute(arguments: list[str]) -> dict[str, Any]:
         wall = time.monotonic() - begun
         errors.seek(0)
         said = errors.read().decode(errors="replace")[-4000:].strip()
-    reaped = used.ru_utime + used.ru_stime  # lacks descendants nobody has waited for; the samples lack the last moment
+    reaped = used.ru_utime + used.ru_stime  # rusage omits unreaped descendants; the samples omit the last moment
     return {
         "code": process.returncode, "error": said if process.returncode else None, "wall": wall,
         "cpu_seconds": max(reaped, sum(tree.cpu.values())), "peak_memory_mib": round(tree.peak_mib, 1),
@@ -109,7 +109,7 @@ def _watch(process: subprocess.Popen[bytes]) -> tuple[Any, Tree]:
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """Have a child stop, in order if it can; a second Ctrl-C does not wait for it."""
+    """Stop a child, gracefully if possible; a second Ctrl-C does not wait."""
     try:
         process.terminate()
         process.wait(STOP_SECONDS)
@@ -146,7 +146,7 @@ def read_json(path: Path) -> dict[str, Any]:
 
 
 def read_lines(path: Path) -> list[dict[str, Any]]:
-    """The objects of a file of JSON lines; a broken last line, as a killed run leaves it, is passed over."""
+    """The objects of a JSON Lines file; skips a truncated last line."""
     found = []
     with suppress(OSError):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
@@ -190,8 +190,8 @@ def _failure(record: dict[str, Any], summary: dict[str, Any]) -> str | None:
 def _figures(
     summary: dict[str, Any], totals: dict[str, Any], known: list[dict[str, Any]], record: dict[str, Any]
 ) -> dict[str, float | None]:
-    """Everything that is one number a run; keys as in compare_statistics.FIGURES."""
-    most = max((m["return_episodes"] for m in known), default=0)  # means over few episodes are of short ones
+    """A run's scalar figures; keys as in statistics.FIGURES."""
+    most = max((m["return_episodes"] for m in known), default=0)  # early means are biased towards short episodes
     full = [m for m in known if m["return_episodes"] == most]
     moved = {k: totals.get(f"bytes{k}") for k in MOVED if k}
     parts = [b for b in moved.values() if b is not None]

@@ -1,4 +1,4 @@
-"""What came of a comparison as text, CSV, Markdown and one HTML page that needs nothing outside itself."""
+"""A comparison's results as text, CSV, Markdown and a self-contained HTML page."""
 
 from __future__ import annotations
 
@@ -187,7 +187,7 @@ def _plain(r: Measured, name: str) -> str:
 
 
 def pictures(c: Comparison) -> list[tuple[str, str]]:
-    """Title and SVG of each picture."""
+    """The title and SVG of each plot."""
     n = len(c.cells)
     return [
         ("Return against environment steps", _svg(_curves(c, "steps", "environment steps"), n)),
@@ -274,7 +274,7 @@ STYLE = (
 
 
 def page(c: Comparison) -> str:
-    """The whole comparison as one HTML page without references to anything outside it."""
+    """The whole comparison as a self-contained HTML page."""
     e = html.escape
     body = [f"<h1>{e(title_of(c))}</h1>", "<ul>", *(f"<li>{e(n)}</li>" for n in notes(c)), "</ul>"]
     for title, (head, *rows) in tables(c):

@@ -32,7 +32,7 @@ FIGURES = (
 
 
 def require() -> None:
-    """Refuse before hours of runs what could not be tabulated after them.
+    """Check the dependencies before hours of runs.
 
     Raises:
         ConfigError: SciPy or matplotlib is not installed.

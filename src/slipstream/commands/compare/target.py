@@ -1,4 +1,4 @@
-"""A target for a comparison that was given none: nearly as good as the best that any of its runs became."""
+"""A target return for a comparison without one: close to the best return of any run."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ SHARE = 0.9  # of the way from the first mean return to the best
 
 
 def common_target(runs: Sequence[Measured]) -> tuple[float | None, list[Measured]]:
-    """The target, and what each run needed to reach it; None, and the runs as they are, if nothing was learned.
+    """The target and each run's cost to reach it; None and the unchanged runs if nothing was learned.
 
-    Means over fewer episodes than the most that any has do not count: they are of luck, and of short episodes.
+    Means over less than the full window of episodes are ignored: they are noisy and biased towards short episodes.
     """
     most = max((n for r in runs for n in r.curve["episodes"]), default=0)
     full = [np.flatnonzero(np.equal(r.curve["episodes"], most)) for r in runs]
@@ -31,7 +31,7 @@ def common_target(runs: Sequence[Measured]) -> tuple[float | None, list[Measured
 
 
 def _to(run: Measured, reached: np.ndarray, target: float) -> Measured:
-    """A run as if it had ended at the first of the places of its curve where the target was `reached`."""
+    """Truncate a run at the first point of its curve at which the target was `reached`."""
     if run.failure is not None or not len(reached):
         return run
     at = int(reached[0])

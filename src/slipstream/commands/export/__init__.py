@@ -1,1 +1,1 @@
-"""Taking a trained policy elsewhere: files that need no Slipstream, proved against the original."""
+"""Export of a trained policy to files that run without Slipstream, verified against the original."""

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from slipstream.training.trained.policy import Policy
 
 KINDS = ("onnx", "torchscript", "torch.export", "numpy")
-OBSERVATIONS = 1000  # that the file is proved with
+OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 
 
@@ -52,7 +52,7 @@ class Export:
     bytes: int
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -61,23 +61,23 @@ def export(
     tolerance: float = TOLERANCE, env: Any = None, torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Export:  # fmt: skip
-    """Write a run's newest policy as a file that needs no Slipstream, and prove that it does the same.
+    """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
-    Normalization is inside: it takes what the environment observes and gives, for any number of rows, what actions are
-    drawn from, the value, and the most likely action as the environment takes it.
+    The file includes normalization. For a batch of raw observations it returns the distribution parameters, the value
+    and the deterministic action in the environment's units.
 
     Args:
         run: a run directory, a checkpoint in it, or the result of `train`.
         format: `onnx`, `torchscript`, `torch.export` or `numpy`.
         out: the file; default `exports/<env>-step<steps>` with the format's suffix in the run directory.
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
-        env: the environment's maker, for a run trained with a callable.
-        torso: the torso's maker, for a run trained with a callable.
-        env_kwargs: arguments that go over the run's, for the environment that the file is verified with.
+        env: the environment's factory, for a run trained with a callable.
+        torso: the torso's factory, for a run trained with a callable.
+        env_kwargs: arguments that override the run's, for the environment that the file is verified with.
 
     Raises:
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
-        RunFailed: the file does not do what the original does; it is not kept.
+        RunFailed: the file differs from the original; it is not kept.
     """
     if format not in KINDS:
         raise unknown("format", format, KINDS)
@@ -89,7 +89,7 @@ def export(
     kind = formats.check(format)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
     if policy.description.team is not None:
-        raise ConfigError(f"{run}: policies of many agents are not exported; `slipstream.load` gives one that acts")
+        raise ConfigError(f"{run}: multi-agent policies are not exported; `slipstream.load` gives one that acts")
     if policy.env.decoder.parts:
         raise ConfigError(f"{run}: actions of Dict and Tuple spaces are not exported; `slipstream.load` gives them")
     file = Path(out) if out is not None else beside(Path(run), policy, "exports", kind.suffix)
@@ -104,7 +104,7 @@ def export(
 
 @one_thread()
 def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: Path, tolerance: float) -> Export:
-    """Write the file under another name, compare what it does, and only then give it its own."""
+    """Write to a temporary name, verify the file, and only then rename it."""
     from slipstream.commands.export import formats, verify
     from slipstream.commands.export.standalone import Standalone
 
@@ -143,7 +143,7 @@ def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: P
 
 
 def describe(policy: Policy, standalone: Standalone) -> dict[str, Any]:
-    """What travels with the file."""
+    """The metadata stored with the file."""
     n = policy.normalizer
     drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}
     drawn |= dict.fromkeys(("squashed", "noisy"), "means before the tanh, log standard deviations")
@@ -166,18 +166,18 @@ def describe(policy: Policy, standalone: Standalone) -> dict[str, Any]:
 
 @dataclass(frozen=True)
 class Options:
-    """Write a run's newest policy as a file that needs no Slipstream, and prove that it does the same."""
+    """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original."""
 
     run: RunPath
     """A run directory, or a checkpoint in it."""
     format: Literal["onnx", "torchscript", "torch.export", "numpy"] = "onnx"
-    """Kind of file; numpy: for fully connected networks without memory."""
+    """File format; numpy supports feed-forward MLPs only."""
     out: str | None = None
     """The file; default: exports/<env>-step<steps> with the format's suffix in the run directory."""
     tolerance: float = TOLERANCE
     """Largest difference from the original on 1,000 observations, relative to numbers above 1."""
     env: str | None = None
-    """The environment's maker, `module:name` or `file.py:name`, for a run trained with a callable."""
+    """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
     json: bool = False
     """Print one JSON object."""
 

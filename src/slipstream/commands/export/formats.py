@@ -1,4 +1,4 @@
-"""The formats of an exported policy: how each is written, and how its file is run again, which proves it."""
+"""Export formats: how each is written, and how it is loaded for verification."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Format:
     Attributes:
         suffix: of its name.
         needs: packages of the extra `export` that it needs.
-        write: writes a policy and what is to be known of it.
+        write: writes a policy and its metadata.
         read: a file as a function from its inputs to its outputs.
     """
 
@@ -74,7 +74,7 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: di
         kind.write(standalone, path, about)
     except (ConfigError, OSError):
         raise
-    except Exception as e:  # of an exporter that meets something in a torso of the user's
+    except Exception as e:  # an exporter may fail on a custom torso in any way
         reason = next((line for line in str(e).splitlines() if line.strip()), type(e).__name__)
         other = "torchscript" if name != "torchscript" else "torch.export"
         other += f" or torch {EXPORTER} and later" if _old_torch() else ""
@@ -87,7 +87,7 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: di
 
 
 def _example(standalone: Standalone) -> tuple[Tensor, ...]:
-    """Two rows: one would be taken for a constant."""
+    """A batch of two: the exporter would treat a batch size of one as a constant."""
     return tuple(torch.zeros(2, *i.shape, dtype=getattr(torch, i.dtype)) for i in standalone.inputs)
 
 
@@ -99,7 +99,7 @@ def _program(standalone: Standalone) -> Any:
 
 @contextmanager
 def _quiet() -> Iterator[None]:
-    """Exporters speak of what is missing that nobody needs, and of what will be another way in later versions."""
+    """Silence the exporters' warnings about unused packages and deprecations."""
     log = logging.getLogger("torch.onnx")
     before = log.level
     log.setLevel(logging.ERROR)
@@ -201,9 +201,9 @@ def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> N
         if not isinstance(torso, MLP):
             raise ConfigError(f"format: numpy takes fully connected networks only (net.torso: mlp){other}")
     if net.core is not None:
-        raise ConfigError(f"format: numpy takes no networks with a memory (net.core: {net.net.core}){other}")
+        raise ConfigError(f"format: numpy takes no recurrent networks (net.core: {net.net.core}){other}")
     if not isinstance(standalone.space, spaces.Box):
-        raise ConfigError(f"format: numpy takes no observations in parts or of choices, {standalone.space}{other}")
+        raise ConfigError(f"format: numpy takes no Dict, Tuple or discrete observations, {standalone.space}{other}")
     if standalone.dueling and net.value_torso is not None:
         raise ConfigError(f"format: numpy takes no dueling network whose value has a torso of its own{other}")
     torso = cast(MLP, net.torso)

@@ -1,4 +1,4 @@
-"""A trained policy as one torch module, from what the environment observes to the action it receives."""
+"""A trained policy as one torch module, from raw observations to the environment's actions."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def observed(space: spaces.Space[Any], name: str = "observation") -> list[Input]
 def encode(space: spaces.Space[Any], parts: Iterator[Tensor], apart: bool = False) -> Tensor:
     """`[B, width]` of a structured observation, as `envs.spaces.Observations.encode` makes it.
 
-    `apart`: pictures come last and as they are, as `nets.torsos.Joined` takes them.
+    `apart`: images come last and as they are, as `nets.torsos.Joined` takes them.
     """
     if apart:
         each = [(leaf, next(parts)) for leaf in leaves(space)]
@@ -90,15 +90,14 @@ def affines(encoder: Observations) -> list[Affine | None]:
 
 
 class Standalone(nn.Module):
-    """`standalone(*arrays) -> (parameters [B, P], value [B], action [B, ...])`, and the state `[B, S]` of a memory.
+    """`standalone(*arrays) -> (parameters [B, P], value [B], action [B, ...])`, plus a hidden state `[B, S]`.
 
-    `inputs` says what the arrays are: the parts of the observation as the environment gives them; where it has
-    masks `mask [B, P]`, True where an action is allowed; where there is a memory `state [B, S]` as it came out last,
-    and `starts [B]`, True where an episode begins: the state does not matter there.
+    `inputs` lists the arrays: the parts of the raw observation; with action masks, `mask [B, P]`, True where an action
+    is allowed; for a recurrent policy, the previous `state [B, S]` and `starts [B]`, True where an episode begins and
+    the state is ignored.
 
-    Parameters are what actions are drawn from: logits (-1e9 where not allowed), means and log standard deviations, or
-    the values of actions, whose greatest is then the value. The action is the most likely one, as the environment
-    receives it.
+    The parameters are logits (-1e9 where masked), means and log standard deviations, or Q-values, whose maximum is then
+    the value. The action is the deterministic one, in the environment's units.
     """
 
     mean: Tensor
@@ -115,11 +114,11 @@ class Standalone(nn.Module):
         env: Any = policy.env
         self.encoder, self.shape, self.head = env.encoder, env.shape, env.head
         self.space = env.encoder.space
-        self.network = copy.deepcopy(policy.network).requires_grad_(False)  # with memory of its own
+        self.network = copy.deepcopy(policy.network).requires_grad_(False)  # a copy with its own storage
         self.network.spread = None  # for learning only
         for part in self.network.modules():
             if isinstance(part, LSTM):
-                part.in_numpy = False  # what is exported is made of torch's operations
+                part.in_numpy = False  # only torch operations can be exported
         if self.encoder.parts is not None:  # see `encode`
             self.network.shape = (width(self.space),)
         self.masks, self.memory = masks, self.network.state_size > 0
@@ -185,10 +184,9 @@ class Standalone(nn.Module):
 
 
 def affine(space: spaces.Space[Any]) -> dict[str, Array]:
-    """What turns a raw action into the environment's.
+    """The mapping from a raw action to the environment's.
 
-    Of choices `start`, which is added; of a Box `middle`, `stretch`, `low` and `high`: the action is middle + stretch *
-    raw within the bounds, which is what `envs.spaces.Actions` does in other words.
+    Discrete actions add `start`. Continuous actions are clip(middle + stretch * raw, low, high), as in `Actions`.
     """
     if isinstance(space, spaces.MultiBinary):
         return {"start": np.zeros(math.prod(space.shape), np.int64)}

@@ -1,4 +1,4 @@
-"""Whether an exported policy does what the original does: both see the same experience of the real environment."""
+"""Verification of an exported policy: it and the original get the same observations from the real environment."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from slipstream.training.assembly.network import by_value
 from slipstream.training.trained.policy import Policy, opened
 
 COPIES = 4
-LONGEST = 60  # steps after which an episode is cut, so that there are resets wherever episodes are long
+LONGEST = 60  # episodes are truncated here, so that the data contains resets
 
 
 @dataclass(frozen=True)
 class Experience:
-    """What `COPIES` copies of the environment showed: T steps."""
+    """T steps of `COPIES` environments."""
 
     obs: Array  # [T, B, *shape], encoded, not normalized
     mask: Array | None  # [T, B, actions]
@@ -34,7 +34,7 @@ class Experience:
 
 
 def experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
-    """`steps` observations or a few more, met by sampled actions, with resets in between."""
+    """At least `steps` observations, collected with sampled actions across resets."""
     rows = opened(policy, policy.run, objects, COPIES)
     seen, masks, starts = [], [], []
     copies = rows.copies
@@ -88,7 +88,7 @@ def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[A
     parts = raw(standalone, e.obs.reshape(T * B, *e.obs.shape[2:]))
     parts = [p.reshape(T, B, *p.shape[1:]) for p in parts]
     memory = next((i.shape[0] for i in standalone.inputs if i.name == "state"), 0)
-    state = np.full((B, memory), np.nan, np.float32)  # where an episode begins it must not matter
+    state = np.full((B, memory), np.nan, np.float32)  # the state must be ignored at an episode's start
     made = []
     for t in range(T):
         arrays = [np.ascontiguousarray(p[t]) for p in parts]
@@ -103,7 +103,7 @@ def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[A
 
 
 def raw(standalone: Standalone, encoded: Array) -> list[Array]:
-    """Observations `[N, ...]` as the environment gave them, from those that rows keep.
+    """Decode stored observations `[N, ...]` to the environment's raw form.
 
     Raises:
         RunFailed: the environment's own encoding does not lead back from there.
@@ -125,8 +125,8 @@ def raw(standalone: Standalone, encoded: Array) -> list[Array]:
 def differences(head: distributions.Head, one: list[list[Array]], other: list[list[Array]]) -> dict[str, float]:
     """The largest difference of each output, relative where numbers are larger than 1.
 
-    Two choices that differ count as much as the policy prefers one to the other, which is nothing where both are
-    equally good. Shapes and types must be the same: else infinite.
+    Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
+    shape or dtype counts as infinite.
     """
     found = {}
     for i, name in enumerate(("parameters", "value", "action", "state")):

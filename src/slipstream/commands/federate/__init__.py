@@ -1,1 +1,1 @@
-"""`slipstream federate`: many devices learn one policy, and their experience never leaves them."""
+"""`slipstream federate`: federated learning, in which devices train one policy and keep their data."""

@@ -1,4 +1,4 @@
-"""`slipstream federate`: its options, and what it says at the end."""
+"""`slipstream federate`: its options and output."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ ASKED = "a YAML list of mappings is needed, such as '[{length: 0.3}, {length: 0.
 
 @dataclass(frozen=True)
 class Federate(Federation):
-    """Have many devices learn one policy: ENV, these options, and those of `slipstream train`.
+    """Train one policy on many devices by federated learning. Takes ENV, these options and those of `slipstream train`.
 
-    Here all devices are on this machine; the page on federated learning shows the same with real ones.
+    This command simulates all devices on one machine; the manual's page on federated learning covers real devices.
     """
 
     client_env_kwargs: Annotated[list[dict[str, Any]], yaml_option(list, ASKED)] = field(default_factory=list)
-    """Arguments of each device's environment, laid over env_kwargs; devices beyond the list begin it again."""
+    """Environment arguments of each device, which override env_kwargs; the list repeats for further devices."""
 
 
 def main(arguments: list[str]) -> int:

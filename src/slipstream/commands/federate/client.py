@@ -1,4 +1,4 @@
-"""The Flower app of a device: it learns for a round when it is asked to, and keeps its experience to itself."""
+"""The Flower client app: a device trains for one round on request, and keeps its data."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from slipstream.commands.federate.settings import read, yaml_value
 from slipstream.config.run import Run, UserObjects
 from slipstream.training.assembly.user_objects import EnvFactory, user_objects_of
 
-OPTIMIZER = "slipstream-optimizer"  # what a device keeps of its last round, in its own state
+OPTIMIZER = "slipstream-optimizer"  # the device's optimizer state between rounds
 
 
 def client_app(env: EnvFactory | None = None, *, mods: list[Any] | None = None) -> ClientApp:
@@ -30,13 +30,13 @@ def client_app(env: EnvFactory | None = None, *, mods: list[Any] | None = None) 
 
     Args:
         env: makes the device's own environment, in place of the one that the server names.
-        mods: what Flower does to messages on their way, such as `flwr.clientapp.mod.LocalDpMod`.
+        mods: Flower's message middleware, such as `flwr.clientapp.mod.LocalDpMod`.
     """
     return app_of(user_objects_of(env, None), mods)
 
 
 def app_of(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
-    """The same with all that a run may be given in Python."""
+    """As `client_app`, with the user's Python objects."""
     made = ClientApp(mods=mods)
 
     @made.train()  # type: ignore[untyped-decorator]
@@ -56,7 +56,7 @@ def app_of(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
 
     @made.evaluate()  # type: ignore[untyped-decorator]
     def evaluate(message: Message, context: Context) -> Message:
-        """The policy of all, here."""
+        """Evaluate the global policy on this device."""
         run, config = _asked(message, context)
         returns = local_learner.evaluate(run, own, numpy(message.content["arrays"]), int(config["episodes"]))
         told = {"steps": len(returns), "return": float(np.mean(returns)), "device": _number(context)}
@@ -66,7 +66,7 @@ def app_of(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
 
 
 def _asked(message: Message, context: Context) -> tuple[Run, ConfigRecord]:
-    """The run that the server tells of, in this device's environment."""
+    """The server's configuration, with this device's environment."""
     config: Any = message.content["config"]
     run, number = read(str(config["run"])), _number(context)
     each = yaml_value("client-env-kwargs", str(config["client-env-kwargs"]), list)

@@ -1,4 +1,4 @@
-"""What is used of Flower; where it is not installed, one line that says what to install."""
+"""Flower's imports, with a one-line installation hint if it is missing."""
 
 from __future__ import annotations
 

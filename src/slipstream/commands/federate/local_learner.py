@@ -1,6 +1,6 @@
-"""What one device does in a round: it learns from its own environment, beginning with everybody's weights.
+"""One device's round: local training from the global weights.
 
-The same worker, parameter store and update rule as in any run, in this process and alone.
+It uses the ordinary worker, parameter store and update rule, in this process.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ Arrays = dict[str, Array]
 
 @dataclass
 class Learned:
-    """What came of a round on one device.
+    """The result of a round on one device.
 
     Attributes:
         arrays: `weights`, and `moments` (means and mean squares, so that those of several devices can be averaged).
@@ -63,7 +63,8 @@ def local(run: Run) -> Run:
         )
     if run.explore != "none":
         raise ConfigError(
-            f"explore: {run.explore} does not go with federated devices, which would tell where they were"
+            f"explore: {run.explore} is incompatible with federated devices, as it would reveal the states that "
+            "they visited"
         )
     return check_run(replace(run, workers=1, update="lock", compress="none", record=False))
 
@@ -100,13 +101,13 @@ def learn(
 
     Args:
         run: as `local` makes it; its `total_steps` are those of the whole federation on this device.
-        given: Python objects that override names in `run`.
-        arrays: everybody's weights and moments.
+        objects: Python objects that override names in `run`.
+        arrays: the global weights and moments.
         optimizer: what this device kept of its last round; may be empty.
         steps: environment steps to make.
         device: its number, from which its seeds are made.
         turn: number of this round, from 0.
-        proximal: how strongly the weights are drawn back to everybody's (FedProx's mu).
+        proximal: FedProx's mu.
     """
     single_threaded()
     returns: list[float] = []
@@ -122,7 +123,7 @@ def learn(
             snapshot = worker.policy.snapshot
             while rule.pull(snapshot) >= 0 and (snapshot.steps < (turn + 1) * steps or worker.gradients.left):
                 done = worker.compute()
-                assert done is not None  # nobody stops it
+                assert done is not None  # no process stops it
                 contribution, rollout = done
                 returns += [float(e[1]) for e in rollout.episodes] if rollout is not None else []
                 if proximal:
@@ -135,7 +136,7 @@ def learn(
 
 
 def begin(store: Store, arrays: Arrays, sizes: tuple[int, ...], header: dict[Header, int]) -> None:
-    """Make everybody's weights the present version of a store that nobody else uses."""
+    """Write the global weights to a private store as its current version."""
     with store.update() as slot:
         slot.weights[:] = arrays["weights"]
         slot.moments[:] = mergeable(arrays["moments"], sizes)
@@ -146,7 +147,7 @@ def begin(store: Store, arrays: Arrays, sizes: tuple[int, ...], header: dict[Hea
 
 
 def evaluate(run: Run, objects: UserObjects, arrays: Arrays, episodes: int) -> list[float]:
-    """Returns of everybody's policy in this device's environment."""
+    """Returns of the global policy in this device's environment."""
     sizes = store_contents.layout(run, objects)[2]["moment_sizes"]
     held = {"weights": arrays["weights"], "moments": mergeable(arrays["moments"], sizes)}
     loaded: Any = SimpleNamespace(path=Path("federation"), state={"steps": 0, "version": 0}, arrays=held)
@@ -178,4 +179,4 @@ def _parts(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> Iterator[tup
 
 
 def _quiet(level: str, text: str, **more: Any) -> None:
-    """A device says what is wrong by failing its round."""
+    """Suppress logging: a device reports an error by failing its round."""

@@ -1,4 +1,4 @@
-"""The Flower app of the server: rounds, everybody's weights, and a run directory that all other commands understand."""
+"""The Flower server app: rounds, the global weights and an ordinary run directory."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def server_app(env: EnvFactory | None = None) -> ServerApp:
 
 
 class Rounds:
-    """Sends everybody's weights to devices, and averages what comes back, by Flower's strategies."""
+    """Sends the global weights to devices and aggregates their updates with Flower's strategies."""
 
     def __init__(self, run: Run, objects: UserObjects, federation: Federation, directory: Path, say: Say) -> None:
         self.run, self.objects, self.federation, self.directory, self.say = run, objects, federation, directory, say
@@ -69,7 +69,7 @@ class Rounds:
         save_config(run, directory / "config.yaml")
 
     def play(self, grid: Grid) -> dict[str, Any]:
-        """Carry out all rounds; returns what came of them.
+        """Carry out all rounds; returns the result of them.
 
         Raises:
             RunFailed: no device has answered.
@@ -107,7 +107,7 @@ class Rounds:
         }  # fmt: skip
 
     def _together(self, replies: list[RecordDict], weight: str) -> MetricRecord:
-        """What the devices of a round say of themselves."""
+        """Aggregate the devices' metrics of a round."""
         each: list[Any] = [next(iter(r.metric_records.values())) for r in replies]
         self.steps += sum(int(m["steps"]) for m in each)
         self.episodes += sum(int(m["episodes"]) for m in each)
@@ -120,7 +120,7 @@ class Rounds:
         return MetricRecord({"devices": len(each), "least": worst, "steps": self.steps})
 
     def _after(self, number: int, arrays: ArrayRecord) -> None:
-        """Keep everybody's weights, and say how it goes."""
+        """Checkpoint the global weights and report progress."""
         if not number:
             return
         held, store = numpy(arrays), self.store

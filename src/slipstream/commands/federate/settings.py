@@ -16,30 +16,30 @@ from slipstream.errors import ConfigError, unknown
 
 @dataclass(frozen=True)
 class Federation:
-    """How many devices learn together, and how."""
+    """The options of federated learning."""
 
     clients: int = 8
-    """Devices; the first round waits for all of them."""
+    """Number of devices; the first round waits for all of them."""
     rounds: int = 20
-    """Times that everybody's weights are averaged."""
+    """Number of aggregation rounds."""
     local_steps: int = 5_000
     """Environment steps of each device in a round."""
     fraction: float = 1.0
-    """Share of the devices that take part in a round, drawn anew each time."""
+    """Fraction of the devices that is sampled for each round."""
     proximal: float = 0.0
-    """How strongly devices are drawn back to everybody's weights (FedProx's mu); 0: FedAvg."""
+    """FedProx's proximal coefficient mu; 0: FedAvg."""
     client_env_kwargs: list[dict[str, Any]] = field(default_factory=list)
-    """Arguments of each device's environment, laid over env_kwargs; devices beyond the list begin it again."""
+    """Environment arguments of each device, which override env_kwargs; the list repeats for further devices."""
     evaluate: int = 20
-    """Episodes of the final policy on each device; 0: none."""
+    """Evaluation episodes of the final policy on each device; 0: none."""
     timeout: float = 3600.0
-    """Seconds after which a round goes on without the devices that have not answered."""
+    """Seconds after which a round continues without the devices that have not answered."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         for name in ("clients", "rounds", "local_steps"):
             if getattr(self, name) < 1:
-                raise ConfigError(f"{name}: {getattr(self, name)} is too small, the least is 1")
+                raise ConfigError(f"{name}: {getattr(self, name)} is too small; the minimum is 1")
         if not 0 < self.fraction <= 1:
             raise ConfigError(f"fraction: {self.fraction} is not above 0 and up to 1")
         for name in ("proximal", "evaluate"):
@@ -55,7 +55,7 @@ def from_flower(config: dict[str, Any]) -> tuple[Run, Federation]:
     """The run and federation of a Flower app's `run-config`: fields of `Federation`, and `env`, `algorithm`, `options`.
 
     Raises:
-        ConfigError: a key or value that makes no sense.
+        ConfigError: a key or value that is invalid.
     """
     provided = {str(name).replace("-", "_"): value for name, value in config.items()}
     env, algorithm = str(provided.pop("env", "CartPole-v1")), provided.pop("algorithm", None)
@@ -88,7 +88,7 @@ def yaml_value(name: str, text: Any, kind: type) -> Any:
 
 
 def written(run: Run) -> str:
-    """A run as devices are told of it."""
+    """Serialize a configuration for the devices."""
     return json.dumps(run_to_dict(run))
 
 

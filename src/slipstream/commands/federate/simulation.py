@@ -1,4 +1,4 @@
-"""A whole federation on this machine, by Flower's simulation: as many devices at a time as there are cores."""
+"""Federated learning on one machine with Flower's simulation, one device per core at a time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from slipstream.training.session.run_directory import make_directory
 
 @dataclass(frozen=True)
 class Federated:
-    """What came of a federation; `slipstream.load` and `slipstream.evaluate` take it as they take its directory.
+    """The result of a federation; `slipstream.load` and `slipstream.evaluate` take it as they take its directory.
 
     Attributes:
         bytes: sent to devices and back.
@@ -48,18 +48,18 @@ def federate(
     evaluate: int = 20, timeout: float = 3600.0, run: str | os.PathLike[str] | None = None, options: Run | None = None,
     say: Callable[[str], None] = print, preset: bool = True, **settings: Any,
 ) -> Federated:  # fmt: skip
-    """Have many devices learn one policy; here all are on this machine.
+    """Train one policy on many simulated devices by federated learning.
 
     Args:
         env: a Gymnasium id, `module:Id`, or a callable that makes an environment.
         clients: devices.
-        rounds: times that everybody's weights are averaged.
+        rounds: aggregation rounds.
         local_steps: environment steps of each device in a round.
-        fraction: share of the devices that take part in a round.
+        fraction: fraction of the devices that take part in a round.
         proximal: FedProx's mu; 0: FedAvg.
         client_env_kwargs: arguments of each device's environment.
         evaluate: episodes of the final policy on each device.
-        timeout: seconds after which a round goes on without the devices that have not answered.
+        timeout: seconds after which a round continues without the devices that have not answered.
         run: directory of the run.
         options: a whole configuration; without it the preset of the environment and algorithm is the base.
         say: is given a line for each round.
@@ -67,7 +67,7 @@ def federate(
         **settings: fields of `Run`, as `slipstream.train` takes them.
 
     Raises:
-        ConfigError: the request makes no sense, or Flower is not installed; nothing was started.
+        ConfigError: the options are invalid, or Flower is not installed; nothing was started.
         RunFailed: no device has learned anything.
     """
     asked = Federation(
@@ -87,7 +87,7 @@ def federate(
         settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has
     made = configure(name, objects, settings, preset=preset, base=options).run
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
-    os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's 15 starves devices beside anything else that works
+    os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's default of 15 starves the devices on a busy machine
     from slipstream.commands.federate.client import app_of
     from slipstream.commands.federate.flower import ServerApp, run_simulation
     from slipstream.commands.federate.local_learner import local

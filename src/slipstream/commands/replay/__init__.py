@@ -1,1 +1,1 @@
-"""`slipstream replay` and `diff`: a recorded run executed again, and where two part."""
+"""`slipstream replay` and `diff`: deterministic replay of a recorded run, and where two runs diverge."""

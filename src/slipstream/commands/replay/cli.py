@@ -1,4 +1,4 @@
-"""The commands about what has been recorded: `slipstream replay` and `slipstream diff`."""
+"""The command lines of `slipstream replay` and `slipstream diff`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from slipstream.errors import shell_word
 
 @dataclass(frozen=True)
 class ReplayOptions:
-    """Execute a recorded run again, one worker after another, and verify every rollout, loss and checksum."""
+    """Deterministic replay: re-execute a recorded run sequentially, and verify every rollout, loss and checksum."""
 
     run: RunPath
     """A run directory."""
@@ -24,13 +24,13 @@ class ReplayOptions:
     until_update: int | None = None
     """Stop after this version."""
     worker: int | None = None
-    """Stop at this worker's last computation up to that version, and tell of it."""
+    """Stop at this worker's last computation up to that version, and describe it."""
     pdb: bool = False
     """With --worker: stop in a debugger, inside its loss."""
     dump: Annotated[str | None, tyro.conf.arg(metavar="FILE_OR_DIR")] = None
     """With --worker: write its rollout, gradient, loss and weights there (.npz and .json)."""
     env: str | None = None
-    """The environment's maker, `module:name` or `file.py:name`, for a run trained with a callable."""
+    """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
     json: bool = False
     """Print one JSON object."""
 
@@ -98,12 +98,12 @@ def _tell(t: dict[str, Any], files: str | None) -> None:
 
 @dataclass(frozen=True)
 class DiffOptions:
-    """Where two recorded runs part, and why. Exit code 0: they are identical, 1: they differ."""
+    """Find where two recorded runs diverge, and why. Exit code 0: identical; 1: different."""
 
     a: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUN_A")]
     """A run directory."""
     b: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUN_B")]
-    """Another."""
+    """Another run directory."""
     json: bool = False
     """Print one JSON object."""
 

@@ -1,8 +1,7 @@
-"""`slipstream diff`: the first event at which two recorded runs part, and why.
+"""`slipstream diff`: the first event at which two recorded runs diverge, and why.
 
-Two asynchronous runs part soon, because their workers take turns in another order; that is no fault. So what a worker
-computed from weights that both runs had is compared besides, whenever it was applied: there a difference is one of
-seeds, environment, code or arithmetic.
+Two asynchronous runs soon order their updates differently, which is no bug. So the results that a worker computed from
+the same weights are compared too; a difference there comes from seeds, environment, code or arithmetic.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from slipstream.store.recording import Kind, plain
 
 Entries = NDArray[np.void]
 ORDER = ("tick", "worker", "incarnation", "rollout", "pulled")
-RESULTS = {  # in the order in which one leads to the next
+RESULTS = {  # in causal order
     "fingerprint": "what was done and seen", "kind": "whether its gradient was finite", "loss": "loss",
     "norm": "gradient norm", "version": "version", "steps": "steps", "checksum": "weights",
 }  # fmt: skip
@@ -62,7 +61,7 @@ class Diff:
     configuration: list[str]
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -97,7 +96,7 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
 
 
 def _unlike(one: Entries, two: Entries, name: str) -> NDArray[np.bool_]:
-    """Where a field differs; NaN is like NaN."""
+    """Where a field differs; NaN equals NaN."""
     x, y = one[name], two[name]
     return np.asarray((x != y) & ((x == x) | (y == y)))
 
@@ -140,9 +139,9 @@ def _turn(e: Any) -> str:
 
 
 def _cause(one: Entries, two: Entries, same: int) -> Event | None:
-    """The first result that differs though the same worker had the same weights, and had had them all along.
+    """The first result that differs although the worker has had the same weights throughout.
 
-    Of a learner's nothing is compared here: it has other batches where actors take turns in another order.
+    A learner's results are not compared: its batches depend on the actors' order.
     """
     ticks = int(one["tick"][same]) - 1 if same < len(one) else int(one["tick"][-1])  # weights up to here are the same
     if (one["kind"] == Kind.TAKEN).any():

@@ -1,8 +1,8 @@
-"""`slipstream replay`: execute a recorded asynchronous run again, one worker after another, bit for bit.
+"""`slipstream replay`: deterministic replay of a recorded asynchronous run.
 
-The record gives the global order of pulls and applies, and which rollouts a learner took up. What a worker computes is
-a pure function of its seeds and of what it pulled, so executing each at the version it pulled, and applying each in
-the recorded order, must give the same weights. Every rollout, loss, gradient norm and checksum on the way is compared.
+The record holds the global order of pulls and updates, and the rollouts that a learner consumed. A worker's computation
+is a pure function of its seeds and the weights it pulled, so executing the workers sequentially in that order must give
+the same weights. Every rollout, loss, gradient norm and checksum is compared.
 """
 
 from __future__ import annotations
@@ -46,24 +46,25 @@ from slipstream.training.workers.lifecycle import state_of
 EVERY = 100  # versions between checksums in the record (`Store.note`)
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
 ARITHMETIC = (
-    "other versions of torch or NumPy, another kind of CPU, sparse products on one side only (slipstream doctor), "
+    "other versions of torch or NumPy, another kind of CPU, sparse matrix multiplication on one side only "
+    "(slipstream doctor), "
     "or changed code of the network or the loss"
 )
 
 
 @dataclass(frozen=True)
 class Replay:
-    """What a replay did. `checksums` of the weights were compared, and a loss for every contribution.
+    """The result of a deterministic replay.
 
     Attributes:
         begun: contributions before the checkpoint that it began with.
-        rollouts: of actors, that a learner took up.
+        rollouts: of actors, that a learner consumed.
         checkpoints: whose weights were compared.
         cpu_seconds: spent by this process.
         not_finite: contributions that were dropped for NaN or Inf.
         first_not_finite: worker and update of the first of these.
         looked_at: what `worker` was computing, if one was asked for.
-        files: where that is.
+        files: the files written for it.
     """
 
     run: str
@@ -86,12 +87,12 @@ class Replay:
     files: str | None = None
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
 class Differs(RunFailed):
-    """The replay is not what was recorded; says where it first differed.
+    """The replay differs from the record; the message names the first difference.
 
     `event` holds the same as values: worker, update, quantity, what was recorded and what is now.
     """
@@ -103,7 +104,7 @@ class Differs(RunFailed):
 
 @dataclass(frozen=True)
 class Aim:
-    """One computation to look at, and how."""
+    """One computation to inspect, and how."""
 
     entry: int
     poll: one_update.Look
@@ -115,7 +116,7 @@ def replay(
     worker: int | None = None, debug: bool = False, dump: str | os.PathLike[str] | None = None,
     env: Any = None, torso: Callable[..., Any] | None = None, env_kwargs: dict[str, Any] | None = None,
 ) -> Replay:  # fmt: skip
-    """Execute a recorded run again and verify it.
+    """Re-execute a recorded run deterministically, and verify it.
 
     Args:
         run: the run directory.
@@ -124,9 +125,9 @@ def replay(
         worker: stop at the last computation of this worker up to `until_update` and look at it (see `looked_at`): the
             first that was not finite there, if any was not.
         debug: look at it in a debugger, inside the loss.
-        dump: write what it had at hand into this directory, or to this file (.npz, and .json beside it).
-        env: the environment's maker, for a run trained with a callable.
-        torso: the torso's maker, likewise.
+        dump: write its inputs and results into this directory, or to this file (.npz, and .json beside it).
+        env: the environment's factory, for a run trained with a callable.
+        torso: the torso's factory, likewise.
         env_kwargs: those arguments of the environment that the run could not store.
 
     Raises:
@@ -144,7 +145,7 @@ def replay(
     made = 0
     with suppress(ConfigError):  # a run that was killed early has no checkpoint
         made = checkpoint.newest(directory).state["entries"]
-    recording.read(directory / "schedule.bin", made)  # refuses one that has been cut off
+    recording.read(directory / "schedule.bin", made)  # rejects one that has been cut off
     entries = recording.read(directory / "schedule.bin")
     while len(entries) and entries["kind"][-1] == Kind.TAKEN:  # its learner was killed as it wrote
         entries = entries[:-1]
@@ -162,14 +163,14 @@ def replay(
 
 
 def _parts(directory: Path) -> list[dict[str, Any]]:
-    """The stretches of a run that can be executed again.
+    """The run segments that can be replayed.
 
     Raises:
         ConfigError: it cannot; says why.
     """
     if not (directory / "parts.json").exists():
         raise ConfigError(f"{directory}: not a run directory")
-    read_config(directory / "config.yaml")  # refuses a newer format
+    read_config(directory / "config.yaml")  # rejects a newer format
     parts: list[dict[str, Any]] = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
     for part in parts:
         if why_not := run_from_dict(part["config"]).unrepeatable:
@@ -243,14 +244,14 @@ class _Replayer:
             self._close()
 
     def _due(self) -> tuple[dict[int, list[int]], dict[int, list[int]]]:
-        """Entries by the tick at which they can be computed, which is the one pulled.
+        """The entries, grouped by the tick that they pulled.
 
-        Of several learners one may have learned from a rollout made with newer weights than its own, which another has
-        published meanwhile. Such an entry comes first by the tick pulled, then by the newest of its rollouts.
+        With several learners, one may consume a rollout collected with newer weights than its own. Such an entry
+        appears twice: at the tick that it pulled, and at the tick of its newest rollout.
         """
         pulls: dict[int, list[int]] = defaultdict(list)
         due: dict[int, list[int]] = defaultdict(list)
-        newest = -1  # of the rollouts taken up for the next entry
+        newest = -1  # of the rollouts consumed for the next entry
         for i, (pulled, kind) in enumerate(zip(self.entries["pulled"].tolist(), self.entries["kind"], strict=True)):
             if kind == Kind.TAKEN:
                 newest = max(newest, pulled)
@@ -292,12 +293,12 @@ class _Replayer:
     # -- the parts of a run ------------------------------------------------------------------------
 
     def _enter(self, index: int) -> Run:
-        """The options of a part; `given` then has that part's environment, which a resume may have replaced."""
+        """Switch to a segment's options and environment, which a resume may have replaced."""
         part, self.part = self.parts[index], index
         run, env = run_from_dict(part["config"]), self.newest.env
         place, newest = (p.get("given", {}).get("env") for p in (part, self.parts[-1]))
         if "env" not in part.get("callables", ()) and newest is not None:
-            with suppress(ConfigError):  # else its id is gone, and what was given stands for it
+            with suppress(ConfigError):  # if the id no longer exists, the user's object replaces it
                 registry.find(run.env)
                 env = None
         elif place is not None and place != newest and place["import"]:
@@ -323,11 +324,12 @@ class _Replayer:
             loaded.publish(self.store)
             states = loaded.workers
             resumed = self.parts[part].get("checkpoint") == loaded.path.name
-            if resumed and "states" in self.parts[part]:  # with another number of workers they are of other places
+            if resumed and "states" in self.parts[part]:  # with another number of workers the states do not match
                 states = {int(i): loaded.path / name for i, name in self.parts[part]["states"].items()}
             if run.replay.learners > 1 and not resumed:
                 raise ConfigError(
-                    f"from: {loaded.path.name} says only of the first learner what it had seen, and this run has "
+                    f"from: {loaded.path.name} has only the first learner's view of the replay buffer, and this run "
+                    "has "
                     f"{run.replay.learners}; begin at the beginning"
                 )
             if run.has_replay and run.worker_count in states:
@@ -335,7 +337,7 @@ class _Replayer:
                 whole = False not in [refill(store, described["memory"], saved) for store in self.stores]
                 if not whole and not resumed:  # a resumed run began so, too
                     raise ConfigError(
-                        f"from: {loaded.path.name} is without the replay that the run had then, which was larger than "
+                        f"from: {loaded.path.name} does not include the replay buffer, which was larger than "
                         "replay.save_mib; begin at the beginning"
                     )
         self._use(run, states)
@@ -357,9 +359,9 @@ class _Replayer:
         self.workers = Workers(run, self.objects, self.stores, self.scratch, self.directory / "pool", states)
 
     def _next_part(self, index: int) -> None:
-        """The run was resumed here: workers go on from their saved state under the new configuration."""
+        """The run was resumed here: workers continue from their saved state under the new configuration."""
         part = self.parts[index]
-        if "checkpoint" in part:  # what actors had under way is known only to that
+        if "checkpoint" in part:  # only the checkpoint knows the actors' rollouts in flight
             loaded = checkpoint.Loaded(_checkpoint(self.directory, part["checkpoint"]))
             self._compare(loaded.path)
             self._open(index, loaded)
@@ -374,7 +376,7 @@ class _Replayer:
     # -- the events --------------------------------------------------------------------------------
 
     def _compute(self, due: list[int], aim: Aim | None) -> dict[str, Any] | None:
-        """Have those who pulled the present tick collect and compute; what was looked at, if that is among it."""
+        """Collect and compute for the entries that pulled the current tick; returns the inspected one, if any."""
         entries, taken = self.entries, Kind.TAKEN
         for i in [i for i in due if entries["kind"][i] == taken] + [i for i in due if entries["kind"][i] != taken]:
             e, poll = entries[i], aim.poll if aim is not None and aim.entry == i else None
@@ -408,7 +410,7 @@ class _Replayer:
         return None
 
     def _sources(self, i: int) -> list[Source]:
-        """The rollouts that the learner took up for entry `i`."""
+        """The rollouts that the learner consumed for entry `i`."""
         begin = i
         while begin and self.entries["kind"][begin - 1] == Kind.TAKEN:
             begin -= 1
@@ -448,7 +450,7 @@ class _Replayer:
     def _differs(
         self, name: str, e: Any, was: Any, now: Any, where: str, cause: str, ratio: str = "", **more: Any
     ) -> Differs:
-        """The first difference, and what to do about it."""
+        """The error for the first difference, with a command to inspect it."""
         worker, update = int(e["worker"]), int(e["version"])
         since = f"weights were last found the same at update {self.verified}. " if self.verified else ""
         return Differs(
@@ -493,7 +495,7 @@ class _Replayer:
     def _impossible(self, i: int, what: str) -> Differs:
         e = self.entries[i]
         return Differs(
-            f"the record is damaged, or this was under way when the checkpoint was made: worker {e['worker']} "
+            f"the record is damaged, or this was in flight when the checkpoint was made: worker {e['worker']} "
             f"cannot have {what} for its contribution {i}, which made tick {e['tick']} and update {e['version']}"
         )
 

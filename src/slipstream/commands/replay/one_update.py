@@ -1,6 +1,6 @@
-"""One computation of one worker of a run that is executed again: in a debugger, or in files.
+"""Inspection of one worker's computation in a deterministic replay: in a debugger, or as files.
 
-The files hold what it had at hand: the rollout, the weights it was computed from, the gradient, the terms of the loss.
+The files hold the rollout, the weights, the gradient and the loss terms.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def find(entries: NDArray[np.void], worker: int, update: int | None) -> int:
 
 
 class Look:
-    """Goes round one call of a worker; see `reenact.Look`."""
+    """Wraps one call of a worker; see `workers.Look`."""
 
     def __init__(self, entry: Any, debug: bool = False) -> None:
         """`entry` is the record's; `debug`: stop in the loss, or where numbers that are not finite are found."""
@@ -75,7 +75,7 @@ class Look:
 
     def _stop(self, function: Callable[..., Any], *arguments: Any) -> Any:
         found = pdb.Pdb().runcall(function, *arguments) if self.debug else function(*arguments)
-        if found is None:  # what neither gives; `runcall` has kept the user's wish to leave to itself
+        if found is None:  # `runcall` returns None when the user quits the debugger
             raise BdbQuit
         return found
 

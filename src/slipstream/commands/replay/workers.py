@@ -1,7 +1,7 @@
-"""Every worker of a recorded run, in one process: each does what the record says when it is told to.
+"""All workers of a recorded run in one process, each executing its recorded computations on request.
 
-What a worker computes is a function of its seeds and of the weights it pulled; what a learner computes, besides, of the
-rollouts it took up. The caller keeps the order (`execute.py`).
+A worker's result depends on its seeds and the weights it pulled; a learner's also on the rollouts it consumed. The
+caller (`execute.py`) keeps the order.
 """
 
 from __future__ import annotations
@@ -33,34 +33,34 @@ from slipstream.training.workers.learner import Learner
 from slipstream.training.workers.lifecycle import restore
 from slipstream.training.workers.worker import Worker
 
-Look = Callable[[Any, Callable[[], Any]], Any]  # what is done around the call of a worker that is looked at
+Look = Callable[[Any, Callable[[], Any]], Any]  # a wrapper around the inspected worker's call
 
 
 class Workers:
-    """Workers, actors and learner, made when they are first needed and again when the record says so."""
+    """Workers, actors and learners, created on first use and restarted as recorded."""
 
     def __init__(
         self, run: Run, objects: UserObjects, stores: list[Store], scratch: Path, pool: Path,
         states: dict[int, Path] | None = None,
     ) -> None:  # fmt: skip
-        """`stores`: the store; with replay as each learner has seen it. `states`: saved workers the run began with."""
+        """`stores`: the store, or with a replay buffer each learner's view of it. `states`: saved worker states."""
         self.run, self.objects, self.stores, self.scratch, self.pool = run, objects, stores, scratch, pool
         self.store = stores[0]
         self.states, self.recalls = states or {}, run.has_replay
         self.now: dict[int, Any] = {}
-        self.outboxes: dict[int, list[Any]] = {}  # of each actor; with replay one for each learner
+        self.outboxes: dict[int, list[Any]] = {}  # per actor; with a replay buffer, one for each learner
         self.waiting: dict[int, list[Rollout]] = {}  # collected by each actor, and not sent yet
         self.sent: dict[tuple[int, int, int], int] = {}  # (actor, incarnation, rollout) -> its number in the ring
-        # with replay: those that each learner has not looked at, by learner and actor
+        # With a replay buffer: rollouts that a learner has not polled yet, by learner and actor.
         self.unseen: dict[tuple[int, int], dict[tuple[int, int, int], Rollout]] = defaultdict(dict)
         self.pulled: set[int] = set()  # learners that have their weights, and wait for rollouts made with newer ones
         self.said = ""  # the last message of a worker: what was not finite, and where
 
     def _log(self, level: str, text: str, **more: Any) -> None:
-        self.said = text.partition("; gradient dropped")[0]  # not where a copy is kept: here that is temporary
+        self.said = text.partition("; gradient dropped")[0]  # drop the path of the saved copy, which is temporary here
 
     def make(self, index: int, incarnation: int) -> Any:
-        """One incarnation of one worker, actor or learner, as it begins."""
+        """Create a worker, actor or learner with the given restart count."""
         run = self.run
         row = np.zeros(ROW)
         context = WorkerContext(
@@ -110,7 +110,7 @@ class Workers:
         return found
 
     def adopt(self, index: int, incarnation: int, state: tuple[dict[str, Any], dict[str, Any]]) -> None:
-        """Go on with the state of a worker of the stretch before, as a resumed run does."""
+        """Continue from a worker's state in the previous segment, as a resumed run does."""
         again = self.make(index, incarnation)
         try:
             restore(again, *state)
@@ -179,7 +179,8 @@ class Workers:
     def learn(self, e: Any, sources: list[Source], drawn: bool, poll: Look | None = None) -> Contribution:
         """What the learner of entry `e` computed from the version it pulled and the rollouts `sources`.
 
-        That is the current one, if it has not pulled before. `drawn`: it learned from a batch, and did not only count.
+        A learner that has not pulled uses the current version. `drawn`: it sampled a batch, rather than only counting
+        steps.
         """
         if not 0 <= int(e["worker"]) - self.run.worker_count < len(self.stores):
             raise ConfigError(f"worker {e['worker']} of this run is no learner: the record is damaged")
@@ -189,7 +190,7 @@ class Workers:
         learner = self.now[int(e["worker"])]
         source: Any = learner.source
         if self.recalls:
-            for early in (1, 0):  # it looked twice: when the batch before was done with, and to draw this one
+            for early in (1, 0):  # the learner polled twice: after the previous batch, and before this one
                 for s in sources:
                     if s.early == early:
                         self._show(int(e["worker"]) - self.run.worker_count, s)
@@ -199,7 +200,8 @@ class Workers:
         elif not learner.gradients.left:
             source.queue = [(learner.policy.snapshot.version, s.worker, self.sent[s[:3]]) for s in sources]
             source.collect = lambda version, stopped: source.take(version, len(sources))
-        threads = self.run.split.threads  # the learner's alone; to set them costs the kernels kept for convolutions
+        # only the learner sets threads: changing them discards the cached convolution kernels
+        threads = self.run.split.threads
         if threads > 1:
             torch.set_num_threads(threads)
         c = poll(learner, learner.compute) if poll is not None else learner.compute()
@@ -209,20 +211,20 @@ class Workers:
         return _kept(learner.gradients, c)
 
     def _show(self, learner: int, s: Source) -> None:
-        """Put an actor's rollouts up to `s` where a learner sees them; one that began anew names one that is there."""
+        """Make an actor's rollouts up to `s` visible to a learner; a restarted learner names one that already is."""
         unseen = self.unseen[learner, s.worker]
         while s[:3] in unseen:
             self.outboxes[s.worker][learner].send(unseen.pop(next(iter(unseen))))
 
     def published(self, index: int) -> None:
-        """The learner's gradient is in the weights: if that was the last of its batch, there is room for others."""
+        """The learner's gradient was applied: release the batch if this was its last update."""
         learner = self.now[index]
         if isinstance(learner.source, RolloutQueue) and not learner.gradients.left:
             learner.source.release()
 
 
 def _drawn(recall: ReplayBatches, version: int) -> Any:
-    """The batch that was drawn when the learner had looked at as much as there is now."""
+    """The batch that the learner sampled when it had polled the transitions that are present now."""
     recall.poll()
     if not recall.draw(version):
         raise AssertionError("nobody writes while a replay draws")
@@ -236,7 +238,7 @@ def _passed(recall: ReplayBatches) -> Any:
 
 
 def _kept(gradients: Gradients, c: Contribution) -> Contribution:
-    """A contribution that outlives the worker's next."""
+    """A copy of a contribution that the worker's next one does not overwrite."""
     gradient = c.gradient.copy()
     if c.payload is not None and gradients.compressor is not None:
         gradients.compressor.decode(c.payload, gradient)  # as the server saw it

@@ -20,7 +20,7 @@ from slipstream.watch.iqm import bootstrap, iqm
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]
 Chart = dict[str, Any]
-POINTS = 300  # of a curve; each part of it keeps its least and its greatest value
+POINTS = 300  # per curve; each bucket keeps its minimum and maximum
 GRID = 200  # points of a band
 RESAMPLES = 1000
 SEATS = 12  # workers whose time is shown one by one, the learner or server among them
@@ -45,10 +45,10 @@ LEARNING = (
     Lines("return-time", "Return over time", "reward an episode", {"return": "mean of the last episodes"}, "elapsed",
           about="The same against training time.", faint="return_interval"),
     Lines("evaluations", "Return in evaluations", "reward an episode", {"evaluation_return": "mean"},
-          about="On environments of their own, with the most likely actions."),
+          about="In separate environments, with the deterministic policy."),
     Lines("success", "Success", "share of episodes", {"success_rate": "of the last episodes"}),
     Lines("length", "Length of episodes", "steps", {"length": "mean of the last episodes"}),
-    Lines("entropy", "Entropy", "nats", {"entropy": "entropy"}, about="How undecided the policy is."),
+    Lines("entropy", "Entropy", "nats", {"entropy": "entropy"}, about="Entropy of the action distribution."),
 )  # fmt: skip
 SELF_PLAY = (
     Lines("rating", "Rating", "Elo", {"rating": "rating"}, about="By games against past versions; random play has 0."),
@@ -69,7 +69,7 @@ ASYNCHRONY = (
     Lines("staleness", "Staleness", "updates", {"staleness_mean": "mean", "staleness_p99": "99 % within"}),
     Lines("wait", "Waiting", "share of time", {"wait_share": "waiting"},
           about="For the lock, other workers, the server or the learner."),
-    Lines("lag", "Policy lag", "updates", {"policy_lag_mean": "mean"}, about="The learner ahead of who acted."),
+    Lines("lag", "Policy lag", "updates", {"policy_lag_mean": "mean"}, about="In learner updates."),
     Lines("busy", "Learner", "share of time", {"learner_busy_share": "busy"}),
     Lines("server", "Server", "share of time", {"server_busy_share": "busy"}),
     Lines("inference", "Inference server", "share of time", {"inference_busy_share": "busy"}),
@@ -84,7 +84,7 @@ MACHINE = (
 
 
 def named(runs: Sequence[RunFiles]) -> tuple[list[Lines], list[Lines]]:
-    """Charts of what only a run knows the names of: other terms of its loss, and what its environments say."""
+    """Charts of the metrics that vary by run: further loss terms, and values from `info`."""
     drawn = {m for spec in (*LEARNING, *LOSSES) for m in spec.metrics}
     terms = dict.fromkeys(t for r in runs for t in r.metrics.terms if t not in drawn)
     said = dict.fromkeys(c for r in runs for c in r.metrics.columns if c.startswith("info_"))
@@ -96,7 +96,7 @@ def named(runs: Sequence[RunFiles]) -> tuple[list[Lines], list[Lines]]:
 
 
 def thin(x: Array, y: Array, points: int = POINTS) -> tuple[Array, Array]:
-    """At most about `points` of the finite points of a curve: the ends, and the extremes of each part of it."""
+    """Downsample a curve to about `points` points, keeping its ends and each bucket's extremes."""
     good = np.isfinite(x) & np.isfinite(y)
     x, y = x[good], y[good]
     if len(x) <= points:
@@ -161,7 +161,7 @@ def _time(groups: Groups) -> tuple[str, float]:
 
 
 def _short(values: Array) -> list[float | int]:
-    """Five digits are more than a screen shows."""
+    """Round to five digits."""
     rounded = (float(f"{v:.5g}") for v in values)
     return [int(v) if v.is_integer() else v for v in rounded]
 
@@ -177,7 +177,7 @@ def scores(groups: Groups) -> Chart | None:
 
 
 def staleness(groups: Groups) -> Chart | None:
-    """Gradients by staleness, in percent; the last bar is of what is rarer than one in a thousand."""
+    """A histogram of gradient staleness in percent; the last bar collects the top 0.1 %."""
     found = []
     for g, (group, runs) in enumerate(groups.items()):
         rows = [r.metrics.staleness or r.summary.get("staleness_histogram") or [] for r in runs]
@@ -219,7 +219,7 @@ def phases(groups: Groups) -> Chart | None:
 
 
 def _budget(left: RunFiles) -> dict[str, Any] | None:
-    """Shares of each worker's time, where they are known: of a run that has ended or is traced."""
+    """Fractions of each worker's time; known for a finished or traced run."""
     with suppress(SlipstreamError, OSError, ValueError, LookupError, TypeError, AttributeError):  # damaged files
         return budget(left.directory, outline(left))
     return None
@@ -244,7 +244,7 @@ def workers(groups: Groups) -> Chart | None:
 
 
 def evaluation(groups: Groups) -> Chart | None:
-    """How the returns of the last evaluation of a single run are spread."""
+    """A histogram of the returns in a single run's last evaluation."""
     (first, *more), *others = groups.values()
     found = first.evaluation.get("returns")
     if more or others or not isinstance(found, list) or len(set(found)) < 2:

@@ -16,9 +16,9 @@ from slipstream.commands.json_output import put
 
 @dataclass(frozen=True)
 class ReportOptions:
-    """Write one page that shows a run, or several: curves, losses, staleness, configuration, log, how to repeat it.
+    """Write an HTML report of one or several runs: curves, losses, staleness, configuration, log and commands.
 
-    The file needs nothing outside itself. Runs that differ in their seeds alone become one curve with its interval.
+    The file is self-contained. Runs that differ only in their seed become one curve with a confidence interval.
     """
 
     runs: Annotated[
@@ -47,35 +47,35 @@ def report_command(arguments: list[str]) -> int:
 
 @dataclass(frozen=True)
 class DashboardOptions:
-    """Show the runs of a directory in a browser while they train; stop them, or have them save a checkpoint."""
+    """Serve a live dashboard of the runs in a directory; it can stop a run or request a checkpoint."""
 
     runs: Annotated[tyro.conf.Positional[str], tyro.conf.arg(metavar="RUNS_DIR")] = "runs"
     """Directory with runs."""
     host: str = "127.0.0.1"
-    """Address to listen at; anything else than this machine's own lets others in who have the token."""
+    """Address to listen on; with any but a loopback address, other machines that have the token get access."""
     port: int | None = None
     """Port; 0: any free one; default: 6007, or the next that is free."""
     once: bool = False
-    """Answer one request, which it makes itself, and end: to see whether it works."""
+    """Serve one request of its own and exit, as a self-test."""
     json: bool = False
     """Print one JSON object: url, token, host, port."""
 
 
 def dashboard_command(arguments: list[str]) -> int:
-    """`slipstream dashboard [RUNS_DIR]`; returns the exit code, or goes on until it is stopped."""
+    """`slipstream dashboard [RUNS_DIR]`; returns the exit code, or continues until it is stopped."""
     a = tyro.cli(DashboardOptions, args=arguments, prog="slipstream dashboard")
     from slipstream.commands.report.server import start
 
     with start(Path(a.runs), a.host, a.port) as dashboard:
         if dashboard.open_to_all:
-            print(f"slipstream: {a.host} can be reached from other machines: who has the address below sees the runs "
+            print(f"slipstream: {a.host} is open to other machines: anyone with the address below sees the runs "
                   "and can stop them, and it is sent unencrypted", file=sys.stderr)  # fmt: skip
         said = {"url": dashboard.url, "token": dashboard.token, "host": a.host, "port": dashboard.server_port}
         if not a.once:
             if a.json:
                 put(said)
             else:
-                print(f"{dashboard.url}\nCtrl-C ends it; runs go on.", flush=True)
+                print(f"{dashboard.url}\nCtrl-C ends it; runs continue.", flush=True)
             dashboard.serve_forever()
         threading.Thread(target=dashboard.serve_forever, daemon=True).start()
         host = f"[{a.host}]" if ":" in a.host else a.host

@@ -1,4 +1,4 @@
-"""Who trains in a run directory, and how to ask that process for something."""
+"""Finding the process that trains in a run directory, and sending it requests."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def stop(directory: Path) -> int:
     """Ask the process that trains in a directory to save a checkpoint and end; returns its number.
 
     Raises:
-        ConfigError: nobody trains there, or it belongs to somebody else.
+        ConfigError: no process trains there, or it belongs to somebody else.
     """
     pid = _required(directory)
     if not handles_sigterm(directory, pid):
@@ -32,7 +32,7 @@ def stop(directory: Path) -> int:
         if sys.platform != "linux" or not hasattr(os, "pidfd_open"):
             os.kill(pid, signal.SIGTERM)
             return pid
-        handle = os.pidfd_open(pid)  # stays with this process, whoever gets its number after it
+        handle = os.pidfd_open(pid)  # a pidfd cannot refer to a later process with the same pid
         try:
             if trainer(directory) != pid:
                 raise ConfigError(f"{directory}: the run has just ended")
@@ -50,7 +50,7 @@ def save(directory: Path) -> int:
     """Ask the process that trains in a directory for a checkpoint now; returns its number.
 
     Raises:
-        ConfigError: nobody trains there, or the directory cannot be written.
+        ConfigError: no process trains there, or the directory cannot be written.
     """
     pid = _required(directory)
     try:

@@ -1,4 +1,4 @@
-"""The members of a population over their steps, and who went on from whom, as a drawing."""
+"""A drawing of a population's members over time, and of which copied which."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def family(directory: Path) -> str:
     said = f"Best: {_short(high)}. The darker a line, the higher the mean return; a curve is a copy of weights."
     return (
         f'<p class="about">{e(said)}</p><div class="wide"><svg class="family" viewBox="0 0 {WIDTH} {height}" '
-        f'role="img" aria-label="Who went on from whom">{"".join(drawn)}</svg></div>'
+        f'role="img" aria-label="Lineage of the population">{"".join(drawn)}</svg></div>'
     )
 
 

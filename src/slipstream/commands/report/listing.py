@@ -19,7 +19,7 @@ from slipstream.config.files import read_config
 from slipstream.errors import ConfigError
 from slipstream.store.run_lock import trainer
 
-DEPTH = 3  # directories below the root in which runs are looked for: comparisons have theirs in one of their own
+DEPTH = 3  # search depth below the root; comparisons nest their runs
 MOST = 200
 FILES = ("config.yaml", "metrics.jsonl", "log.jsonl", "summary.json", "evaluation.json", "videos", "checkpoints")
 
@@ -54,7 +54,7 @@ def stamp(directory: Path) -> str:
 
 
 class Rows:
-    """Rows of the list, made anew only where a run has changed."""
+    """Rows of the list, rebuilt only for runs that changed."""
 
     def __init__(self) -> None:
         self.known: dict[Path, tuple[str, str]] = {}

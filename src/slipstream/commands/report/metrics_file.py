@@ -1,4 +1,4 @@
-"""`metrics.jsonl` as columns, taken over piece by piece while a run writes it."""
+"""`metrics.jsonl` as columns, read incrementally while a run writes it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Metrics:
 
     def _forget(self) -> None:
         self.columns: dict[str, array[float]] = {"steps": array("d"), "elapsed": array("d")}
-        self.read, self.end = 0, b""  # bytes taken over, and the last line of them
+        self.read, self.end = 0, b""  # bytes read, and their last line
         self.wall = self.before = 0.0
         self.worker_steps: list[float] = []
         self.staleness: list[float] = []
@@ -44,7 +44,7 @@ class Metrics:
         return len(self.columns["steps"])
 
     def __getitem__(self, name: str) -> Array:
-        """One metric; all NaN if no line has it. `elapsed` is training time over all stretches of the run."""
+        """One metric; all NaN if no line has it. `elapsed` is training time over all segments of the run."""
         found = self.columns.get(name)
         return np.full(len(self), np.nan) if found is None else np.array(found)
 
@@ -71,12 +71,12 @@ class Metrics:
 
     @property
     def speed(self) -> float | None:
-        """Environment steps a second, over all stretches of the run."""
+        """Environment steps a second, over all segments of the run."""
         steps, elapsed = self.last("steps"), self.last("elapsed")
         return steps / elapsed if steps is not None and elapsed else None
 
     def more(self) -> None:
-        """Take over whole lines written since; all anew where a resumed run has cut the file back."""
+        """Read the complete new lines; start again if a resumed run has truncated the file."""
         with suppress(OSError), self.path.open("rb") as file:
             file.seek(self.read - len(self.end))
             if file.read(len(self.end)) != self.end:
@@ -124,7 +124,7 @@ def number(value: object) -> float:
 
 
 def parsed(line: bytes) -> dict[str, Any] | None:
-    """A line of metrics, or None if it is broken or of something else."""
+    """A line of metrics, or None if it is damaged or of another kind."""
     with suppress(ValueError):
         found = json.loads(line)
         if isinstance(found, dict) and not math.isnan(number(found.get("steps"))):

@@ -29,7 +29,7 @@ e = html.escape
 
 @dataclass
 class Content:
-    """What changes of a page while a run goes on: `html` of its body, and charts by name."""
+    """What changes of a page while a run continues: `html` of its body, and charts by name."""
 
     title: str
     html: str = ""
@@ -37,9 +37,9 @@ class Content:
 
 
 def document(content: Content, live: str = "") -> str:
-    """A whole page that needs nothing outside itself; `live`: where its newer content is (a path of the dashboard).
+    """A self-contained page; `live` is the dashboard's path for its updates.
 
-    The policy in its head has browsers refuse every request but those for that, and every script but page.js.
+    Its content security policy blocks every other request, and every script but page.js.
     """
     style, script = (HERE / "page.css").read_text(encoding="utf-8"), (HERE / "page.js").read_text(encoding="utf-8")
     own, ours = (base64.b64encode(hashlib.sha256(t.encode()).digest()).decode() for t in (script, style))
@@ -122,7 +122,7 @@ def figure(chart: Chart) -> str:
 
 
 def said(chart: Chart) -> str:
-    """A chart in a sentence."""
+    """A chart's text alternative."""
     series = [s for s in chart["series"] if not s.get("faint")]
     y, many, unit = series[0]["y"], len(series) > 1, chart["unit"]
     if chart["kind"] == "stack":
@@ -173,7 +173,7 @@ def content(runs: list[RunFiles], above: str = "") -> Content:
     shown("learning", "Learning", lines(charts.LEARNING))
     if len(runs) == 1 and (tree := family(first.directory)):
         add("population", "Population", part("family", tree))
-    shown("environment", "What the environment says", lines(said_in_info))
+    shown("environment", "Metrics from the environment's info", lines(said_in_info))
     shown("evaluation", "Evaluation", [charts.evaluation(by_group)], _evaluation(runs))
     shown("self-play", "Self-play", [*lines(charts.SELF_PLAY), charts.scores(by_group)])
     if len(runs) == 1 and (video := _video(first)):
@@ -212,7 +212,7 @@ def _head(runs: list[RunFiles], by_group: Groups) -> str:
 
 
 def _figures(left: RunFiles) -> str:
-    """The few numbers that are looked for first."""
+    """The headline figures."""
     m, s = left.metrics, left.summary
     budget, elapsed = left.options.get("total_steps"), m.last("elapsed")
     episodes = m.last("return_episodes")
@@ -270,7 +270,7 @@ def _gpu(runs: list[RunFiles]) -> str:
 
 
 def _video(left: RunFiles) -> str:
-    """The newest video of a run, embedded where it is small enough and the page is not sent again and again."""
+    """A run's newest video, embedded if it is small and the page is not live."""
     found = [f for f in (left.directory / "videos").glob("*") if f.suffix in (".mp4", ".gif")]
     if not found:
         return ""

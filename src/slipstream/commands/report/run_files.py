@@ -1,4 +1,4 @@
-"""What a run has left in its directory: whatever is there, half-written, of an older version or still growing."""
+"""The contents of a run directory, which may be incomplete, of an older format or still growing."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def near(directory: Path) -> str:
 
 
 def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
-    """Everything about a run that its page shows; `metrics`: of an earlier look, to be continued.
+    """Everything that a run's page shows; `metrics` continues an earlier read.
 
     Raises:
         ConfigError: there is no run.
@@ -170,7 +170,7 @@ def log_end(directory: Path) -> list[dict[str, Any]]:
 def state_of(
     directory: Path, log: list[dict[str, Any]], summary: dict[str, Any], steps: float | None
 ) -> tuple[str, str]:
-    """How it is with a run: running, finished, interrupted or failed, and why. `steps`: of its newest metrics."""
+    """A run's state (running, finished, interrupted or failed) and the reason; `steps` is from its latest metrics."""
     pid = trainer(directory)
     if pid is not None:
         return "running", f"process {pid}"
@@ -195,7 +195,7 @@ def commands(left: RunFiles) -> list[tuple[str, str]]:
     """What each command does, and the command: first the one that trains the same again."""
     d = str(left.directory)
     again = []
-    if not left.callables:  # no command holds what Python was given
+    if not left.callables:  # a command line cannot hold Python objects
         preset = left.standard[0] and has_preset(left.option("env"), left.option("algorithm"))
         if preset and not left.options.get("unit_invariant"):
             again.append(("Train the same again", train_command(left)))  # a derived one depends on the machine

@@ -1,4 +1,4 @@
-"""`slipstream dashboard`: the pages of all runs in a directory, live, for who has the token."""
+"""`slipstream dashboard`: live pages of all runs in a directory, protected by a token."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SAFE = {
     "Cache-Control": "no-store", "Referrer-Policy": "no-referrer", "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
 }  # fmt: skip
-KEPT = 32  # runs whose metrics stay in memory, so that only what is new of them is read
+KEPT = 32  # runs whose metrics are cached, so that only new lines are read
 ORDERS: dict[str, tuple[Callable[[Path], int], str]] = {
     "stop": (control.stop, "Asked process {} to stop: it saves a checkpoint first."),
     "checkpoint": (control.save, "Asked process {} for a checkpoint: the log will name it."),
@@ -65,13 +65,13 @@ class Dashboard(ThreadingHTTPServer):
         return f"http://{f'[{host}]' if ':' in host else host}:{self.server_port}/?token={self.token}"
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """A browser that has gone is no error; anything else is said in a line."""
+        """Ignore a closed connection; report any other error in one line."""
         error = sys.exception() if hasattr(sys, "exception") else sys.exc_info()[1]
         if not isinstance(error, ConnectionError | TimeoutError):
             print(f"slipstream: dashboard: {type(error).__name__}: {error}", file=sys.stderr)
 
     def answers_to(self, host: str) -> bool:
-        """Whether a `Host` header is one of ours. A page elsewhere can lead its own name to this address, not ours."""
+        """Whether a `Host` header names this server; guards against DNS rebinding."""
         name = urlsplit(f"//{host}").hostname or ""
         names = {"localhost", self.host.lower()}
         if self.open_to_all:
@@ -122,10 +122,10 @@ class Handler(BaseHTTPRequestHandler):
     timeout = 30
 
     def log_message(self, format: str, *arguments: object) -> None:
-        """Say nothing of requests."""
+        """Do not log requests."""
 
     def do_GET(self) -> None:
-        """A page, or under `/live` what it would be made of now: nothing if that has not changed."""
+        """Serve a page, or under `/live` its current content unless that is unchanged."""
         if not self._allowed():
             return
         path = unquote(urlsplit(self.path).path)
@@ -138,7 +138,7 @@ class Handler(BaseHTTPRequestHandler):
             found = build()
         except ConfigError as error:
             self._say(404, str(error))
-        except Exception as error:  # a file of a kind that nobody thought of; the other pages go on
+        except Exception as error:  # an unexpected file must not break the other pages
             self._say(500, f"This page cannot be made: {type(error).__name__}: {error}")
         else:
             if live:
@@ -161,7 +161,7 @@ class Handler(BaseHTTPRequestHandler):
         return f'"{listing.stamp(dashboard.run(name))}"', partial(dashboard.page, name)
 
     def do_POST(self) -> None:
-        """An order to a run."""
+        """Send a command to a run."""
         if not self._allowed():
             return
         name, _, order = unquote(urlsplit(self.path).path).removeprefix("/run/").rpartition("/")
@@ -175,14 +175,14 @@ class Handler(BaseHTTPRequestHandler):
         self._send(code, json.dumps({"message": message}), "application/json")
 
     def _allowed(self) -> bool:
-        """Whether a request is for us, from us, and has the token (an order: in its header); else it is refused."""
+        """Check a request's host, origin and token (for a POST, in its header), and reject it if one is wrong."""
         host, origin = self.headers.get("Host", ""), self.headers.get("Origin")
         if not self.server.answers_to(host):
             self._say(403, f"This dashboard is not {host!r}.")
             return False
         foreign = self.headers.get("Sec-Fetch-Site") == "cross-site" and self.command == "POST"  # a link may lead here
         if foreign or (origin is not None and origin != f"http://{host}"):
-            self._say(403, "Other sites have no business here.")
+            self._say(403, "Cross-site requests are not allowed.")
             return False
         provided = self.headers.get("X-Slipstream-Token")
         if provided is None and self.command == "GET":
@@ -193,7 +193,7 @@ class Handler(BaseHTTPRequestHandler):
         return True
 
     def _say(self, code: int, text: str) -> None:
-        """A page, or JSON for who asked by script, that says what is wrong."""
+        """Send an error as a page, or as JSON to a script."""
         if self.headers.get("X-Slipstream-Token") is not None:
             self._send(code, json.dumps({"message": text}), "application/json")
             return

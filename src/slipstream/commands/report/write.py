@@ -13,7 +13,7 @@ from slipstream.store.checkpoint import write_file
 
 
 def report(runs: Sequence[str | os.PathLike[str]], out: str | os.PathLike[str] | None = None) -> Path:
-    """Write one HTML page that shows runs and needs nothing outside itself; returns its file.
+    """Write a self-contained HTML report of runs; returns its file.
 
     Args:
         runs: run directories; those that differ in their seeds alone become one curve.
@@ -23,7 +23,7 @@ def report(runs: Sequence[str | os.PathLike[str]], out: str | os.PathLike[str] |
         ConfigError: no runs, one that is none, or a file that cannot be written.
     """
     if not runs:
-        raise ConfigError("report: which run? Such as: slipstream report runs/CartPole-v1-a3c-…")
+        raise ConfigError("report: which run? For example: slipstream report runs/CartPole-v1-a3c-…")
     page = document(content([read_run(Path(run)) for run in dict.fromkeys(map(str, runs))]))
     file = Path(out) if out else Path(runs[0]) / "report.html"
     try:

@@ -1,1 +1,1 @@
-"""`slipstream search`: good settings, found by trying."""
+"""`slipstream search`: hyperparameter tuning."""

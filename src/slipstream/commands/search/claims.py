@@ -18,7 +18,7 @@ class Claims:
 
     @contextmanager
     def exclusive(self) -> Iterator[None]:
-        """While nobody else starts a trial."""
+        """While no other process starts a trial."""
         with (self.folder / "search").open("ab") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             yield

@@ -31,10 +31,10 @@ from slipstream.errors import ConfigError, Interrupted, shell_word
 
 @dataclass(frozen=True)
 class Options:
-    """Try settings of an algorithm on an environment, and write the best as a preset.
+    """Tune an algorithm's hyperparameters on an environment, and write the best configuration to a file.
 
-    Options after `--` go to every training. The same command again goes on with a search that was stopped, also from
-    another process at the same time.
+    Options after `--` go to every trial. The same command resumes a stopped search, or joins a running one from another
+    process.
     """
 
     env: EnvName
@@ -42,29 +42,29 @@ class Options:
     algo: str | None = None
     """Algorithm; default: the one that `slipstream train` would use."""
     trials: int = 50
-    """Settings to try, with those of an earlier part of the search."""
+    """Number of trials, including those of earlier invocations."""
     max_seconds: float = 0.0
-    """Try for so long at most; 0: no limit."""
+    """Time limit in seconds; 0: none."""
     metric: str = "return"
-    """What is wanted: `return` (mean of the last episodes of a trial), or `wall-time-to SCORE`."""
+    """The objective: `return` (the mean of a trial's last episodes), or `wall-time-to SCORE`."""
     total_steps: int | None = None
     """Environment steps of each trial; default: those of the preset."""
     jobs: int = 0
-    """Trials side by side; 0: one for each usable core."""
+    """Parallel trials; 0: one for each usable core."""
     ranges: Mapping = field(default_factory=dict)
-    """Where to look, as in '{learning_rate: 1e-5..1e-2, gamma: [0.98, 0.99]}'; default: what the algorithm states."""
+    """The search space, as in '{learning_rate: 1e-5..1e-2, gamma: [0.98, 0.99]}'; default: the algorithm's."""
     check: int = 3
-    """How many of the best settings are tried again on fresh seeds."""
+    """Number of best trials that are validated on fresh seeds."""
     check_seeds: int = 3
-    """How many fresh seeds."""
+    """Number of fresh seeds."""
     seed: int = 0
-    """Seed of what is tried, and of every trial."""
+    """Seed of the sampler and of every trial."""
     save: str = "best.yaml"
-    """File for the best settings: `slipstream train --config best.yaml`."""
+    """File for the best configuration: `slipstream train --config best.yaml`."""
     out: str | None = None
     """Directory of the search; default: runs/search-<env>-<algorithm>."""
     json: bool = False
-    """Print one JSON object on standard output; what is told meanwhile goes to standard error."""
+    """Print one JSON object on standard output; progress goes to standard error."""
 
     def check_values(self) -> None:
         """Raise ConfigError where a number is out of range."""
@@ -77,9 +77,9 @@ class Options:
             ("seed", 0),
         ):
             if getattr(self, name) < low:
-                raise ConfigError(f"{name}: {getattr(self, name)} is too small, the least is {low}")
+                raise ConfigError(f"{name}: {getattr(self, name)} is too small; the minimum is {low}")
         if self.total_steps is not None and self.total_steps < 1:
-            raise ConfigError(f"total_steps: {self.total_steps} is too small, the least is 1")
+            raise ConfigError(f"total_steps: {self.total_steps} is too small; the minimum is 1")
 
 
 def parse(arguments: list[str]) -> tuple[Options, list[str]]:
@@ -113,7 +113,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
     budget = ["--total-steps", str(options.total_steps)] if options.total_steps else []
     provided, _ = train_options([options.env, *asked, *more, *budget])
     cluster = provided.cluster
-    provided = dataclasses.replace(provided, cluster="")  # its trials are spread, not their workers
+    provided = dataclasses.replace(provided, cluster="")  # trials are distributed, not their workers
     base = dataclasses.replace(
         provided, target_return=metric.score, seed=options.seed,
         record=False, watch=dataclasses.replace(provided.watch, tensorboard=False, checkpoint_every=0.0),
@@ -141,7 +141,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
         gpus=gpus and 1 / math.ceil(jobs / gpus),
     )
     tell(f"{len(ranges)} options of {short_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
-    again = f"the same command goes on with the search in {shell_word(directory)}"
+    again = f"the same command resumes the search in {shell_word(directory)}"
     before = signal.signal(signal.SIGTERM, _terminated)
     try:
         work.carry_out(options.trials, jobs, options.max_seconds)
@@ -170,7 +170,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> di
 
 
 def _workers(base: Run, workers: int) -> Run:
-    """A trial's share of the cores; algorithms with a learner keep the workers that their preset says are best."""
+    """A trial's fraction of the cores; algorithms with a learner keep the workers that their preset says are best."""
     base = base.with_learners(workers)
     return base if base.has_learner and base.workers else dataclasses.replace(base, workers=workers)
 

@@ -1,4 +1,4 @@
-"""What a search wants: a high return, or to reach a score soon."""
+"""The objectives of a search: a high return, or a short time to a score."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Literal
 from slipstream.errors import ConfigError, unknown
 from slipstream.training.session.result import Result
 
-LATE = 2.0  # a run that does not reach the score counts as so many times its length, and more the farther it is from it
+LATE = 2.0  # a run that misses the score counts this multiple of its length, and more the farther it is off
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Metric:
         return result.seconds * (LATE + missing)
 
     def on_the_way(self, mean_return: float) -> float:
-        """What tells a hopeless run before its end, in the same direction."""
+        """The intermediate value that the pruner uses, in the same direction."""
         return mean_return if self.score is None else -mean_return
 
     def better(self, a: float, b: float) -> bool:
@@ -62,7 +62,9 @@ def metric_of(text: str) -> Metric:
         if words:
             return Metric(float(words[2]))
     except ValueError:
-        raise ConfigError(f"metric: {words[2] if words else text!r} is no score, such as wall-time-to 475") from None
+        raise ConfigError(
+            f"metric: {words[2] if words else text!r} is not a number, such as wall-time-to 475"
+        ) from None
     if text.startswith("wall"):
         raise ConfigError("metric: wall-time-to needs a score, such as wall-time-to 475")
     raise unknown("metric", text, ["return", "wall-time-to SCORE"])

@@ -1,4 +1,4 @@
-"""Trials on the nodes of a Ray cluster: each is a run of its own there, judged from here."""
+"""Trials on the nodes of a Ray cluster: each is a whole run there, and is pruned from here."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from slipstream.training.cluster import connection
 from slipstream.training.session.result import Result
 from slipstream.training.train import train
 
-EVERY = 0.5  # seconds between two words about a trial
+EVERY = 0.5  # seconds between a trial's progress reports
 
 
 class Desk:
-    """Where a trial says how it goes, and hears why it is to end."""
+    """The mailbox through which a trial reports progress and receives a stop request."""
 
     def __init__(self) -> None:
         self.said: tuple[int, float] | None = None
         self.why = ""
 
     def say(self, steps: int, mean_return: float) -> str:
-        """Of the trial."""
+        """Report the trial's progress."""
         self.said = steps, mean_return
         return self.why
 
     def poll(self, why: str = "") -> tuple[int, float] | None:
-        """Of who judges it; with `why` it is to end."""
+        """Read the progress; a non-empty `why` stops the trial."""
         self.why = self.why or why
         return self.said
 
@@ -70,9 +70,9 @@ def capacity(address: str, device: str) -> tuple[int, int, int]:
 
 
 def train_there(options: Run, should_stop: Callable[[int, float], str], gpus: float = 0.0) -> Result:
-    """A run on any node with room for its workers; `judge(steps, mean return)` says why it is to end, if it is.
+    """Train on any node with room; `judge(steps, mean return)` returns a reason to prune the trial, if any.
 
-    With a share of a GPU in `gpus`, Ray chooses the GPU and shows the trial only that.
+    With a fraction of a GPU in `gpus`, Ray chooses the GPU and shows the trial only that.
 
     Raises:
         SlipstreamError: what the run has raised, or that its node is gone.

@@ -1,4 +1,4 @@
-"""What a search has found: the best few on fresh seeds, a preset, a table, and a picture of what mattered."""
+"""A search's results: validation on fresh seeds, a configuration file, a table and an importance plot."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FRESH = 1000  # seeds from here on are those of the check
 
 @dataclass
 class Checked:
-    """One of the best trials, with what came of it on fresh seeds."""
+    """One of the best trials, with its results on fresh seeds."""
 
     number: int
     value: float
@@ -64,7 +64,7 @@ def check_again(candidates: list[Checked], base: Run, metric: Metric, seeds: int
                 c.again.append(json.loads((place / "value.json").read_text(encoding="utf-8")))
                 continue
             options = run_from_dict({**nested(c.chosen), "seed": seed}, base)
-            for n in range(2, 1000):  # one that was cut off is left as it is
+            for n in range(2, 1000):  # an interrupted directory is left untouched
                 if not place.exists():
                     break
                 place = place.with_name(f"{c.number:04d}-{seed}.{n}")
@@ -75,7 +75,7 @@ def check_again(candidates: list[Checked], base: Run, metric: Metric, seeds: int
 
 
 def may_write(file: Path) -> None:
-    """Refuse to overwrite what is not of a search.
+    """Reject to overwrite what is not of a search.
 
     Raises:
         ConfigError: the file is somebody's.
@@ -102,7 +102,7 @@ def write_preset(file: Path, base: Run, best: Checked, metric: Metric) -> None:
 
 
 def importances(study: optuna.Study) -> dict[str, float]:
-    """How much each option mattered, as shares of 1, most first; empty before enough is known."""
+    """Hyperparameter importances that sum to 1, largest first; empty with too few trials."""
     import optuna
 
     try:
@@ -140,7 +140,7 @@ def table(candidates: list[Checked], shares: dict[str, float], metric: Metric) -
 def draw(
     file: Path, study: optuna.Study, ranges: dict[str, Range | Choice], metric: Metric, shares: dict[str, float]
 ) -> None:
-    """A picture: the value of each trial over each option, those that mattered most first."""
+    """Plot each trial's value against each option, the most important first."""
     import matplotlib
     from matplotlib.figure import Figure
 

@@ -1,4 +1,4 @@
-"""The trials of a search, kept by Optuna in a file: begun, gone on with, shared by several processes."""
+"""A search's trials in an Optuna journal file, which can be resumed and shared by processes."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     import optuna
 
 JOURNAL = "search.journal"
-LOOKS = 20  # at each trial
-HOPELESS = 5  # trials that fail before anything has worked, after which a search ends
+LOOKS = 20  # intermediate reports per trial
+HOPELESS = 5  # a search ends if this many first trials all fail
 Tell = Callable[[str], None]
 
 
@@ -56,7 +56,7 @@ def open_study(directory: Path, same: dict[str, Any], metric: Metric) -> optuna.
     optuna.logging.set_verbosity(logging.ERROR)
     warnings.filterwarnings("ignore", category=optuna.exceptions.ExperimentalWarning)
     file = directory / JOURNAL
-    # at looks 2, 4, 8 and 16 the better half of all that have come so far goes on
+    # Successive halving at reports 2, 4, 8 and 16.
     pruner = optuna.pruners.SuccessiveHalvingPruner(min_resource=2, reduction_factor=2)
     try:
         directory.mkdir(parents=True, exist_ok=True)
@@ -95,10 +95,10 @@ class Search:
         self, study: optuna.Study, base: Run, ranges: dict[str, Range | Choice], metric: Metric, directory: Path,
         tell: Tell, cluster: bool = False, gpus: float = 0.0,
     ) -> None:  # fmt: skip
-        """`gpus`: the share of a GPU that a trial asks of the cluster."""
+        """`gpus`: the fraction of a GPU that a trial asks of the cluster."""
         self.study, self.base, self.ranges, self.metric = study, base, ranges, metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
-        self.over = threading.Event()  # trials that run are to end
+        self.over = threading.Event()  # set to stop the running trials
         self.claims, self.gpus = Claims(directory), gpus
         self.warned: set[str] = set()
 
@@ -130,7 +130,7 @@ class Search:
             future.result()
 
     def finished(self) -> list[Any]:
-        """Trials that have come to an end, also a bad one; what was stopped is none."""
+        """Trials that have finished, been pruned or failed; interrupted ones do not count."""
         return [t for t in self.study.get_trials(deepcopy=False) if {"value", "error"} & set(t.user_attrs)]
 
     def _start(self, trials: int) -> tuple[optuna.Trial, dict[str, Any], IO[bytes]] | None:
@@ -155,7 +155,7 @@ class Search:
             return trial, chosen, self.claims.claim(trial.number)
 
     def _try(self, trial: optuna.Trial, chosen: dict[str, Any], end: float) -> None:
-        """One trial: a run that is stopped when it is hopeless."""
+        """Run one trial, with pruning."""
         import optuna
 
         looks, ended = 0, ""
@@ -170,7 +170,7 @@ class Search:
                 trial.report(self.metric.on_the_way(mean_return), looks)
                 if trial.should_prune() and "known" not in trial.user_attrs:  # what comes out is at least that
                     ended = "pruned"
-                    return "hopeless beside other trials"
+                    return "pruned in favour of other trials"
             return ""
 
         try:
@@ -191,11 +191,11 @@ class Search:
         state = optuna.trial.TrialState.PRUNED if ended else optuna.trial.TrialState.COMPLETE
         self.study.tell(trial, None if ended else value, state=state)
         shown = ", ".join(f"{name.rpartition('.')[2]} {shorter(v)}" for name, v in chosen.items())
-        how = f"given up at step {result.steps:,}" if ended else f"{self.metric.unit} {value:.1f}"
+        how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {value:.1f}"
         self.tell(f"trial {trial.number}: {how}  ({shown})")
 
     def _train(self, options: Run, name: str, should_stop: Callable[[int, float], str]) -> Result:
-        """A run, here or on a node; `judge` says why it is to end."""
+        """Train locally or on a node; `judge` returns a reason to prune."""
         if self.cluster:
             return train_there(options, should_stop, self.gpus)
         place = self.directory / "trials" / name

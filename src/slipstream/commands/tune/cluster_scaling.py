@@ -1,7 +1,7 @@
-"""What a run would do on a larger Ray cluster: a model of workers, their learner or server, and the link between.
+"""Predictions for larger Ray clusters from a model of the workers, their learner or server, and the network.
 
-All that goes in is measured: by a trial on the cluster at hand, and by messages to its nodes. The slowest of three says
-how fast a run is: the workers, who or what learns, and the link of this machine, which everything goes over.
+The inputs are measured by a trial on the present cluster and by messages to its nodes. Throughput is the minimum of
+three limits: the workers, the learner, and this machine's link, which carries all traffic.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ class Link:
     """Between this machine and another node."""
 
     latency: float = 1e-3
-    """Seconds from a small message to its answer."""
+    """Round-trip time in seconds."""
     handling: float = 5e-4
-    """Of these, seconds in which this process computes: for one node at a time."""
+    """CPU seconds of this process per round trip."""
     bandwidth: float = 1.25e9
     """Bytes a second."""
     nodes: int = 0
-    """That were asked; 0: none, these are the numbers of a usual network of 10 Gbit/s."""
+    """Nodes that were measured; 0: none, and the figures are those of a typical 10 Gbit/s network."""
 
 
 def measure_link(calls: int = 50) -> Link:
@@ -91,7 +91,7 @@ class Work:
 
 
 def work_of(run: Run, trials: list[Trial]) -> Work:
-    """What the trials tell, each of what it shows best: the fewest workers of a turn, the busiest hub of its work."""
+    """Costs from the trials: the workers' from the smallest trial, the learner's from the busiest."""
     samples = float(run.copies * getattr(run.algo, "rollout_steps", 1))
     few = min(trials, key=lambda t: (t.workers, t.copies))
     busy = max(trials, key=lambda t: t.shares.get("learner_busy_share", t.shares.get("server_busy_share", 0.0)))
@@ -116,7 +116,7 @@ class Prediction:
     gb_per_hour: float
     """Between the nodes, both ways."""
     limit: str
-    """What holds it back: workers, learning or network."""
+    """The bottleneck: workers, learning or network."""
 
 
 def under_way(run: Run, workers: int) -> int:
@@ -133,7 +133,7 @@ def predict(work: Work, link: Link, workers: int, nodes: int, waiting: int = 1) 
     exchange = max(link.latency, others * link.handling) if others else 0.0  # seconds from one to the next of a node
     rates = {"workers": workers / work.turn, "learning": 1 / max(1e-9, work.hub)}
     if others:
-        # weights go to each node with every update, but no oftener than it is spoken to
+        # Weights go to each node at every update, but at most once per exchange.
         often = link.bandwidth / (far * work.up + others * work.updates * work.down)
         seldom = (link.bandwidth - others * work.down / exchange) / max(1.0, far * work.up)
         rates["network"] = max(often, seldom)

@@ -16,7 +16,7 @@ class Trial:
     steps_per_second: float
     updates_per_second: float
     wait_share: float
-    """Share of the workers' time spent waiting: for the lock, for the others (`sync`) or for the server."""
+    """Fraction of the workers' time spent waiting: for the lock, for the others (`sync`) or for the server."""
     staleness: float
     """Mean over the updates."""
     critical_batch: float
@@ -37,9 +37,9 @@ class Trial:
     def progress(self) -> float:
         """The proxy for time to target: steps/s, each worth 1 / (1 + batch / critical batch).
 
-        That is the law of large batches (McCandlish et al. 2018, arXiv 1812.06162), with gradients of which none
-        has seen another's update taken as one batch: samples x (1 + staleness). So four workers under `lock` count
-        no more than four under `sync` with the same steps/s, which errs against the asynchronous rules.
+        This is the large-batch model of McCandlish et al. 2018 (arXiv 1812.06162), with concurrent gradients counted as
+        one batch: samples x (1 + staleness). So `lock` scores no higher than `sync` at equal steps/s, which is
+        conservative for asynchronous rules.
         """
         return self.steps_per_second / (1 + self.samples * (1 + self.staleness) / self.critical_batch)
 

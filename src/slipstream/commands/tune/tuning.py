@@ -1,4 +1,4 @@
-"""How many workers, and how many environment copies in each: measured here, not guessed.
+"""Measurement of the best number of workers and of parallel environments in each.
 
 `best_workers` is the quick form, behind `--workers auto`; `tune` is the full one, behind `slipstream tune-workers`.
 Trials are real trainings of a few seconds. No trial is trained to a target, so what is compared is a proxy,
@@ -141,17 +141,17 @@ def tune(
     seconds: float = 2.0, repeats: int = 1, critical_batch: float | None = None,
     said: Callable[[Trial], None] = lambda _: None, env: Any = None,
 ) -> list[Trial]:  # fmt: skip
-    """Try every number of workers with every number of copies; `said` hears of each as it is done.
+    """Try every combination of workers and parallel environments; `said` receives each result.
 
     Raises:
-        ConfigError: the options make no sense.
+        ConfigError: the options are invalid.
         Interrupted: Ctrl-C or SIGTERM; nothing is left.
     """
     workers, copies = sorted(set(workers)), sorted(set(copies))
     least = {"workers": min(workers, default=0), "copies": min(copies, default=0), "repeats": repeats}
     for name, value in least.items():
         if value < 1:
-            raise ConfigError(f"{name}: {value} is too small, the least is 1")
+            raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
     if not seconds > 0:
         raise ConfigError(f"seconds: {seconds} is not positive")
     critical = critical_batch if critical_batch is not None else critical_batch_of(run)
@@ -176,21 +176,21 @@ def tune(
 
 @dataclass(frozen=True)
 class Options:
-    """Measure short trainings with several numbers of workers and of copies, and recommend. Takes every option of
-    `slipstream train` too, such as --update sync or --algo.rollout-steps 32."""
+    """Time short trainings with several numbers of workers and parallel environments, and recommend one. Also takes
+    every option of `slipstream train`, such as --update sync or --algo.rollout-steps 32."""
 
     env: EnvName
     """Gymnasium id, or `module:Id`."""
     max_workers: int = 0
     """Most workers to try; 0: half more than the usable cores."""
     copies: tuple[int, ...] = COPIES
-    """Environment copies in each worker to try."""
+    """Numbers of parallel environments per worker to try."""
     seconds: float = 2.0
-    """Training of each trial."""
+    """Seconds of training in each trial."""
     repeats: int = 1
     """Trials of each setting; the table has their medians."""
     critical_batch: float | None = None
-    """Samples of the batch at which a sample is worth half; default: cores x copies x steps of the run."""
+    """The critical batch size, at which a sample is worth half; default: cores x environments x rollout steps."""
     json: bool = False
     """Print one JSON object."""
 
@@ -202,7 +202,7 @@ def parse(arguments: list[str]) -> tuple[Options, list[str]]:
         ConfigError: options that have no meaning here.
     """
     if not arguments or (arguments[0].startswith("-") and not {"-h", "--help"} & set(arguments)):
-        raise ConfigError("tune-workers: which environment, first? Such as: slipstream tune-workers CartPole-v1")
+        raise ConfigError("tune-workers: which environment, first? For example: slipstream tune-workers CartPole-v1")
     for a in arguments:
         if a.partition("=")[0] in ("--workers", "--run", "--show", "--record", "--no-record"):
             raise ConfigError(f"{a}: not an option of tune-workers, whose trials leave nothing (see --max-workers)")
@@ -211,7 +211,7 @@ def parse(arguments: list[str]) -> tuple[Options, list[str]]:
 
 
 def command(options: Options, train: Callable[..., Any], run: Run, tell: Callable[[str], None]) -> dict[str, Any]:
-    """Tune, saying every line as it comes; returns what --json prints."""
+    """Tune and print each line; returns the object for --json."""
     cores = usable_cores()
     if run.cluster:
         from slipstream.training.cluster.connection import connect, gpus_of_workers
@@ -232,7 +232,7 @@ def command(options: Options, train: Callable[..., Any], run: Run, tell: Callabl
     best = recommend(trials)
     more: dict[str, Any] = {}
     if run.cluster and run.update_rule.replicated:
-        tell(f"\nno prediction for larger clusters: under {run.update} what travels depends on who averages with whom")
+        tell(f"\nno prediction for larger clusters: under {run.update} the traffic depends on which workers average")
     elif run.cluster:
         from slipstream.commands.tune import cluster_scaling
 

@@ -1,1 +1,1 @@
-"""`slipstream watch`: a trained policy at play, as a film or in a window."""
+"""`slipstream watch`: a trained policy's episodes, as a video or in a window."""

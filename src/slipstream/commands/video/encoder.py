@@ -1,6 +1,6 @@
-"""Pictures become a file, `.mp4` or `.gif`, each as soon as it is drawn: a video may be of any length.
+"""Streaming of frames to an `.mp4` or `.gif` file, so that a video may have any length.
 
-The file has another name until it is whole.
+The file has a temporary name until it is complete.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ FASTEST_GIF = 50.0  # frames a second: browsers show shorter delays than 0.02 s 
 
 
 def check(out: Path) -> None:
-    """Refuse what cannot be written, before anything is played.
+    """Reject what cannot be written, before anything is played.
 
     Raises:
         ConfigError: another suffix, a missing extra, or a directory.
@@ -40,7 +40,7 @@ def check(out: Path) -> None:
 
 @contextmanager
 def written(out: Path, fps: float) -> Iterator[Film]:
-    """What takes the frames of a file, which gets its name at the end; of one that fails nothing is left.
+    """A writer of frames; the file gets its name at the end, and is removed on failure.
 
     Raises:
         ConfigError: its directory cannot be made.
@@ -63,7 +63,7 @@ def written(out: Path, fps: float) -> Iterator[Film]:
 
 
 class Film:
-    """Frames on their way through ffmpeg into a file."""
+    """A pipe of frames through ffmpeg to a file."""
 
     def __init__(self, path: Path, fps: float) -> None:
         self.path, self.fps, self.frames = path, fps, 0
@@ -80,7 +80,7 @@ class Film:
         if self.process is None:
             self.shape, self.process = frame.shape, self._start(*frame.shape[:2])
         if frame.shape != self.shape:
-            raise RunFailed(f"the environment's pictures changed their size from {self.shape} to {frame.shape}")
+            raise RunFailed(f"the environment's images changed their size from {self.shape} to {frame.shape}")
         try:
             cast(BinaryIO, self.process.stdin).write(frame.tobytes())
         except BrokenPipeError:
@@ -98,7 +98,7 @@ class Film:
             [program, "-y", "-v", "error", "-f", "rawvideo", "-pix_fmt", "rgb24", "-s", f"{width}x{height}",
              "-r", f"{self.fps:.10g}", "-i", "-", *KINDS[self.path.suffix], str(self.path.resolve())],
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=self.said,
-            start_new_session=True,  # Ctrl-C is for us
+            start_new_session=True,  # Ctrl-C must reach this process only
         )  # fmt: skip
 
     def _failed(self) -> RunFailed:
@@ -136,7 +136,7 @@ KINDS = {  # how ffmpeg writes each suffix; every browser plays them
         "-movflags",
         "+faststart",
     ],  # every browser plays it
-    # 256 colours of its own for each frame: nothing has to wait for the last one
+    # A palette per frame, so that encoding need not wait for the last frame.
     ".gif": [
         "-vf",
         "split[a][b];[a]palettegen=stats_mode=single[p];[b][p]paletteuse=new=1:dither=none",

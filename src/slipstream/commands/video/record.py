@@ -49,7 +49,7 @@ class Video:
     deterministic: bool
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -60,21 +60,21 @@ def record_video(
     live: bool = False, env: Any = None, torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Video:  # fmt: skip
-    """Play episodes with a run's newest policy and write a video of them.
+    """Record a video of a run's latest policy.
 
     Args:
         run: a run directory, a checkpoint in it, or the result of `train`.
         episodes: whole episodes to play.
         out: the file, `.mp4` or `.gif`; default `videos/<env>-step<steps>.mp4` in the run directory.
         fps: frames a second; default: what the environment asks for, else 30. A GIF has at most 50.
-        deterministic: the most likely actions, else sampled ones.
+        deterministic: the deterministic actions, else sampled ones.
         seed: of the episodes; default: the run's.
         max_steps: an episode is cut after so many.
         live: show a window instead of writing a file.
-        env: the environment's maker, for a run trained with a callable. It is given `render_mode`, unless what it
-            makes renders as it is.
-        torso: the torso's maker, for a run trained with a callable.
-        env_kwargs: arguments that go over the run's.
+        env: the environment's factory, for a run trained with a callable. It is given `render_mode`, unless its
+            environments already render.
+        torso: the torso's factory, for a run trained with a callable.
+        env_kwargs: arguments that override the run's.
 
     Raises:
         ConfigError: no policy there, the environment does not render, or an extra is missing.
@@ -82,7 +82,7 @@ def record_video(
     """
     for name, value in (("episodes", episodes), ("max_steps", max_steps)):
         if value < 1:
-            raise ConfigError(f"{name}: {value} is too small, the least is 1")
+            raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
     if fps is not None and not 0 < fps <= 1000:
         raise ConfigError(f"fps: {fps:g} is not above 0 and at most 1000")
     _check_window(live, out, fps)
@@ -132,7 +132,7 @@ def _check_window(live: bool, out: object, fps: object) -> None:
 
 
 def _check_shown() -> None:
-    """Where it cannot reach the display, SDL goes on without a window and says nothing."""
+    """Raise if there is no window: SDL falls back to a dummy display silently."""
     pygame = sys.modules.get("pygame")
     hidden = pygame is not None and pygame.display.get_init() and pygame.display.get_driver() == "offscreen"
     if hidden and "SDL_VIDEODRIVER" not in os.environ:
@@ -140,7 +140,7 @@ def _check_shown() -> None:
 
 
 class _Play:
-    """Episodes of a policy on one copy, and what came of them."""
+    """Episodes of a policy on one copy, and the result of them."""
 
     def __init__(self, policy: Policy, rows: Copies | Agents, deterministic: bool, limit: int) -> None:
         self.policy, self.rows, self.deterministic, self.limit = policy, rows, deterministic, limit
@@ -190,5 +190,5 @@ class _Play:
 
 
 def _at_once(signals: list[str]) -> None:
-    """After the first the frame at hand is finished, the second ends at once."""
+    """A signal handler: the first signal finishes the current frame, the second exits at once."""
     raise KeyboardInterrupt(signals[0])

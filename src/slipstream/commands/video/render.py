@@ -1,4 +1,4 @@
-"""The environment of a run as it can be looked at: one copy that renders, and what it draws."""
+"""A run's environment in a rendering mode, and its frames."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def picture(env: Any, name: str) -> Array:
     """What an environment draws, as RGB bytes `[height, width, 3]`; floats from 0 to 1 are scaled to these.
 
     Raises:
-        ConfigError: something it needs for that is missing, or it gives no picture.
+        ConfigError: something it needs for that is missing, or it gives no image.
     """
     try:
         drawn = env.render()
@@ -44,7 +44,7 @@ def picture(env: Any, name: str) -> Array:
     frame = frame[..., None] if frame.ndim == 2 else frame
     if frame.dtype.kind not in "biuf" or frame.ndim != 3 or frame.shape[2] not in (1, 3, 4):
         what = f"an array of {frame.dtype} {frame.shape}" if isinstance(drawn, np.ndarray) else type(drawn).__name__
-        raise ConfigError(f"env: {name} renders {what}, not a picture of bytes [height, width, 3]")
+        raise ConfigError(f"env: {name} renders {what}, not an image of bytes [height, width, 3]")
     if frame.dtype != np.uint8:
         unit = frame.dtype.kind in "bf" and np.nanmax(frame) <= 1
         frame = np.rint(np.nan_to_num(frame * (255.0 if unit else 1.0))).clip(0, 255).astype(np.uint8)

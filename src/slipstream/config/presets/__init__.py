@@ -1,4 +1,4 @@
-"""Presets: what is known to work for an environment, one YAML file for each family in presets/."""
+"""Presets: tuned options for known environments, one YAML file for each family."""
 
 from __future__ import annotations
 
@@ -18,17 +18,16 @@ from slipstream.config.yaml_files import read_yaml
 def preset_for(
     env: str, algorithm: str | None = None, explore: str | None = None, every: int | None = None
 ) -> dict[str, Any]:
-    """Options known to work for an environment id (also `module:Id`) and an algorithm, or none.
+    """The preset's options for an environment id (also `module:Id`) and an algorithm; may be empty.
 
-    Over what an environment's preset says in general lies what the algorithm's own `PRESETS` say, and over that what
-    the environment's says of the algorithm.
+    Precedence, lowest first: the preset's general options, the algorithm's own `PRESETS`, and the preset's section for
+    that algorithm.
 
-    Under the name of an algorithm a preset says what is different for that, its own too. Never another's are
-    hyper-parameters, the scale of rewards they are for, and options of its learner; nor the rule, where a preset says
-    nothing of an algorithm. Nor is `explore_bonus` another's than that of the preset's way to `explore`.
+    An algorithm never inherits another's hyperparameters, reward scale or learner options, nor the update rule if the
+    preset has no section for it. `explore_bonus` applies only to the preset's own `explore`.
 
-    `every` is the `hierarchy.every` that is asked for. A preset's `algo.gamma` is the discount of its own turns, so of
-    longer ones it is less; without an upper level each step is a turn.
+    `every` is the requested `hierarchy.every`. A preset's `algo.gamma` is the discount per high-level step, so it is
+    rescaled for another step length.
     """
     options = _preset(env, algorithm)
     if explore is not None and explore != options.get("explore", Run.explore):
@@ -76,7 +75,7 @@ def _preset(env: str, algorithm: str | None) -> dict[str, Any]:
 
 
 def _own(algorithm: str, env: str) -> dict[str, Any]:
-    """What an algorithm itself says of an environment."""
+    """An algorithm's own `PRESETS` for an environment."""
     return _matching(find_algorithm(algorithm).PRESETS, env) or {}
 
 
@@ -88,7 +87,7 @@ def _matching(presets: dict[str, dict[str, Any]], env: str) -> dict[str, Any] | 
 
 
 def merged(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
-    """`above` laid over `below`, section by section."""
+    """Merge `above` into `below`, group by group."""
     made = {**below, **above}
     for key in below.keys() & above.keys():
         if isinstance(below[key], dict) and isinstance(above[key], dict):

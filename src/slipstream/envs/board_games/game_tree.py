@@ -1,4 +1,4 @@
-"""All positions of a small game as a graph, and what is worked out on it backwards from the ends of games."""
+"""All positions of a small game as a graph, for backward induction."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ class Graph:
 
     Attributes:
         index: the number of a position.
-        movers: who is to move, 0 or 1, or CHANCE or OVER.
-        actions: what is allowed, or what chance may draw.
+        movers: the player to move, 0 or 1, or CHANCE or OVER.
+        actions: what is allowed, or the chance outcomes.
         children: the position after each of these.
         chances: probability of each of them, where chance moves.
         ends: what player 0 gets, where the game is over.
@@ -47,7 +47,7 @@ class Graph:
         return self.index[_key(state, state.legal_actions())]
 
     def values(self, decide: Callable[[int, list[float]], float]) -> list[float]:
-        """What player 0 gets from each position on.
+        """Player 0's value of each position.
 
         Args:
             decide: (position, values of its children) -> its value, where a player is to move.
@@ -62,7 +62,7 @@ class Graph:
         return found
 
     def minimax(self) -> list[float]:
-        """What player 0 gets from each position on if both play perfectly."""
+        """Player 0's minimax value of each position."""
         return self.values(lambda i, after: min(after) if self.movers[i] else max(after))
 
 
@@ -70,7 +70,7 @@ def explore(game: Game) -> Graph:
     """All positions of a game.
 
     Raises:
-        ConfigError: it has more than MOST, repeats them, or pays before its end.
+        ConfigError: it has more than MOST, repeats them, or has rewards before its end.
     """
     found = _explore(game)
     if isinstance(found, str):
@@ -82,7 +82,7 @@ def explore(game: Game) -> Graph:
 def _explore(game: Game) -> Graph | str:
     """The graph, or why there is none: found out once a game."""
     if not ends_pay(game):
-        return "pays before its end, so a position does not tell what is still to be won"
+        return "has rewards before its end, so a position does not determine the remaining return"
     graph = Graph()
     states: deque[Any] = deque()
     _number(graph, states, game.spiel.new_initial_state())
@@ -99,7 +99,7 @@ def _explore(game: Game) -> Graph | str:
 
 
 def ends_pay(game: Game) -> bool:
-    """Whether all is paid at the end of a game."""
+    """Whether the game has only terminal rewards."""
     model = game.spiel.get_type().reward_model
     return bool(model == type(model).TERMINAL)
 

@@ -1,9 +1,9 @@
 """Turn-based games of two players and their positions: OpenSpiel's, and PettingZoo's classic board games.
 
-What a player sees is the game's own observation of who is to move, then one more plane (of observations of rank 3,
-else one more number: other ranks are flattened) that says which player that is, 0 or 1. OpenSpiel shows boards from
-no one's side. Where its planes are known, in tic_tac_toe and connect_four, they are put in the order: stones of who
-is to move, stones of the opponent, empty cells. PettingZoo's are in this order already, without the empty ones.
+An observation is the game's own for the player to move, plus one plane (for rank 3; otherwise one number after
+flattening) with that player's index. OpenSpiel's boards are not relative to the player. For tic_tac_toe and
+connect_four their planes are reordered to: the mover's stones, the opponent's stones, empty cells. PettingZoo's have
+this order already, without the empty cells.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ TWINS = {  # PettingZoo's name to OpenSpiel's: the same game with the same numbe
     "classic/connect_four_v3": "connect_four",
     "classic/tictactoe_v3": "tic_tac_toe",  # its cells are numbered along columns: the board is transposed
 }
-SUPPORTED = "supported are games in turns of 2 players that are zero-sum and have no hidden information"
+SUPPORTED = "only turn-based zero-sum games of 2 players with perfect information are supported"
 
 
 class Position(Protocol):
-    """A position of a game, from which it goes on. Chance is not drawn until `chance` is called.
+    """A position of a game. Chance events are sampled only by `chance`.
 
     Attributes:
-        mover: who is to move, 0 or 1; when the game is over, the opponent of who moved last.
+        mover: the player to move, 0 or 1; when the game is over, the opponent of who moved last.
         over: the game has ended.
         state: OpenSpiel's state of this position, to be read, not changed.
     """
@@ -65,13 +65,13 @@ class Position(Protocol):
         """The position after a move (or an outcome of chance) that is known to be allowed; this one stays."""
 
     def chance(self, rng: np.random.Generator) -> None:
-        """Draw what chance decides before the next move, if anything."""
+        """Sample any chance events before the next move."""
 
     def see(self, out: Array) -> None:
         """Write the game's own observation of the mover, flat: `Game.arrange` makes of it what is seen."""
 
     def observation(self, out: Array) -> None:
-        """Write what the mover sees, float32 of `Game.shape`."""
+        """Write what the player to move observes, float32 of `Game.shape`."""
 
     def mask(self, out: Array) -> None:
         """Write which actions are allowed, bool `[actions]`; all when the game is over."""
@@ -91,7 +91,7 @@ class Game:
         shape: of an observation.
         actions: distinct actions.
         chance: whether chance has moves.
-        late: whether nothing is paid before the end.
+        late: whether the game has only terminal rewards.
         raw: numbers of the game's own observation.
         encoder: observations, as rows keep them.
         decoder: actions, as rows take them.
@@ -214,7 +214,7 @@ class SpielPosition:
         return following
 
     def chance(self, rng: np.random.Generator) -> None:
-        """Draw what chance decides before the next move, if anything."""
+        """Sample any chance events before the next move."""
         while self.state.is_chance_node():
             outcomes, shares = zip(*self.state.chance_outcomes(), strict=True)
             drawn = int(np.searchsorted(np.cumsum(shares), rng.random(), side="right"))
@@ -226,7 +226,7 @@ class SpielPosition:
         out[:] = self.observer.tensor
 
     def observation(self, out: Array) -> None:
-        """Write what the mover sees."""
+        """Write what the player to move observes."""
         view(self.game, self, out)
 
     def mask(self, out: Array) -> None:
@@ -299,13 +299,13 @@ def spiel_names() -> list[str]:
 
 
 def _refusals(kinds: Any, kind: Any, players: int) -> list[str]:
-    """What is wrong with a game, each as what follows its name."""
+    """Why a game is unsupported; each reason completes a sentence that begins with its name."""
     found = {
-        "has moves at the same time": kind.dynamics != kinds.Dynamics.SEQUENTIAL,
+        "has simultaneous moves": kind.dynamics != kinds.Dynamics.SEQUENTIAL,
         f"has {players} player{'s' * (players != 1)}": players != 2,
         "is not zero-sum": kind.utility != kinds.Utility.ZERO_SUM,
         "has hidden information": kind.information == kinds.Information.IMPERFECT_INFORMATION,
-        "draws chance out of sight": kind.chance_mode == kinds.ChanceMode.SAMPLED_STOCHASTIC,
+        "samples its chance events internally": kind.chance_mode == kinds.ChanceMode.SAMPLED_STOCHASTIC,
         "has no observation tensor": not kind.provides_observation_tensor,
     }
     return [reason for reason, holds in found.items() if holds]
@@ -378,7 +378,7 @@ class ZooPosition:
         out.reshape(planes.shape[2], *planes.shape[:2])[:] = planes.transpose(2, 0, 1)
 
     def observation(self, out: Array) -> None:
-        """Write what the mover sees."""
+        """Write what the player to move observes."""
         view(self.game, self, out)
 
     def mask(self, out: Array) -> None:

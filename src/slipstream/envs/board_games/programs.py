@@ -1,4 +1,4 @@
-"""Programs that play: at random, greedy, by tree search, perfect. Players of the arena, and anchors of a pool."""
+"""Scripted players for the arena and the opponent pool: random, greedy, MCTS and perfect."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ TIED = 1e-9  # values no further apart are equal
 
 @dataclass(frozen=True)
 class Player:
-    """Someone who chooses a move in each of some positions, none of which is over.
+    """A player that chooses a move in each of a batch of unfinished positions.
 
     Attributes:
         moves: the choice.
-        repeats: after the same moves it always moves the same.
+        repeats: it is deterministic.
         remembers: its choice depends on how a position came about, not only on the position.
         policy: what it plays by (`slipstream.Policy`), if it is a trained one.
     """
@@ -75,7 +75,7 @@ def _winning(position: Position) -> list[int]:
 
 
 def perfect(game: Game, rng: np.random.Generator) -> Player:
-    """Any of the moves that are best against perfect play, each as likely; it does not play for mistakes.
+    """A player that picks uniformly among the minimax moves; it does not exploit mistakes.
 
     Raises:
         ConfigError: the game is too large to be solved.
@@ -95,12 +95,12 @@ def search(game: Game, spec: str, number: str, rng: np.random.Generator, field: 
     """OpenSpiel's Monte-Carlo tree search with random playouts; it stops early where it has solved a position.
 
     Raises:
-        ConfigError: `number` is no number of simulations, or the game pays before its end.
+        ConfigError: `number` is no number of simulations, or the game has rewards before its end.
     """
     if not number.isdecimal() or not 0 < int(number) < 2**31:
         raise ConfigError(f"{field}: {spec!r} needs a number of simulations, at least 1, such as mcts:100")
     if not ends_pay(game):
-        raise ConfigError(f"{field}: {spec} cannot play {game.name}, which pays before its end")
+        raise ConfigError(f"{field}: {spec} cannot play {game.name}, which has rewards before its end")
     pyspiel = spiel(game.name)
     first, second = (int(s) for s in rng.integers(2**31, size=2))
     evaluator = pyspiel.RandomRolloutEvaluator(1, first)

@@ -1,7 +1,7 @@
-"""Board games as rows: a row is one game, seen by whoever is to move in it.
+"""Board games as a batch: a row is one game, observed by the player to move.
 
-In a row the reward is that of who acted, and `flip` says that the opponent sees what comes next, so that values
-change their sign between the two. Games are stepped in turn inside this process: a move takes microseconds.
+A step's reward belongs to the player the acting agent. `flip` marks that the next observation is the opponent's, so the
+value changes its sign. Games are stepped sequentially in this process: a move takes microseconds.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from slipstream.envs.core import snapshot
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Step
 
-TRIES = 100  # at a beginning that opponents do not end
+TRIES = 100  # attempts at an opening that the opponent does not end
 LOADERS = {"openspiel:": load_spiel, "pettingzoo:": load_zoo}
 ZOO = {f"pettingzoo:{name}" for name in TWINS}  # PettingZoo's other environments are those of multi_agent/
 
@@ -52,7 +52,7 @@ def make(env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str,
 
 
 class Rival(Protocol):
-    """Opponents that are not learned from.
+    """Fixed opponents, whose moves are not trained on.
 
     Attributes:
         seat: int8 `[B]`, the player whose moves the rows take; -1: both, there is no opponent.
@@ -69,30 +69,30 @@ class Rival(Protocol):
         """The opponents' moves in some rows."""
 
     def over(self, row: int, result: float) -> None:
-        """A game against an opponent has ended, for who played it with `result`."""
+        """Record the `result` of a finished game against an opponent."""
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
-        """JSON values and arrays to go on from."""
+        """JSON values and arrays to continue from."""
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave; raises ValueError where that cannot be."""
+        """Continue from what `save` gave; raises ValueError where that cannot be."""
 
 
 class Boards:
-    """Copies of one board game. A game that is over is begun anew in its next row, which is not valid.
+    """Parallel games of one kind. A finished game is reset in its next step, which is not valid.
 
     Attributes:
-        player: int8 `[B]`, who is to move in each row, and sees what was observed last.
+        player: int8 `[B]`, the player to move in each game.
         positions: the games.
         opening: moves drawn at random at the beginning of each game; none if they would end it.
-        rival: plays the other seat of some games, within the step, so that their rows see only one player's moves;
-            set before the first `reset`.
-        side: `[B]`, -1 where player 1 of a game without an opponent is to move: an episode's return is player 0's,
-            or that of who plays against the opponent.
+        rival: plays the other seat of some games, within the step, so that their rows see only one player's moves; set
+            before the first `reset`.
+        side: `[B]`, -1 where player 1 of a game without an opponent is to move: an episode's return is player 0's, or
+            that of the player facing the opponent.
         opponent: int32 `[B]`, the number of the opponent in each game, 0 none.
     """
 
-    agents = 1  # rows of each copy: both players see the same one by turns
+    agents = 1  # rows of each environment: both players see the same one by turns
 
     def __init__(self, game: Game, copies: int, seeds: np.random.SeedSequence, failures: int) -> None:
         self.game, self.copies, self.max_restarts = game, copies, failures  # rules do not fail: none is ever replaced
@@ -111,7 +111,7 @@ class Boards:
         self._rows = list(self._raw)  # views, made once
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin a game in every copy."""
+        """Begin a game in every environment."""
         rows = list(range(self.copies))
         for b in rows:
             self._begin(b)
@@ -137,7 +137,7 @@ class Boards:
         return position
 
     def _answer(self, fresh: list[int]) -> None:
-        """Have the opponents move until it is the rows' turn everywhere; games just begun in `fresh` may not end."""
+        """Play the opponents' moves until it is the policy's turn everywhere; games in `fresh` must not end."""
         rival = self.rival
         if rival is None:
             return
@@ -160,7 +160,7 @@ class Boards:
         raise ValueError(f"opponents end {self.game.name} before it is the policy's turn")
 
     def _see(self) -> tuple[Array, Array]:
-        """What is seen and allowed in all rows, in new arrays."""
+        """Observations and masks of all games, in new arrays."""
         obs, mask, self.player, self.legal = self._look(self.positions)
         self.side = np.where(self.player == 1, np.float32(-1), np.float32(1))
         if self.rival is not None:
@@ -168,7 +168,7 @@ class Boards:
         return obs, mask
 
     def _look(self, positions: list[Position]) -> tuple[Array, Array, Array, list[list[int]]]:
-        """What is seen and allowed in some positions, who is to move, and what is allowed as lists."""
+        """Observations, masks, movers and legal actions of some positions."""
         n = len(positions)
         for row, position in zip(self._rows, positions, strict=False):
             position.see(row)
@@ -183,7 +183,7 @@ class Boards:
         return obs, mask, player, legal
 
     def step(self, action: Array) -> Step:
-        """Move in each game, or begin it anew where it is over.
+        """Move in each game, or begin it again where it is over.
 
         Raises:
             ValueError: an action that is not allowed; no game has moved then.
@@ -219,7 +219,7 @@ class Boards:
         )
 
     def _paid(self, actors: list[int], fresh: list[bool]) -> list[float]:
-        """What who acted in each row has got by it and by what followed; what came before is paid with the first."""
+        """The reward of the player the acting agent in each game; earlier rewards are included in the first move's."""
         reward, late = [0.0] * self.copies, self.game.late
         for b, (position, actor) in enumerate(zip(self.positions, actors, strict=True)):
             if fresh[b] or (late and not position.over):

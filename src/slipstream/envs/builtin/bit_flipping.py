@@ -1,7 +1,7 @@
-"""Bit flipping: an environment with goals whose reward is next to never found by chance (Andrychowicz et al. 2017).
+"""Bit flipping: a goal-conditioned task that random exploration almost never solves (Andrychowicz et al. 2017).
 
-`slipstream/BitFlipping-v0` shows some bits and others that are wanted. An action flips one. A step costs 1 until they
-are the same, which ends the episode, as does a step for each bit.
+In `slipstream/BitFlipping-v0` an action flips one bit. The reward is -1 until the bits equal the goal, which ends the
+episode. The time limit is one step per bit.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class BitFlipping(gym.Env[Seen, np.int64]):
 
     def __init__(self, bits: int = 12) -> None:
         if bits < 1:
-            raise ArgumentError(f"env_kwargs.bits: {bits} is too small, the least is 1")
+            raise ArgumentError(f"env_kwargs.bits: {bits} is too small; the minimum is 1")
         self.bits = bits
         each = spaces.Box(0, 1, (bits,), np.float32)
         self.observation_space: Any = spaces.Dict({"observation": each, "achieved_goal": each, "desired_goal": each})
@@ -33,7 +33,7 @@ class BitFlipping(gym.Env[Seen, np.int64]):
         return {"observation": self.now.copy(), "achieved_goal": self.now.copy(), "desired_goal": self.goal.copy()}
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Seen, dict[str, Any]]:
-        """Draw bits and a goal that differs from them."""
+        """Sample bits and a goal that differs from them."""
         super().reset(seed=seed)
         self.time = 0
         self.now, self.goal = self.np_random.integers(0, 2, (2, self.bits)).astype(np.float32)

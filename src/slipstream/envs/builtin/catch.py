@@ -1,9 +1,9 @@
-"""Catch: a ball falls, a paddle catches it. A game of pixels that is learned within seconds.
+"""Catch: a paddle catches a falling ball. A pixel task that is learned in seconds.
 
-`slipstream/Catch-v0` has the rules of bsuite's Catch (Osband et al. 2020), drawn as one image of 84 x 84 bytes.
-`slipstream/CatchHidden-v0` needs memory: the ball is seen in the first rows of its fall only, and the paddle moves
-only after that, else the paddle itself would remember where to wait. A policy without memory catches one ball in
-five: its expected return is -0.6 a ball, where 1 is possible.
+`slipstream/Catch-v0` has the rules of bsuite's Catch (Osband et al. 2020), with 84 x 84 byte images.
+`slipstream/CatchHidden-v0` needs a recurrent policy: the ball is visible only early in its fall, and the paddle moves
+only afterwards, so that its position cannot store the answer. A feed-forward policy catches one ball in five, for a
+return of -0.6 per ball out of 1.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from slipstream.errors import ArgumentError
 from slipstream.rollout import Array
 
 ROWS, COLUMNS, SIZE = 10, 5, 84
-MOVES = 3  # that are left at least when the ball gets out of sight: two reach every column
+MOVES = 3  # moves left when the ball disappears; two reach every column
 
 Image = NDArray[np.uint8]
 Floats = NDArray[np.float32]
@@ -42,9 +42,9 @@ def pictures() -> Image:
 
 
 class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
-    """Copies of Catch in arrays. Copy `i` is the plain environment with seed `seed + i`.
+    """Vectorized Catch. Environment `i` equals the single environment with seed `seed + i`.
 
-    The arrays are attributes of the environment itself, so that a run which is resumed goes on in the same places.
+    The state arrays are attributes of the environment, so that a resumed run restores them.
     """
 
     metadata = {  # noqa: RUF012  (as in Gymnasium)
@@ -61,7 +61,7 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
         drift: int = 0,
         render_mode: str | None = None,
     ) -> None:
-        """Make the copies; nothing is drawn before `reset`.
+        """Create the environments; nothing is sampled before `reset`.
 
         Args:
             num_envs: how many copies.
@@ -73,7 +73,7 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
             render_mode: `rgb_array` or none.
         """
         if games < 1:
-            raise ArgumentError(f"env_kwargs.games: {games} is too small, the least is 1")
+            raise ArgumentError(f"env_kwargs.games: {games} is too small; the minimum is 1")
         if sight is not None and not 1 <= sight <= ROWS - 1 - MOVES:
             raise ArgumentError(f"env_kwargs.sight: {sight} is not between 1 and {ROWS - 1 - MOVES}")
         if drift and sight is None:
@@ -90,7 +90,7 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
         self.ended = np.zeros(num_envs, bool)
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Image, dict[str, Any]]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         super().reset(seed=seed)
         if seed is not None or not self.rngs:
             self.rngs = [seeding.np_random(None if seed is None else seed + i)[0] for i in range(self.num_envs)]
@@ -128,7 +128,7 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
         return np.asarray(pictures()[ball, self.paddle])
 
     def render(self) -> tuple[Image, ...] | None:
-        """What each copy shows, `[SIZE, SIZE, 3]` bytes."""
+        """What each environment shows, `[SIZE, SIZE, 3]` bytes."""
         if self.render_mode is None:
             return None
         return tuple(np.repeat(image[0, :, :, None], 3, -1) for image in self._seen())

@@ -1,7 +1,7 @@
-"""Deep sea: a treasure that is found by chance once in 2^size episodes (Osband et al. 2020, bsuite).
+"""Deep sea: random exploration finds the reward once in 2^size episodes (Osband et al. 2020, bsuite).
 
-A diver sinks one row a step, to the left or to the right; which action does which differs from cell to cell. To the
-right costs a little. Only who always goes there finds the treasure, which is worth 1.
+The agent descends one row per step, to the left or right; the action mapping differs by cell. Going right has a small
+cost, and only going right at every step reaches the reward of 1.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class DeepSea(gym.Env[np.int64, np.int64]):
 
     def __init__(self, size: int = 10, mapping: int = 0) -> None:
         if size < 1:
-            raise ArgumentError(f"env_kwargs.size: {size} is too small, the least is 1")
+            raise ArgumentError(f"env_kwargs.size: {size} is too small; the minimum is 1")
         self.size = size
         self.right = np.random.default_rng(mapping).integers(0, 2, (size, size))
         self.observation_space, self.action_space = spaces.Discrete(size * size), spaces.Discrete(2)

@@ -1,7 +1,6 @@
-"""CartPole with its velocities hidden: an environment that needs memory.
+"""CartPole without velocities: a partially observable task for recurrent policies.
 
-`slipstream/CartPoleHidden-v1` shows cart position and pole angle only; what moves how fast has to be
-remembered. Both the plain and the vector form are registered.
+`slipstream/CartPoleHidden-v1` observes only the cart position and the pole angle. It has a vectorized version.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ class HiddenCartPole(gym.ObservationWrapper[NDArray[np.float32], Any, NDArray[np
 
 
 class HiddenCartPoleVector(CartPoleVectorEnv):
-    """The vector form of the same."""
+    """The vectorized environment of the same."""
 
     def __init__(self, num_envs: int = 1, max_episode_steps: int = 500, render_mode: str | None = None) -> None:
         super().__init__(num_envs, max_episode_steps, render_mode)
@@ -41,12 +40,12 @@ class HiddenCartPoleVector(CartPoleVectorEnv):
         self.observation_space = gym.vector.utils.batch_space(self.single_observation_space, num_envs)
 
     def step(self, action: Any) -> Any:
-        """One step of every copy."""
+        """One step of every environment."""
         obs, *rest = super().step(action)
         return obs[:, SEEN], *rest
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> Any:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         obs, info = super().reset(seed=seed, options=options)
         return obs[:, SEEN], info
 

@@ -1,6 +1,6 @@
-"""CartPole whose body can be chosen: `slipstream/CartPoleVaried-v1`, for devices that differ.
+"""CartPole with configurable physics, `slipstream/CartPoleVaried-v1`, for heterogeneous devices.
 
-Both the plain and the vector form are registered.
+It has a vectorized version.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class VariedCartPole(CartPoleEnv):
 
 
 class VariedCartPoleVector(CartPoleVectorEnv):
-    """The vector form of the same."""
+    """The vectorized environment of the same."""
 
     def __init__(
         self, num_envs: int = 1, max_episode_steps: int = 500, gravity: float = 9.8, length: float = 0.5,

@@ -41,7 +41,7 @@ class Batched:
         return np.array([np.asarray(self.function(*_row(batch, i))).item() for i in range(n)], np.float32)
 
     def _agrees(self, found: Array, batch: Any) -> bool:
-        """A norm over the whole batch plus a cost for each step has the right shape too."""
+        """Compare the batched result with single calls: a wrong one can have the right shape."""
         if not self.checks or len(found) < 2:
             return True
         self.checks -= 1
@@ -129,8 +129,8 @@ class Goals:
             return self._ask(self.reward, reached, wanted, info)
         except Exception as e:
             raise ConfigError(
-                f"hindsight: compute_reward(achieved_goal, desired_goal, info) of the environment does not say "
-                f"what another goal would have been worth: {type(e).__name__}: {e}. Without hindsight it is not asked"
+                f"hindsight: compute_reward(achieved_goal, desired_goal, info) of the environment cannot compute "
+                f"the reward for another goal: {type(e).__name__}: {e}. Only HER calls it"
             ) from e
 
     def ends(self, reached: Array, wanted: Array, info: Array | None = None) -> Array | None:
@@ -139,7 +139,7 @@ class Goals:
 
 
 def places(encoder: Observations) -> dict[str, slice]:
-    """Where each part of a Dict is in its encoded observations, pictures left out."""
+    """Where each part of a Dict is in its encoded observations, images left out."""
     found, at, space = {}, 0, cast(spaces.Dict, encoder.space)
     for name, part in space.spaces.items():
         size = sum(width(leaf) for leaf in leaves(part) if encoder.parts is None or not is_picture(leaf))
@@ -187,7 +187,7 @@ def goals_in(encoder: Observations, env: Any, kept: KeptInfo | None = None) -> G
     if reward is None:
         raise ConfigError(
             "hindsight: the environment has goals but no compute_reward(achieved_goal, desired_goal, info), "
-            "which says what other goals would have been worth; go without hindsight"
+            "which HER needs to relabel goals; train without hindsight"
         )
     reached, wanted = (cast(spaces.Dict, encoder.space)[name] for name in (REACHED, WANTED))
     if width(reached) != width(wanted):
@@ -198,8 +198,8 @@ def goals_in(encoder: Observations, env: Any, kept: KeptInfo | None = None) -> G
 def terminated_of(env: Any) -> GoalFunction | None:
     """The environment's `compute_terminated`, if it has one.
 
-    That of gymnasium-robotics' mazes takes one place at a time, which is most of a learner's time where two levels
-    learn with hindsight; so here is the same for many.
+    Gymnasium-Robotics' mazes take one position per call, which would dominate hierarchical HER's learning time, so they
+    get a batched equivalent.
     """
     theirs = outermost(env, "compute_terminated")
     if getattr(theirs, "__module__", "").startswith("gymnasium_robotics.envs.maze."):

@@ -1,4 +1,4 @@
-"""What environments say besides observation and reward: numbers, success, which actions are allowed."""
+"""The contents of `info`: numeric metrics, success flags and action masks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LEFT_OUT = ("TimeLimit.truncated", MASK)
 
 
 class Infos:
-    """The numbers of one step of all copies: their sums by name, and whether each copy has succeeded."""
+    """The numbers of one step of all environments: their sums by name, and whether each environment has succeeded."""
 
     def __init__(self, copies: int) -> None:
         self.copies = copies
@@ -30,7 +30,7 @@ class Infos:
         self.success: Array | None = None
 
     def add(self, copy: int, info: dict[str, Any]) -> None:
-        """What one copy says."""
+        """Add one environment's `info`."""
         for name, value in info.items():
             if isinstance(value, np.ndarray) and value.size == 1:
                 value = value.item()
@@ -40,11 +40,11 @@ class Infos:
                     self._succeeded(np.array([copy]), np.float32(value))
 
     def add_batch(self, info: dict[str, Any], rows: Array) -> None:
-        """What a vector form says of those of its copies that are `rows`."""
+        """Add a vectorized environment's `info`, for the environments in `rows`."""
         for name, value in info.items():
             if not isinstance(value, np.ndarray) or value.shape != (self.copies,) or value.dtype.kind not in "biuf":
                 continue
-            if name.startswith("_"):  # says of which copies another one is
+            if name.startswith("_"):  # Gymnasium's mask of the environments that have a key
                 continue
             there = np.flatnonzero(rows & info.get(f"_{name}", True))
             if len(there):
@@ -106,7 +106,7 @@ class KeptInfo:
 
 
 def paid(reward: Any) -> float:
-    """A reward as a number; environments give arrays of one, too.
+    """A reward as a float; an array of one element is accepted.
 
     Raises:
         ConfigError: it is several.
@@ -124,7 +124,7 @@ def paid(reward: Any) -> float:
 
 
 def asks(env: Any) -> Callable[[], Any] | None:
-    """The environment's method `action_masks`, where it has one (the habit of sb3-contrib)."""
+    """The environment's `action_masks` method, if it has one (sb3-contrib's convention)."""
     try:
         found = env.get_wrapper_attr("action_masks")
     except AttributeError:
@@ -133,7 +133,7 @@ def asks(env: Any) -> Callable[[], Any] | None:
 
 
 def masked(space: spaces.Space[Any], head: Head) -> bool:
-    """Whether observations bring a mask of the actions along, under `action_mask` (the habit of RLlib)."""
+    """Whether observations contain an `action_mask` (RLlib's convention)."""
     return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
 
 
@@ -174,7 +174,7 @@ def whole(mask: Any, head: Head, space: spaces.Space[Any] | None = None, lead: t
         plain = space is None or (head.kind == "categorical" and isinstance(mask, np.ndarray))
         provided = np.asarray(mask, bool) if plain or space is None else _flat(mask, space, lead)
     except (ValueError, TypeError) as e:
-        raise ConfigError(f"env: its action_mask is no mask of the actions {space or ''}: {e}") from None
+        raise ConfigError(f"env: its action_mask is not a mask of the actions {space or ''}: {e}") from None
     if provided.shape[-1:] != (sum(head.sizes),):
         raise ConfigError(f"env: its action_mask has shape {provided.shape}, there are {sum(head.sizes)} actions")
     return (
@@ -185,6 +185,6 @@ def whole(mask: Any, head: Head, space: spaces.Space[Any] | None = None, lead: t
 
 
 def stuck(mask: Array, head: Head) -> Array:
-    """Rows `[B]` of a mask in which some choice has nothing that is allowed."""
+    """The rows `[B]` of a mask in which some discrete component allows no action."""
     starts = np.cumsum([0, *head.sizes[:-1]])
     return np.asarray(~np.logical_or.reduceat(mask[..., : sum(head.sizes)], starts, -1).all(-1))

@@ -1,4 +1,4 @@
-"""An environment's own vector form as rows, whichever way it begins new episodes."""
+"""An adapter for an environment's own vectorized version, in any autoreset mode."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from slipstream.rollout import Array, Step
 
 
 class Native:
-    """An environment's own vector form; every autoreset mode of Gymnasium is understood."""
+    """An environment's own vectorized environment; every autoreset mode of Gymnasium is understood."""
 
-    agents = 1  # rows of each copy
+    agents = 1  # rows of each environment
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
@@ -38,14 +38,14 @@ class Native:
         self.masked = infos.masked(self.env.single_observation_space, self.head)
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         obs, info = self.env.reset(seed=int(self.rng.integers(2**31)))
         self.ended = np.zeros(self.copies, bool)
         self.afresh = False
         return self.encoder.encode(obs, (self.copies,)), self._mask(obs, info, ~self.ended)
 
     def step(self, action: Array) -> Step:
-        """Step every copy; where the environment raises, all copies are made anew."""
+        """Step every environment; where the environment raises, all environments are recreated."""
         try:
             return self._begin_again() if self.afresh else self._step(action)
         except RunFailed:
@@ -115,14 +115,14 @@ class Native:
         )
 
     def _failed(self, error: Exception) -> Step:
-        """Make all copies anew; gives up when that has happened too often."""
+        """Recreate all environments; raises after too many failures."""
         trace = "".join(traceback.format_exception(error))
         self.restarts += 1
         if self.restarts > self.max_restarts:
             raise RunFailed(f"environment raised {self.restarts} times; last at its step {self.steps}:\n{trace}")
         try:
             self.env = self.build()
-            return self._begin_again((f"step {self.steps}, all copies made anew: {trace}",))
+            return self._begin_again((f"step {self.steps}, all copies recreated: {trace}",))
         except Exception as e:
             return self._failed(e)
 
@@ -131,7 +131,7 @@ class Native:
         close(self.env)
 
     def replace(self, row: int) -> None:
-        """Make all copies begin anew at the next step: a vector form has no reset of one."""
+        """Reset all environments at the next step: a vectorized environment cannot reset just one."""
         self.afresh = True
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
@@ -145,7 +145,7 @@ class Native:
         return values, arrays
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from `save`."""
+        """Continue from `save`."""
         arrays = dict(arrays)
         self.ended, self.afresh = arrays.pop("ended").astype(bool), values["afresh"]
         snapshot.restore(self.env, values["env"], arrays)
@@ -153,7 +153,7 @@ class Native:
 
 
 def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:
-    """Allowed actions `[B, actions]` from a vector form's info: all where a copy gave no mask.
+    """Allowed actions `[B, actions]` from a vectorized environment's info: all where a copy gave no mask.
 
     Only `rows` choose an action next; the others are as `before`, else all allowed.
     """

@@ -60,7 +60,7 @@ def _unpacked(packed: dict[str, bytes]) -> Registrations:
 def own() -> Registrations:
     """What this process has registered besides what every process has."""
     specs = list(gym.registry.values())
-    # Gymnasium registers its own while it is imported, before anybody else can; the last are ids that have moved
+    # Gymnasium registers its own ids first, at import; the last of them are the moved ones.
     moved = [i for i, spec in enumerate(specs) if getattr(spec.entry_point, "__module__", "") == "gymnasium.envs"]
     first = max(moved, default=-1) + 1
     return Registrations({s.id: s for i, s in enumerate(specs) if not _known(s, GYMNASIUM if i < first else OTHERS)})

@@ -1,4 +1,4 @@
-"""Gymnasium spaces to what the network sees, and the network's actions to what the environment gets."""
+"""Encoding of Gymnasium observations for the network, and decoding of its actions for the environment."""
 
 from __future__ import annotations
 
@@ -109,12 +109,12 @@ class Observations:
         return np.concatenate([np.arange(a, b) if image else np.arange(4 * a, 4 * b) for image, a, b in own])
 
     def numbers(self, encoded: Array) -> Array:
-        """The floats in encoded observations, in their memory: all but the pictures."""
+        """The floats in encoded observations, in their memory: all but the images."""
         return encoded if self.parts is None else encoded[..., : 4 * self.parts.numbers].view(np.float32)
 
 
 def observations(space: spaces.Space[Any], parts: bool = False) -> Observations:
-    """The encoding of an observation space; `parts`: pictures among others stay pictures.
+    """The encoding of an observation space; `parts`: images among others stay images.
 
     Raises:
         ConfigError: a space (or a part of one) that is not supported; names it.
@@ -130,7 +130,7 @@ def observations(space: spaces.Space[Any], parts: bool = False) -> Observations:
 
 
 def is_picture(space: spaces.Space[Any]) -> bool:
-    """Whether convolutions can look at a part of an observation."""
+    """Whether a part of an observation is an image large enough for a CNN."""
     shape = space.shape or ()
     return is_image(space) and (image_like(shape) or small_layout(shape) is not None)
 
@@ -142,7 +142,7 @@ def is_text(space: spaces.Space[Any]) -> bool:
 
 @cache
 def words(text: str) -> Array:
-    """Which words there are in a text: each sets two numbers of `WORDS`, which few have in common with another."""
+    """A hashed bag of words: each word sets two of `WORDS` features."""
     found = np.zeros(WORDS, np.float32)
     for word in re.findall(r"\w+", text.lower()):
         mark = crc32(word.encode())
@@ -196,7 +196,7 @@ def paths(space: spaces.Space[Any]) -> Iterator[tuple[tuple[Any, ...], spaces.Sp
 
 
 def _encoding(space: spaces.Space[Any], affine: Affine | None) -> Encoding:
-    """What makes numbers of values of a space without parts; what kind it is of is asked once, not at every step."""
+    """The encoder of a leaf space, chosen once rather than at every step."""
     if isinstance(space, spaces.Discrete):
         return _OneHot(np.array([space.start]), np.array([space.n]))
     if isinstance(space, spaces.MultiDiscrete):
@@ -350,7 +350,7 @@ class Actions:
         return np.where(finite, within, flat).astype(np.float32)
 
     def _decode_parts(self, raw: Array) -> Array:
-        """All choices come first in a raw action, then all numbers."""
+        """A raw action holds all discrete components first, then all continuous ones."""
         raw = raw[..., None] if self.head.kind == "categorical" else raw
         choice, number, made = 0, len(self.head.sizes) if self.head.kind == "mixed" else 0, []
         for part in self.parts:

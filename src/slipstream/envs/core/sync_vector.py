@@ -1,6 +1,6 @@
-"""Copies of one environment that are stepped in turn, and what is done where one raises.
+"""Parallel environments that are stepped sequentially, and replaced when they raise.
 
-`multi_agent.rows` has copies of environments with many agents, which are mended, saved and opened again likewise.
+`multi_agent.rows` uses the same functions to replace, save and restore multi-agent environments.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ OLD_API = (
 
 
 def old_api(error: Exception) -> ConfigError | None:
-    """The sentence for an environment of the old Gym API, which wrappers and Python meet before we do."""
+    """The error message for an environment with the old Gym API."""
     reasons = {
         "unexpected keyword argument 'seed'": "reset takes no seed",
         "(expected 5, got 4)": "step returned 4 values",
-        "must inherit from the gymnasium.Env class": "it is no gymnasium.Env",
+        "must inherit from the gymnasium.Env class": "it is not a gymnasium.Env",
     }
     for symptom, reason in reasons.items():
         if symptom in str(error):
@@ -40,8 +40,8 @@ def old_api(error: Exception) -> ConfigError | None:
 
 
 ALONE = threading.RLock()
-"""Held while an environment is closed, or one of many agents is made: closing one of mpe2's ends pygame for the whole
-process, and a thread that makes another at that moment crashes it."""
+"""Held while an environment is closed or a multi-agent one is created: closing one of mpe2's quits pygame for the whole
+process, which crashes a concurrent constructor."""
 
 
 def close(env: Any) -> None:
@@ -67,7 +67,7 @@ def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
 
 
 class Kept(Protocol):
-    """Copies that are stepped in turn here: what is needed to mend one, and to execute open episodes again."""
+    """The interface for replacing a failed environment and re-executing open episodes."""
 
     build: Callable[[], Any]
     envs: list[Any]
@@ -86,7 +86,7 @@ class Kept(Protocol):
 
 
 def mend(rows: Kept, b: int, error: Exception) -> None:
-    """Replace copy b, which raised; gives up when that has happened too often."""
+    """Replace environment b, which raised; raises after too many failures."""
     wrong = error if isinstance(error, ConfigError) else old_api(error)
     if wrong is not None:
         raise wrong from None
@@ -134,13 +134,13 @@ def reopen(rows: Kept, values: dict[str, Any], arrays: dict[str, Array]) -> None
 
 
 class Copies:
-    """Copies of one environment stepped in turn. An ended copy is reset in its next row, which is not valid.
+    """Parallel environments, stepped sequentially. A finished one is reset in its next step, which is not valid.
 
-    Every episode has its own seed and its actions are remembered until it ends, so that a resumed run
-    can execute the open episodes again, whatever the environment is written in.
+    Each episode's seed and actions are kept until it ends, so a resumed run can re-execute the open episodes of any
+    deterministic environment.
     """
 
-    agents = 1  # rows of each copy
+    agents = 1  # rows of each environment
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
@@ -168,7 +168,7 @@ class Copies:
         self.failures: list[str] = []  # not yet reported
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         for b in range(self.copies):
             try:
                 self._begin(b)
@@ -210,7 +210,7 @@ class Copies:
             raise RunFailed(f"copy {b}: the environment's action mask allows no action")
 
     def step(self, action: Array) -> Step:
-        """Step each copy, or reset it where its episode has ended; replace it where it raises."""
+        """Step each environment, or reset it where its episode has ended; replace it where it raises."""
         n = self.copies
         reward = np.zeros(n, np.float32)
         terminated, truncated = np.zeros(n, bool), np.zeros(n, bool)
@@ -262,12 +262,12 @@ class Copies:
         return paid, bool(terminated), bool(truncated)
 
     def close(self) -> None:
-        """Release what the copies hold."""
+        """Release what the environments hold."""
         for env in self.envs:
             close(env)
 
     def replace(self, row: int) -> None:
-        """Begin a new episode in one copy at its next step."""
+        """Begin a new episode in one environment at its next step."""
         self.ended[row] = True
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:

@@ -1,1 +1,1 @@
-"""Environments of many agents: who is in a row, and who shares a network."""
+"""Multi-agent environments: agents as rows of a batch, and parameter sharing."""

@@ -1,4 +1,4 @@
-"""PettingZoo's environments of many agents as parallel ones, found by name or made by a callable.
+"""PettingZoo's multi-agent environments with the parallel API, by name or from a factory.
 
 `pettingzoo:FAMILY/NAME` is looked for in PettingZoo itself, `mpe/NAME` in its successor package mpe2, and any other in
 a package of the user's: `pettingzoo:mypackage/game` has `parallel_env` or `env` in `mypackage/game.py`.
@@ -59,7 +59,8 @@ def parallel(made: Any, name: str) -> Any:
                 f"turns are {games}, and those of openspiel:NAME"
             )
         made = importlib.import_module("pettingzoo.utils.conversions").aec_to_parallel(made)
-    checks = ("OrderEnforcingWrapper", "AssertOutOfBoundsWrapper")  # no faults of ours, and a quarter of mpe2's time
+    # these wrappers take a quarter of mpe2's time, and catch no error of ours
+    checks = ("OrderEnforcingWrapper", "AssertOutOfBoundsWrapper")
     while type(getattr(made, "aec_env", None)).__name__ in checks:
         made.aec_env = made.aec_env.env
     if not getattr(made, "possible_agents", None):

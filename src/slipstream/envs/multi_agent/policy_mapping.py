@@ -1,7 +1,7 @@
-"""Which agents of an environment share a network, and what each network sees of a row. No torch here.
+"""Parameter sharing: which agents share a network, and what each network observes. Does not import torch.
 
-Where there are several networks, a row's last feature is the number of the one it belongs to: rows may be shuffled,
-sent and drawn from replay as any others, and still find theirs.
+With several networks, an observation's last feature is its network's index, so samples keep their network through
+shuffling, transport and the replay buffer.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Part:
 
 
 def kind(agent: str) -> str:
-    """What agents that differ in their number only have in common: `adversary_0` is an `adversary`."""
+    """An agent's name without its number: `adversary_0` is an `adversary`."""
     return re.sub(r"[_-]?\d+$", "", agent) or agent
 
 
@@ -69,10 +69,10 @@ def assign(policies: str, agents: Sequence[str]) -> tuple[list[str], list[int]]:
 
 
 def joined(parts: Sequence[Part]) -> Head:
-    """What actions of a row look like where networks differ in theirs: as many as the widest has.
+    """The joint action space of networks whose spaces differ: as wide as the widest.
 
     Raises:
-        ConfigError: some are choices and others numbers, or several choices that differ.
+        ConfigError: discrete and continuous actions are mixed, or multi-discrete spaces differ.
     """
     heads = [p.head for p in parts]
     if len(set(heads)) == 1:
@@ -80,5 +80,5 @@ def joined(parts: Sequence[Part]) -> Head:
     kinds = {h.kind for h in heads}
     if len(kinds) > 1 or "multi" in kinds:
         said = "; ".join(f"{p.name}: {p.head.kind} {p.head.sizes}" for p in parts)
-        raise ConfigError(f"policies: actions of these networks do not go together in one run: {said}")
+        raise ConfigError(f"policies: actions of these networks cannot be combined in one run: {said}")
     return max(heads, key=lambda h: h.outputs)

@@ -1,9 +1,8 @@
-"""Environments of many agents as rows: a row is one agent of one copy, whether it is there or not.
+"""Multi-agent environments as a batch: a row is one agent of one environment, present or not.
 
-An agent may wait: its `info` says so (`waits`), its action is not asked for, and what it gets meanwhile is for its last
-one. Agents may die and come during an episode. The row of one that is not there is never valid, shows zeros and starts
-anew at every step, so that no memory passes through it. An episode is one of a copy: it lasts until no agent is left,
-and its return is the sum over all agents of what they got.
+An agent whose `info` has `waits` takes no action, and its rewards count for its last action. Agents may leave and join
+during an episode. An absent agent's row is invalid, holds zeros and resets the hidden state at every step. An episode
+lasts until no agent is left, and its return is the sum over all agents.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Step
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
-UNKNOWN = float("nan")  # success of which nothing was said
+UNKNOWN = float("nan")  # the environment reported no success flag
 
 
 @dataclass(frozen=True)
 class Seen:
-    """What the networks of a run are and see: its options `policies`, `agent_id` and `net.critic: central`."""
+    """The options that determine the networks' inputs: `policies`, `agent_id` and `net.critic: central`."""
 
     policies: str = "shared"
     agent_id: bool = False
@@ -72,8 +71,8 @@ def maker_of(maker: Callable[..., Any], kwargs: dict[str, Any], name: str) -> Ca
 class View:
     """How rows are put together of what the agents observe, each for itself.
 
-    One gather makes all rows of all copies: `index [agents, width]` names for each feature its place among what all
-    agents observe, side by side, and the constants 0, 1, 2, ... behind.
+    One gather makes all rows of all environments: `index [agents, width]` names for each feature its place among what
+    all agents observe, side by side, and the constants 0, 1, 2, ... behind.
 
     Attributes:
         parts: what each network sees.
@@ -93,7 +92,7 @@ class View:
             one_hot = [total + (j == i) for j in range(n)] if seen.agent_id else []
             row = [*ranges[i], *one_hot]
             owns.append(len(row))
-            if seen.central:  # the others in order from the agent on: who sees is always first
+            if seen.central:  # each agent's own observation comes first, then the others' in order
                 row += [k for j in range(1, n) for k in ranges[(i + j) % n]]
             rows.append(row)
         first = [mine.index(g) for g in range(len(names))]
@@ -107,17 +106,17 @@ class View:
 
 
 class Agents:
-    """Copies of one environment, stepped in turn. A copy whose episode is over is reset in its next rows.
+    """Parallel multi-agent environments, stepped sequentially. A finished one is reset in its next step.
 
     Attributes:
         copies: of the environment.
-        agents: rows of each copy; row `copy * agents + agent`.
+        agents: rows of each environment; row `copy * agents + agent`.
         names: of the agents, in the order of their rows.
         parts: the networks, see `teams.Part`.
         network: int `[agents]`, the number of each agent's network.
-        present: bool `[copies, agents]`, who acts next.
-        waits: bool `[copies, agents]`, who will act again, but not now.
-        totals: `[copies, agents]`, what each has got in the open episode.
+        present: bool `[copies, agents]`, the agents that act next.
+        waits: bool `[copies, agents]`, the agents that wait for their turn.
+        totals: `[copies, agents]`, each agent's return in the open episode.
         ages: int `[copies, agents]`, steps each has taken in it.
         success: `[copies]`, what the environment has said last of the episode; NaN if nothing.
     """
@@ -155,7 +154,7 @@ class Agents:
         self.failures: list[str] = []  # not yet reported
 
     def _check(self, seen: Seen) -> None:
-        """Refuse agents that share a network but see or do something else."""
+        """Reject agents that share a network but have different spaces."""
         for i, g in enumerate(self.view.network):
             j = int(np.argmax(self.view.network == g))
             ours, theirs = self.encoders[i], self.encoders[j]
@@ -165,7 +164,7 @@ class Agents:
                 raise self._differ("do", i, self.decoders[i].space, j, self.decoders[j].space)
             if len(ours.shape) == 3 and ours.dtype == np.uint8 and (seen.agent_id or seen.central):
                 name = "agent_id" if seen.agent_id else "net.critic: central"
-                raise ConfigError(f"{name}: goes with vectors; {self.names[i]!r} observes images {ours.shape}")
+                raise ConfigError(f"{name}: needs vector observations; {self.names[i]!r} observes images {ours.shape}")
 
     def _differ(self, what: str, i: int, ours: Any, j: int, theirs: Any) -> ConfigError:
         return ConfigError(
@@ -206,7 +205,7 @@ class Agents:
         return self.place[agent]
 
     def _leave(self, c: int, i: int) -> None:
-        """Agent `i` is not there: zeros, and nothing to choose."""
+        """Mark agent `i` as absent: a zero observation and no action."""
         self.obs[c, self.view.offsets[i] : self.view.offsets[i + 1]] = 0
         self.mask[c, i], self.present[c, i], self.waits[c, i] = self.fixed[i], False, False
 
@@ -254,14 +253,14 @@ class Agents:
             gone, late = bool(terminated.get(agent, False)), bool(truncated.get(agent, False))
             if there_before[i]:
                 reward[i], cut[i] = infos.paid(got.get(agent, 0.0)), late
-                over[i] = gone or (agent not in there and not late)  # one that is simply no longer listed has died
+                over[i] = gone or (agent not in there and not late)  # an agent that is no longer listed has terminated
                 if agent in obs:
                     self._see(c, i, obs[agent], info.get(agent, {}), not (over[i] or late))
                 elif late and not gone:
                     raise ValueError(f"agent {agent!r} was truncated without its last observation")
                 else:
                     self._leave(c, i)
-            elif agent in there and agent in obs and not (gone or late):  # it has come
+            elif agent in there and agent in obs and not (gone or late):  # the agent has joined
                 self._see(c, i, obs[agent], info.get(agent, {}))
             else:
                 self._leave(c, i)
@@ -282,7 +281,7 @@ class Agents:
         return decoder.unpack(decoder.decode(raw[: len(head.sizes) + head.numbers]))
 
     def shown(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
-        """The rows of the first copy while its agents observe this; those left out are not there."""
+        """The rows of the first environment while its agents observe this; those left out are not there."""
         for i, agent in enumerate(self.ids):
             if agent in observations:
                 self._see(0, i, observations[agent], {"action_mask": masks.get(agent)})
@@ -291,11 +290,11 @@ class Agents:
         return self._rows()
 
     def decided(self, raw: Array) -> dict[Any, Any]:
-        """Actions of the agents that are there in the first copy, from raw ones `[agents, ...]`."""
+        """Actions of the agents that are there in the first environment, from raw ones `[agents, ...]`."""
         return {agent: self._act(i, raw[i]) for i, agent in enumerate(self.ids) if self.present[0, i]}
 
     def standing(self, c: int) -> tuple[Episode, ...]:
-        """The episode as it stands: of all agents together (who 0), then of each (from 1)."""
+        """The open episode's returns: of all agents together (index 0), then of each (from 1)."""
         success = float(self.success[c]) if self.success[c] == self.success[c] else UNKNOWN
         whole = float(self.totals[c].sum()), int(self.ages[c].max()), 0, success
         there = np.flatnonzero(self.ages[c])
@@ -305,7 +304,7 @@ class Agents:
     # -- all copies --------------------------------------------------------------------------------
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         for c in range(self.copies):
             try:
                 self._begin(c)
@@ -321,11 +320,11 @@ class Agents:
         return seen.reshape(n, *self.shape), mask
 
     def step(self, action: Array) -> Step:
-        """Step each copy, or reset it where its episode is over; replace it where it raises."""
+        """Step each environment, or reset it where its episode is over; replace it where it raises."""
         form = (self.copies, self.agents)
         chosen = action.reshape(*form, *action.shape[1:])
         reward, ends = np.zeros(form, np.float32), np.zeros((2, *form), bool)
-        valid = self.present & ~self.ended[:, None]  # who is not there, or is reset, begins anew
+        valid = self.present & ~self.ended[:, None]  # absent and reset agents start an episode
         waited = self.waits & ~self.ended[:, None]
         over: list[Episode] = []
         for c in range(self.copies):
@@ -376,7 +375,7 @@ class Agents:
         reopen(self, values, arrays)
 
     def close(self) -> None:
-        """Release what the copies hold."""
+        """Release what the environments hold."""
         for env in self.envs:
             close(env)
 
@@ -388,7 +387,7 @@ def _observed(space: spaces.Space[Any]) -> spaces.Space[Any]:
 
 
 def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[..., Any], bool]:
-    """A maker of the same environments, and whether they are of many agents: one is made to find out, and kept."""
+    """A factory of the same environments, and whether they are of many agents: one is made to find out, and kept."""
     try:
         made = [maker(**kwargs)]
     except ConfigError:

@@ -1,7 +1,7 @@
-"""simple_spread of mpe2 for all copies at once, which steps agents up to 90 times as fast as one after another.
+"""A vectorized simple_spread of mpe2, up to 90 times as fast as the package.
 
-The numbers are those of the package, to the last bit: each operation here is one of its own, in its order. That is
-tried with the installed version whenever an environment is made; where it differs, the package itself is stepped.
+It is bit-identical to the package: the same operations in the same order. That is checked against the installed version
+at construction; on a mismatch the package itself is stepped.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DT, KEPT, MARGIN, STIFFNESS, TOUCH = 0.1, 1 - 0.25, 1e-3, 1e2, 0.15 + 0.15  # Wo
 
 
 class World:
-    """Positions and speeds in all copies; the last axis is that of the copies, along which everything is computed.
+    """Positions and velocities in all environments, which are the last axis.
 
     Attributes:
         place: `[2, agents + landmarks, copies]`.
@@ -46,7 +46,7 @@ class World:
         self.speed[:, :, copy] = 0
 
     def _apart(self) -> tuple[Array, Array]:
-        """Of each pair of agents: the way from the second to the first `[2, pairs, copies]`, and its length."""
+        """For each pair of agents: the offset from the second to the first `[2, pairs, copies]`, and its length."""
         way = self.place[:, self.a] - self.place[:, self.b]
         return way, np.sqrt(way[0] * way[0] + way[1] * way[1])
 
@@ -63,7 +63,7 @@ class World:
         return self._reward()
 
     def _reward(self) -> Array:
-        """What is left of the way to each landmark is everybody's loss, a collision that of the two."""
+        """The shared penalty for the distance to each landmark, and each pair's penalty for a collision."""
         way = self.place[:, self.n :, None] - self.place[:, None, : self.n]
         near = np.sqrt((way[0] * way[0] + way[1] * way[1]).min(1))
         hit = self._apart()[1] < TOUCH
@@ -77,7 +77,7 @@ class World:
         return left * (1 - self.ratio) + own * self.ratio
 
     def seen(self) -> Array:
-        """What agents observe: speed, place, ways to landmarks and to others, zeros; `[copies, agents, 6 * agents]`."""
+        """Observations `[copies, agents, 6 * agents]`: velocity, position, offsets to landmarks and agents, zeros."""
         n, copies = self.n, self.place.shape[2]
         obs = np.zeros((copies, n, 6 * n), np.float32)
         for i in range(n):
@@ -90,7 +90,7 @@ class World:
 
 
 class Spread(Agents):
-    """Rows of simple_spread, all copies in one World. One copy of the package is kept for its spaces."""
+    """Rows of simple_spread, all environments in one World. One copy of the package is kept for its spaces."""
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, seen: Seen,
@@ -108,14 +108,14 @@ class Spread(Agents):
         self.obs[:, : self.view.offsets[-1]] = self.world.seen().reshape(self.copies, -1)
 
     def reset(self) -> tuple[Array, Array | None]:
-        """Begin an episode in every copy."""
+        """Begin an episode in every environment."""
         for c in range(self.copies):
             self._begin(c)
         self._look()
         return self._rows()
 
     def step(self, action: Array) -> Step:
-        """Step every copy, or reset it where its episode is over."""
+        """Step every environment, or reset it where its episode is over."""
         old = self.ended.copy()
         reward = self.world.step(action.reshape(self.copies, self.agents).T).T.astype(np.float32)
         reward[old] = 0
@@ -149,7 +149,7 @@ class Spread(Agents):
         return {"seeds": list(self.seeds), "rngs": [snapshot.generator_state(r) for r in self.rngs]}, arrays
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from `save`."""
+        """Continue from `save`."""
         if "place" not in arrays:
             raise ValueError("the episodes were saved by the package's own environment")
         for name in ("totals", "ages", "ended", "present"):

@@ -17,13 +17,13 @@ LIGHTS = {"g": (30, 170, 80), "y": (240, 190, 30), "r": (205, 40, 45)}
 
 
 def colour(share: Array) -> Array:
-    """Colours `[N, 3]` of speeds as shares of what is allowed: red, amber, green."""
+    """Colours `[N, 3]` of speeds as fractions of what is allowed: red, amber, green."""
     low, high = np.clip(2 * share, 0, 1)[:, None], np.clip(2 * share - 1, 0, 1)[:, None]
     return np.asarray(SLOW + low * (MIDDLE - SLOW) + high * (FAST - MIDDLE), np.uint8)
 
 
 class Drawing:
-    """Pictures of a simulation; the roads are drawn once."""
+    """Images of a simulation; the roads are drawn once."""
 
     def __init__(self, sumo: Any) -> None:
         self.sumo = sumo

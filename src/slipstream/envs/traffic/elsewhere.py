@@ -1,6 +1,6 @@
-"""Rows whose simulation is in a process of its own, for a process that already has one: SUMO's library holds no second.
+"""Traffic simulated in a subprocess, because libsumo allows one simulation per process.
 
-That is so where workers are threads, and in `slipstream replay`, which executes all workers in one process.
+Thread workers need this, and so does `slipstream replay`, which executes all workers in one process.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ FORM = (
 
 
 class Elsewhere(Agents):
-    """Asks another process for everything that rows of traffic do; it ends with this object, and with this process."""
+    """A proxy for the traffic environment in a subprocess, which ends with this object or this process."""
 
     def __init__(self, *made_of: Any) -> None:
         """`made_of`: the arguments of `traffic.make`."""
@@ -76,7 +76,7 @@ class Elsewhere(Agents):
         self.ask("restore", values, arrays)
 
     def render(self) -> Array:
-        """A picture from above."""
+        """An image from above."""
         return self.ask("render")  # type: ignore[no-any-return]
 
     def close(self) -> None:

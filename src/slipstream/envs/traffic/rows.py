@@ -1,4 +1,4 @@
-"""Traffic as rows of one batch, as every other environment of many agents has them."""
+"""Traffic as a multi-agent batch."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ AGAIN = 300  # steps of an open episode that are made again when a run is resume
 
 
 class Kind(Protocol):
-    """Who acts: vehicles or signals. What they see goes into the rows, which `join` makes known."""
+    """The agents: vehicles or signals. They write their observations to the batch given to `join`."""
 
     def join(self, rows: Traffic) -> None:
         """The rows are there."""
 
     def begin(self, seed: int) -> None:
-        """An episode begins: simulate until somebody is there, and show what is to be seen."""
+        """Begin an episode: simulate until an agent is present, and write the observations."""
 
     def step(self, raw: Array) -> tuple[Array, Array, Array]:
-        """One step with raw actions `[agents, ...]`: (reward, who has arrived, who was taken away), each `[agents]`."""
+        """One step with raw actions `[agents, ...]`: (reward, arrived, removed), each `[agents]`."""
 
 
 class Traffic(Agents):
@@ -58,9 +58,7 @@ class Traffic(Agents):
         self.there = 0
         self.kind.begin(self.seeds[c])
         if not self.present[c].any():
-            raise ConfigError(
-                "env: nobody is there to act in the whole episode; see env_kwargs: seconds and controlled"
-            )
+            raise ConfigError("env: there is no agent in the whole episode; see env_kwargs: seconds and controlled")
 
     def _step(self, c: int, raw: Array) -> tuple[Array, Array, Array]:
         """One step of all agents: (reward, gone, cut), each `[agents]`."""
@@ -75,9 +73,9 @@ class Traffic(Agents):
         return reward, gone, cut
 
     def _note(self, c: int, raw: Array) -> None:
-        """Keep the actions of an episode while it is short enough to be made again.
+        """Keep the episode's actions while it is short enough to re-execute.
 
-        Learning from ever other numbers of vehicles leaves holes in the memory, which grow to a gigabyte a worker.
+        Batches of varying size fragment the heap by up to a gigabyte per worker, so freed memory is trimmed here too.
         """
         self.stepped += 1
         if self.trim is not None and self.stepped % TIDY == 0:

@@ -1,8 +1,8 @@
-"""What SUMO is to simulate: one of the scenes that are made here, or files of the user's.
+"""SUMO scenarios: the built-in ones, or the user's files.
 
-`sumo:grid`, `sumo:signals`, `sumo:junction`, `sumo:ramp` and `sumo:ring` are built by SUMO's own tools when first asked
-for, and kept in the user's cache. `sumo:FILE.net.xml` and `sumo:FILE.sumocfg` are looked through once, by a process of
-SUMO's: it ends with a message, where within our own process a damaged network would end that.
+`sumo:grid`, `sumo:signals`, `sumo:junction`, `sumo:ramp` and `sumo:ring` are built by SUMO's tools on first use, and
+cached. `sumo:FILE.net.xml` and `sumo:FILE.sumocfg` are validated once in a subprocess, because a damaged network would
+crash this one.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from slipstream.errors import ConfigError, nearest
 PREFIX = "sumo:"
 INSTALL = "Install it with: pip install 'slipstream-rl[sumo]'"
 PATIENCE = 300.0  # seconds for a tool of SUMO's
-VERSION = 1  # of the scenes below; another one builds them anew
+VERSION = 1  # of the scenes below; another one builds them again
 
 
 @dataclass(frozen=True)
@@ -103,7 +103,7 @@ def load(env: str, kwargs: dict[str, Any]) -> tuple[Scene, dict[str, Any]]:
             paths = [str(p) for p in (provided if isinstance(provided, list | tuple) else str(provided).split(","))]
             files += [option, ",".join(os.path.abspath(p.strip()) for p in paths)]
     if name.endswith((".net.xml", ".net.xml.gz")) and "--route-files" not in files:
-        raise ConfigError(f"env: nobody drives in {name}; give --env-kwargs '{{routes: FILE.rou.xml}}'")
+        raise ConfigError(f"env: {name} has no traffic; give --env-kwargs '{{routes: FILE.rou.xml}}'")
     _checked(files)
     return Scene(tuple(files)), rest
 
@@ -126,7 +126,7 @@ def _checked(files: list[str]) -> None:
     """Have SUMO load files once; what it has accepted is not looked at again until it changes.
 
     Raises:
-        ConfigError: a file is missing, is no XML, or SUMO refuses it.
+        ConfigError: a file is missing, is no XML, or SUMO rejects it.
     """
     paths = [Path(p) for option in files[1::2] for p in option.split(",")]
     for path in paths:
@@ -246,7 +246,7 @@ def _network(place: Path, nodes: str, edges: str, connections: str = "") -> None
 
 
 def _ring(length: float, cars: float) -> Scene:
-    """A road without an end, on which vehicles that keep their distance badly make waves (Sugiyama et al. 2008)."""
+    """A ring road, on which imperfect car following causes stop-and-go waves (Sugiyama et al. 2008)."""
     cars, radius = int(cars), length / (2 * math.pi)
 
     def write(place: Path) -> None:
@@ -264,7 +264,7 @@ def _ring(length: float, cars: float) -> Scene:
         )
         _network(place, nodes, edges)
         side = length / 4
-        driver = (  # reacts late, as people do; SUMO's usual one lets no waves arise
+        driver = (  # a delayed reaction; SUMO's default model forms no waves
             '<vType id="car" carFollowModel="EIDM" length="5" minGap="2" accel="1" decel="1.5" tau="1" speedDev="0"/>'
         )
         routes = [f'<route id="r{i}" edges="{" ".join(f"e{(i + k) % 4}" for k in range(4))}" repeat="500"/>'
@@ -277,7 +277,7 @@ def _ring(length: float, cars: float) -> Scene:
     files = _built("ring", {"length": length, "cars": cars}, write)
     usual = {
         "vehicles": cars,
-        "controlled": 1 / min(cars, 22),  # one is enough, and what it tries is not lost in what others do
+        "controlled": 1 / min(cars, 22),  # one agent suffices, and its exploration is not masked by that of others
         "reward": {"speed": 1.0},
         "seconds": 600,
         "step": 0.5,

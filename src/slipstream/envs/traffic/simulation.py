@@ -35,7 +35,7 @@ class Options:
     reward: dict[str, float] = field(default_factory=dict)
     """Weights of what is rewarded; for vehicles usually delay, for signals waiting."""
     controlled: float = 1.0
-    """Share of the vehicles that are agents; the others have SUMO's own drivers."""
+    """Fraction of the vehicles that are agents; the others have SUMO's own drivers."""
     vehicles: int = 1600
     """Vehicles there are rows for; more are driven by SUMO."""
     lanes: bool = False
@@ -91,7 +91,7 @@ def options(scene: Scene, provided: dict[str, Any]) -> Options:
         made = replace(made, every=5.0)
     for agents, names in OF.items():
         if made.agents != agents and (idle := next((n for n in provided if n in names), None)):
-            raise ConfigError(f"env_kwargs: {idle} is for {agents} as agents, here {made.agents} are")
+            raise ConfigError(f"env_kwargs: {idle} is for {agents} as agents, but the agents are {made.agents}")
     if made.agents == "signals" and "gentle" in made.reward:
         raise ConfigError("env_kwargs: reward: gentle is for vehicles, not for signals")
     if made.agents == "signals" and made.yellow >= made.every:
@@ -151,10 +151,10 @@ class Simulation:
         return self.acted
 
     def begin(self, seed: int) -> None:
-        """Start anew with a seed.
+        """Start again with a seed.
 
         Raises:
-            ConfigError: SUMO refuses its files.
+            ConfigError: SUMO rejects its files.
         """
         arguments = [
             *self.scene.files, "--seed", str(seed), "--step-length", f"{self.options.step:g}", "--no-step-log", "true",
@@ -182,7 +182,7 @@ class Simulation:
         return done or self.sumo.simulation.getMinExpectedNumber() == 0
 
     def happened(self) -> dict[str, float]:
-        """What came of the last step of SUMO's, as rates an hour."""
+        """The result of the last step of SUMO's, as rates an hour."""
         s, hourly = self.sumo.simulation, 3600 / self.options.step
         return {
             "arrived_per_hour": s.getArrivedNumber() * hourly,

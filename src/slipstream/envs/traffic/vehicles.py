@@ -1,7 +1,6 @@
-"""Vehicles as agents. A row is a place for a vehicle: it gets one when it departs, and leaves it when it arrives.
+"""Vehicles as agents. A row is a slot that a vehicle occupies from departure to arrival.
 
-Everything is read column by column; what changes only with the lane (which signal comes next, where the route turns) is
-asked for when the lane has changed.
+Per-step values are read for all vehicles at once; the next signal and turn only after a lane change.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ FEATURES = (  # of what a vehicle observes, each with what it is divided by
     "time spent standing (30 s)",
 )
 TURNS = {"r": -1.0, "R": -0.5, "s": 0.0, "L": 0.5, "l": 1.0, "t": 1.0}
-# Of what can be asked for: from here on SUMO's driver decides, who also makes room for others to change lanes.
+# Above this fraction of the action range SUMO's driver decides, and also yields to lane changes.
 FREE = 0.77
 CHOICES = {
     "acceleration": np.array([-1.0, -0.6, -0.3, -0.15, 0.0]),  # the third keeps the speed, the last is to drive on
@@ -60,9 +59,7 @@ class Vehicles:
     def __init__(self, simulation: Simulation, seen: Seen) -> None:
         o, n = simulation.options, simulation.options.vehicles
         if seen != Seen():
-            raise ConfigError(
-                "policies: vehicles come and go, so all share one network that sees what each of them sees"
-            )
+            raise ConfigError("policies: vehicles come and go, so all share one network with local observations")
         simulation.possible_agents = [f"vehicle_{i}" for i in range(n)]
         simulation.observed = spaces.Box(-10, 10, (len(FEATURES),), np.float32)
         lanes = [spaces.Discrete(3)] if o.lanes else []  # right, stay, left
@@ -313,7 +310,7 @@ class Vehicles:
             self._report()
             if last:
                 break
-        taken[self.taken] = gone[self.taken]  # no end of its trip: what it saw last says what would have come
+        taken[self.taken] = gone[self.taken]  # a truncation, bootstrapped from the last observation
         self.rows.features[taken] = seen[taken]
         return reward, gone & ~taken, taken
 

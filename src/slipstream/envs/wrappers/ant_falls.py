@@ -1,7 +1,7 @@
-"""Ants in mazes whose episode ends when they fall, as that of an ant on open ground does.
+"""Termination on falls for ants in mazes.
 
-gymnasium-robotics takes the ant's `terminate_when_unhealthy` and `healthy_z_range` in a maze, too, but does not heed
-them. On its back an ant gets no further, so nearly all that is learned from would be of ants that lie there.
+Gymnasium-Robotics accepts `terminate_when_unhealthy` and `healthy_z_range` in a maze but ignores them. An ant on its
+back cannot recover, so most of the data would be of fallen ants.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Two levels of one agent: the upper sets a sub-goal every few steps, the lower acts and is paid for getting there.
+"""Hierarchical RL: a high-level policy sets a subgoal every few steps, a low-level one is rewarded for reaching it.
 
-They are two agents of one environment, each with its own network (Nachum et al. 2018, arXiv 1805.08296). The upper
-waits between its turns, and what is earned meanwhile is for its last choice.
+The levels are two agents with a network each (Nachum et al. 2018, arXiv 1805.08296). The high-level agent waits between
+its turns, and the rewards in between count for its last action.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
 UPPER, LOWER = "upper", "lower"
-FAILURE_COST = 0.25  # what an end without success costs the lower level, in ways of `reach`
-MARKED = (1.0, 0.85, 0.0, 1.0)  # the colour of a sub-goal, RGBA
+FAILURE_COST = 0.25  # the low-level penalty for a termination without success, in units of `reach`
+MARKED = (1.0, 0.85, 0.0, 1.0)  # the colour of a subgoal, RGBA
 
 
 class TwoLevels:
-    """An environment with goals, as PettingZoo's parallel interface has its two levels."""
+    """A goal-conditioned environment as a PettingZoo parallel environment of two levels."""
 
     possible_agents = [UPPER, LOWER]  # noqa: RUF012  (as in PettingZoo)
 
     def __init__(self, env: gym.Env[Any, Any], every: int, reach: float) -> None:
-        """`every`: steps of a sub-goal; `reach`: how far it may be from where the agent is, in each direction.
+        """`every`: steps of a subgoal; `reach`: how far it may be from where the agent is, in each direction.
 
         Raises:
             ConfigError: the environment does not say where the agent is, or its actions are choices.
@@ -40,16 +40,18 @@ class TwoLevels:
         space = env.observation_space
         if not isinstance(space, spaces.Dict) or not {REACHED, WANTED} <= set(space.spaces):
             raise ConfigError(
-                "hierarchy.every: sub-goals are for environments with goals, whose observations are a Dict with "
+                "hierarchy.every: subgoals are for goal-conditioned environments, whose observations are a Dict with "
                 f"achieved_goal and desired_goal, not for {space}"
             )
         if not isinstance(env.action_space, spaces.Box):
-            raise ConfigError(f"hierarchy.every: both levels act by numbers, but the actions are {env.action_space}")
+            raise ConfigError(
+                f"hierarchy.every: both levels need continuous actions, but the actions are {env.action_space}"
+            )
         self.env, self.every, self.reach = env, every, np.float32(reach)
         self.metadata, self.agents = env.metadata, list(self.possible_agents)
-        self.all = observations(space)  # what the upper level sees
+        self.all = observations(space)  # what the high level sees
         own = {name: part for name, part in space.spaces.items() if name != WANTED}
-        self.own = observations(spaces.Dict(own))  # the lower has nothing to do with what is wanted in the end
+        self.own = observations(spaces.Dict(own))  # the low-level policy does not observe the task's goal
         self.width = int(np.prod(space[REACHED].shape or (1,)))
         self.place = self.goal = np.zeros(self.width, np.float32)
         self.age = 0
@@ -60,7 +62,7 @@ class TwoLevels:
         return self.env
 
     def observation_space(self, agent: str) -> spaces.Space[Any]:
-        """What a level sees: all, or itself and the way to the sub-goal."""
+        """A level's observation: everything, or its own state and the offset to the subgoal."""
         size = self.all.shape[0] if agent == UPPER else self.own.shape[0] + self.width
         return spaces.Box(-np.inf, np.inf, (size,), np.float32)
 
@@ -76,7 +78,7 @@ class TwoLevels:
         return {UPPER: self.all.encode(obs), LOWER: np.concatenate([own, way])}
 
     def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, Any]:
-        """Begin an episode, at first with the sub-goal to stay."""
+        """Begin an episode, at first with the subgoal to stay."""
         obs, info = self.env.reset(seed=seed, options=options)
         self.agents = list(self.possible_agents)
         return self.begin(obs), {UPPER: {}, LOWER: info}
@@ -87,11 +89,11 @@ class TwoLevels:
         return self.see(obs)
 
     def aim(self, action: Any) -> None:
-        """Set a sub-goal, from where the agent was when that was chosen."""
+        """Set a subgoal, from where the agent was when that was chosen."""
         self.goal = self.place + self.reach * np.asarray(action, np.float32)
 
     def step(self, actions: dict[str, Any]) -> tuple[Any, Any, Any, Any, Any]:
-        """One step of the environment. A sub-goal holds from the next on: the lower level has seen the one before."""
+        """One step of the environment. A subgoal holds from the next on: the low level has seen the one before."""
         obs, reward, terminated, truncated, info = self.env.step(actions[LOWER])
         before = np.linalg.norm(self.goal - self.place)
         self.age += 1
@@ -111,11 +113,11 @@ class TwoLevels:
         return seen, {UPPER: paid(reward), LOWER: nearer}, over, cut, {UPPER: left, LOWER: said}
 
     def render(self) -> Any:
-        """As the environment does, with the sub-goal as a ball where MuJoCo draws places in a plane or a room."""
+        """As the environment does, with the subgoal as a ball where MuJoCo draws places in a plane or a room."""
         renderer = _renderer(self.env.unwrapped) if self.width in (2, 3) else None
         if renderer is None:
             return self.env.render()
-        if renderer.viewer is None:  # it is made with the first picture
+        if renderer.viewer is None:  # it is made with the first image
             drawn = self.env.render()
             if renderer.viewer is None:
                 return drawn
@@ -139,7 +141,7 @@ class Levels(Agents):
 
     @property
     def level(self) -> TwoLevels:
-        """The first copy."""
+        """The first environment."""
         first: TwoLevels = self.envs[0]
         return first
 
@@ -149,7 +151,7 @@ class Levels(Agents):
         return (float(self.totals[c, 0]), steps, who, success), *each
 
     def shown(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
-        """The rows of the first copy while the environment shows this; `forget` says where an episode begins."""
+        """The rows of the first environment while the environment shows this; `forget` says where an episode begins."""
         level: TwoLevels = self.envs[0]
         return super().shown(level.begin(observations) if level.age < 0 else level.see(observations), masks)
 
@@ -174,7 +176,7 @@ def make(
     """Copies of an environment, given by name or by a callable that makes one, whose agent has two levels.
 
     Raises:
-        ConfigError: there is no such environment, or it is not one for sub-goals.
+        ConfigError: there is no such environment, or it is not one for subgoals.
     """
     one = env if callable(env) else EnvFactory(env)
     return Levels(lambda: TwoLevels(one(**kwargs), every, reach), copies, seeds, failures, Seen("per-agent"))

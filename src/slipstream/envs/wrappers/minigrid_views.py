@@ -1,4 +1,4 @@
-"""What MiniGrid's agent sees, found in one go: cutting it out and turning it cell by cell is 9 tenths of a step."""
+"""A faster MiniGrid observation: the package's cell-by-cell slicing and rotation take 90 % of a step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PyBullet repeats the options that it is given, one a line, on standard output, for each copy of an environment."""
+"""Suppression of the options that PyBullet prints on standard output for each environment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Joints of gymnasium-robotics' arms, read in one go: one by one, as it does, takes a third of a step's time."""
+"""Vectorized reading of Gymnasium-Robotics' joints: the package's loop takes a third of a step."""
 
 from __future__ import annotations
 

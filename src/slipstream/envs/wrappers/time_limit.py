@@ -1,4 +1,4 @@
-"""Shorter episodes to learn from: an agent that soon is at its goal sees little new in the rest of them."""
+"""Shorter training episodes: an agent that reaches its goal early sees little new afterwards."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from slipstream.envs.gym import EnvFactory
 
 
 class Shortened:
-    """Makes single copies whose episodes are truncated after `steps`, unless they end before. Raises as `Maker`."""
+    """A factory of environments whose episodes are truncated after `steps`. Raises as `EnvFactory`."""
 
     def __init__(self, env: str | Callable[..., Any], steps: int) -> None:
         self.make, self.steps = env if callable(env) else EnvFactory(env), steps

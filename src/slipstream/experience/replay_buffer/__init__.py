@@ -1,1 +1,1 @@
-"""Experience that is drawn from again and again: its memory, and the batches made of it."""
+"""The replay buffer: its storage, samplers and batches."""

@@ -1,8 +1,8 @@
-"""What a learner with replay has in place of a collector: batches drawn from the memory that actors write.
+"""The learner's source of batches from the replay buffer.
 
-Environment steps are counted by the learner, with the batch it draws next (`Slot.applied` says how many of each actor
-have been), so that a learner that is killed counts none twice and none in vain. `samples_per_insert` is held from both
-sides: the learner waits for experience, actors wait for the learner, and both waits are measured.
+The learner counts environment steps with its next batch (`Slot.applied`, per actor), so a killed learner counts none
+twice and loses none. `samples_per_insert` throttles both sides: the learner waits for data, and actors wait for the
+learner. Both waits are measured.
 """
 
 from __future__ import annotations
@@ -30,25 +30,25 @@ from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
 WAIT = int(Phase.WAIT)
-NOWHERE = -1  # the row of a transition that is not in memory: its error becomes no priority
-AHEAD = 1 << 19  # bytes of the batches that are drawn at once
-LATE = 16  # of them at most, where errors change what is drawn: they do after the last, as where learners prefetch
+NOWHERE = -1  # a transition outside the replay buffer, which has no priority
+AHEAD = 1 << 19  # bytes of the batches that are sampled at once
+LATE = 16  # the most batches sampled at once under prioritized replay, whose priorities update after the last
 
 
 def reach(run: Run) -> int:
-    """Rows from the first of what is drawn to the last that must have been written, that included."""
+    """The number of timesteps that must be written from a sample's first step on."""
     return 1 if run.chain is None else run.chain.burn_in + run.chain.steps + run.n_step - 1
 
 
 class Limiter:
-    """How many updates the experience there is allows for."""
+    """The rate limiter: how many updates the collected data allows."""
 
     def __init__(self, run: Run, memory: ReplayBuffer) -> None:
         self.memory, self.store, self.options = memory, memory.store, run.replay
         round_ = run.algo.rollout_steps * memory.columns * memory.actors
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
         self.start = self.options.start
-        if run.chain is not None:  # not before one can be drawn
+        if run.chain is not None:  # not before one can be sampled
             self.start = max(self.start, reach(run) * memory.columns * memory.actors + round_)
         self.rows, self.made = (
             as_memoryview(memory.numbers[:, i]) for i in (0, 8)
@@ -56,12 +56,12 @@ class Limiter:
 
     @property
     def per_insert(self) -> float:
-        """Times each transition is to be learned from; 0: any number."""
+        """The replay ratio: samples per inserted transition; 0: unlimited."""
         o = self.options
         return float(o.updates_per_step * o.batch or o.samples_per_insert)
 
     def ahead(self) -> float:
-        """Updates that are allowed for and not made; below 0 until `start` steps are there (again, after a resume)."""
+        """Updates that are allowed but not yet made; negative until the buffer holds `start` steps."""
         slot, o = self.store.current, self.options
         steps: int = slot.steps + sum(self.made) - sum(slot.applied.tolist())
         if min(steps, self.written()) < self.start:
@@ -75,13 +75,13 @@ class Limiter:
         return bool(self.per_insert) and self.ahead() > self.slack
 
     def written(self) -> int:
-        """Transitions that have been put into the memory, which a resumed run may begin without."""
+        """Transitions inserted into the replay buffer, which a resumed run may start without."""
         rows: int = sum(self.rows)
         return rows * self.memory.columns
 
 
 class Inserter:
-    """An actor's end: where `RolloutRing` is without replay."""
+    """An actor's end of the replay buffer, in the place of `RolloutRing`."""
 
     def __init__(self, run: Run, memory: ReplayBuffer, actor: int, arrays: dict[str, Array]) -> None:
         self.memory, self.actor, self.limiter = memory, actor, Limiter(run, memory)
@@ -105,7 +105,7 @@ class Inserter:
 
 
 class ReplayBatches:
-    """Draws batches; one a learner. Of several learners the first counts the environment steps for all."""
+    """Samples one learner's batches. With several learners, the first counts the environment steps."""
 
     def __init__(
         self, run: Run, store: Store, memory: ReplayBuffer, sampler: Any, rng: np.random.Generator,
@@ -118,7 +118,7 @@ class ReplayBatches:
         self.rng, self.limiter, self.sizes = rng, Limiter(run, memory), sizes
         self.counts = index <= memory.actors
         self.progress = 0  # environment steps of the weights that are learned from with
-        self.steps_each = 1 if run.chain is None else run.chain.steps  # of what is drawn
+        self.steps_each = 1 if run.chain is None else run.chain.steps  # of what is sampled
         self.each, self.reach = run.replay.batch // self.steps_each, reach(run)
         # the flag of rows at which that begins, and how far apart these are
         self.opens = VALID if run.chain is None else BEGINS
@@ -127,17 +127,17 @@ class ReplayBatches:
         self.heads = np.zeros(memory.actors, np.int64)  # rows of each actor that the sampler knows
         self.counted = store.current.applied.copy()  # environment steps of each actor
         self.steps, self.seen = self.counted.copy(), store.current.noted.copy()  # steps and rollouts it has looked at
-        if not self.counts:  # one that it knows of already: then the record says how far it has looked
+        if not self.counts:  # an entry that it already knows, so that the record shows how far it has polled
             self.seen = np.maximum(self.seen - 1, 0)
         self.new: list[tuple[int, int, Array]] = []  # (actor, `early`, journal) looked at since the last batch
         self.sources: tuple[Source, ...] = ()  # the same with the batch, for the record
         self.taken: tuple[tuple[int, int], ...] = ()
         self.cells = self.actor = self.first = np.zeros(0, np.int64)  # of the batch: where, and which row of whom
         self.rollout = self._empty()
-        self.drawn: Any = self.rollout  # what was drawn at once
+        self.drawn: Any = self.rollout  # what was sampled at once
         self.used = 0  # how much of it has been in a batch
         self.places: tuple[Array, ...] = self.cells, self.actor, self.first
-        self.td_errors: list[tuple[Array, ...]] = []  # the same and the errors of its batches that were learned from
+        self.td_errors: list[tuple[Array, ...]] = []  # the same with the TD errors of its finished batches
         self.together = 1  # batches drawn at once; all together are a small part of the memory
         if run.chain is None:
             bytes_, batch = 2 * int(np.prod(self.rollout.obs.shape[1:])) * self.rollout.obs.itemsize, run.replay.batch
@@ -161,7 +161,7 @@ class ReplayBatches:
         row = self.row
         while True:
             row[Counter.BEAT] += 1
-            paused = self.paused()  # then what is looked at is all there is
+            paused = self.paused()  # while actors are paused, this poll sees all data
             self.poll()
             if not paused and self.sampler.size and self.limiter.ahead() >= 1:
                 if self.draw(version):
@@ -189,14 +189,14 @@ class ReplayBatches:
         for actor in np.flatnonzero(heads != self.heads).tolist():
             head = int(heads[actor])
             new = m.rollouts(actor, int(self.seen[actor]), head)
-            if len(new):  # else a learner before has looked at them, or the parent has put them there
+            if len(new):  # otherwise an earlier learner polled them, or the parent restored them
                 self.seen[actor] += len(new)
                 if self.counts:
                     self.steps[actor] = new[-1, STEPS]
                 self.new.append((actor, early, new))
             for transform in self.transforms:
                 transform.inserted(actor, int(self.heads[actor]), head)
-            known = max(0, int(self.heads[actor]) + 1 - self.reach)  # what begins before could be drawn already
+            known = max(0, int(self.heads[actor]) + 1 - self.reach)  # what begins before could be sampled already
             rows = np.arange(max(known, head - m.rows + margin), head + margin)
             cells = m.cell(actor, rows[:, None], np.arange(m.columns))
             valid = ((m.flat["flags"][cells] & self.opens) > 0) & (rows + self.reach <= head)[:, None]
@@ -205,7 +205,7 @@ class ReplayBatches:
         self.row[Counter.REPLAY_SIZE] = self.sampler.size * self.apart
 
     def draw(self, version: int) -> bool:
-        """Make a batch; False if a row was overwritten while it was copied."""
+        """Sample a batch; False if a transition was overwritten while it was copied."""
         if self.used >= len(self.places[0]) and not self._draw(version):
             return False
         part = slice(self.used, self.used + self.each)
@@ -219,7 +219,7 @@ class ReplayBatches:
         return True
 
     def _draw(self, version: int) -> bool:
-        """Draw what there is for this batch and those that follow."""
+        """Sample this batch and the following ones at once."""
         m, o, hyper, row = self.memory, self.run.replay, self.run.algo, self.row
         done = min(1.0, self.progress / max(1, self.run.total_steps))
         beta = o.beta + (1 - o.beta) * done
@@ -239,7 +239,7 @@ class ReplayBatches:
         self.store.fence()
         if (first < m.oldest(m.heads[actor], hyper.rollout_steps)).any():
             row[Counter.SAMPLES_AGAIN] += len(cells)
-            self.rng.bit_generator.state = before  # as if it had not been: the record does not know of it
+            self.rng.bit_generator.state = before  # undo the sampling, which is not recorded
             return False
         self.drawn, self.places, self.used = drawn, (cells, actor, first), 0
         row[Counter.TAKEN] += len(cells) * self.steps_each
@@ -252,7 +252,7 @@ class ReplayBatches:
         return True
 
     def normalize(self, by: Normalizer | Normalizers, exploration: Exploration | None = None) -> None:
-        """Normalize the batch by today's statistics: the memory holds what the environments gave."""
+        """Normalize the batch with the current statistics: the replay buffer holds raw values."""
         batch, columns = self.rollout, self.cells % self.memory.columns
         bonus = None if exploration is None else exploration.reward_bonus(batch)
         if by.obs:
@@ -264,7 +264,7 @@ class ReplayBatches:
             batch.reward += bonus.reshape(batch.reward.shape)
 
     def pass_by(self) -> Drawn:
-        """A batch of nothing, for steps that are only counted."""
+        """An empty batch that only counts steps."""
         self.cells, self.rollout = np.zeros(0, np.int64), self._empty()
         return self.count()
 
@@ -297,28 +297,28 @@ class ReplayBatches:
         return int((self.memory.steps - self.counted).sum()) or len(self.new)
 
     def release(self) -> None:
-        """The update made of the batch is published: its errors are new priorities, and actors may go on."""
+        """The batch's update was published: turn its TD errors into priorities, and wake the actors."""
         if len(self.cells) and not self.sampler.blind:
             self.td_errors.append((self.cells, self.actor, self.first, self.rollout.error))
             if self.used >= len(self.places[0]):
                 self._weigh()
         waiting = [actor for actor, phase in enumerate(self.phases) if phase == WAIT]
-        if waiting and not self.limiter.blocked():  # to wake one for nothing costs more than an update's arithmetic
+        if waiting and not self.limiter.blocked():  # a needless wake-up costs more than an update
             for actor in waiting:
                 self.store.bell.ring(actor)
         self.taken = ()
 
     def _weigh(self) -> None:
-        """Make priorities of the errors of all that was drawn at once."""
+        """Update the priorities from the TD errors of all batches that were sampled together."""
         self.poll(early=1)
         cells, actor, first, error = (np.concatenate(a) for a in zip(*self.td_errors, strict=True))
         self.td_errors = []
-        # those that the sampler has given up meanwhile may hold other transitions already
+        # Cells that the sampler has evicted since may hold other transitions.
         there = first >= self.memory.oldest(self.heads[actor], 2 * self.run.algo.rollout_steps)
         self.sampler.update(cells[there], error[there])
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
-        """What it would go on from; without what is in memory where that is larger than `replay.save_mib`."""
+        """The state for a resume; without the replay buffer if that exceeds `replay.save_mib`."""
         if not self.counts:  # the first has it
             return {"memory": False}, {}
         arrays = {f"sampler.{k}": v for k, v in self.sampler.save().items()}
@@ -334,9 +334,9 @@ class ReplayBatches:
         return {"memory": True, "rows": self.memory.rows}, arrays
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave, if the parent has put that into the memory.
+        """Continue from `save`, once the parent has refilled the replay buffer.
 
-        Where the rings have another length now, all transitions are new to the sampler.
+        If the ring buffers' length changed, the sampler treats all transitions as new.
         """
         there = values.get("memory") and np.array_equal(self.memory.filled, arrays["memory.heads"])
         if there and values["rows"] == self.memory.rows:

@@ -1,12 +1,11 @@
-"""Replay in shared memory: rows of all actors, each written to a ring of its own, read by anybody without a lock.
+"""The replay buffer in shared memory: one ring buffer per actor, read without a lock.
 
-A row is one step of all columns of an actor: what was seen (of stacked frames the newest), what was done and what came
-of it. The row after the newest holds only what is seen there. Nothing of a transition is stored twice: its n-step
-return, its stacked frames and the observation it leads to are put together when it is sampled. Cells are numbered
-through actors, rows and columns.
+A row is one timestep of all of an actor's environments: the observation (the newest frame of a stack), action and
+outcome. The row after the newest holds only its observation. Nothing is stored twice: n-step returns, frame stacks and
+next observations are assembled at sampling time. Cells are numbered by actor, row and column.
 
-A row is there once the number of rows (`heads`) says so, which is written last; a reader that has copied looks at that
-number again, and knows what has been overwritten meanwhile. The parent fills it when a run is resumed: no torch here.
+A row is published by the row count (`heads`), which is written last. A reader checks that count again after copying, to
+detect overwrites. The parent fills the buffer on resume, so this module does not import torch.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from slipstream.store.parameters import Store
 
 JOURNAL = 4096  # rollouts of an actor that the learner may be behind,
 WIDE = 2**25  # and bytes that they may take where statistics are large
-TURNS = 3  # in the numbers of an actor: whether anybody has waited for a turn
+TURNS = 3  # in an actor's counters: whether any agent has waited for its turn
 HEAD, STEPS, MOMENTS = 4, 5, 6  # in the journal, after the four numbers of a `Source`; the last as float64
 
 
@@ -36,7 +35,7 @@ def row_of(arrays: Shapes, stack: int, mask: int) -> Shapes:
     made["flags"] = (columns, np.dtype(np.uint8))
     made["mask"] = ((*columns, mask), np.dtype(bool))
     made["version"] = ((), np.dtype(np.int64))  # of the policy that acted
-    if arrays["state"][0][1]:  # what the policy remembered, in the first row of each rollout
+    if arrays["state"][0][1]:  # the hidden state, stored in the first row of each rollout
         made["state"] = arrays["state"]
     if "kept_info" in arrays:
         made["kept_info"] = (arrays["kept_info"][0][1:], arrays["kept_info"][1])
@@ -59,7 +58,7 @@ def _bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
 
 
 class ReplayBuffer:
-    """One process's view of the whole memory."""
+    """One process's view of the replay buffer."""
 
     def __init__(self, store: Store, row: Shapes, stack: int) -> None:
         """`row`: what a row holds (`row_of`); `stack`: frames in an observation."""
@@ -70,7 +69,7 @@ class ReplayBuffer:
         # rows written, and environment steps among them, of each actor; a line each
         self.numbers = np.frombuffer(memory, np.int64, 16 * self.actors, at).reshape(self.actors, 16)
         at += 2 * LINE * self.actors
-        # of each rollout written: whence it is (`Source`), the two numbers above with it, and its statistics
+        # of each rollout written: from where it is (`Source`), the two numbers above with it, and its statistics
         wide = MOMENTS + store.layout.moments
         self.behind = behind(store.layout.moments)
         self.journal = np.frombuffer(memory, np.int64, wide * self.behind * self.actors, at)
@@ -109,15 +108,15 @@ class ReplayBuffer:
         return np.asarray(self.numbers[:, 8].copy())
 
     def append(self, actor: int, r: Rollout) -> int:
-        """Write a rollout's rows; returns their bytes. Only one writer an actor may be at it."""
+        """Write a rollout's rows; returns their size in bytes. Each actor has one writer at a time."""
         T, rows, head = len(r.action), self.rows, int(self.numbers[actor, 0])
-        self.store.fence()  # who sees a row overwritten sees the head that allowed it
+        self.store.fence()  # a reader that sees an overwritten row also sees the new head
         f = {name: a[actor] for name, a in self.fields.items()}
         goes_on, before = self._goes_on(f, head, r), 0
-        if head and not goes_on:  # what was led to stays, and ends there
+        if head and not goes_on:  # keep the last next-observation, and end its episode there
             f["flags"][head % rows] = 0
             head += 1
-        if not goes_on and not r.starts[0].all():  # frames seen before, in rows of which nothing is learned
+        if not goes_on and not r.starts[0].all():  # earlier frames of the stack, in invalid rows
             before = self.stack - 1
         at = (head + np.arange(before + T + 1)) % rows
         head += before
@@ -166,11 +165,11 @@ class ReplayBuffer:
         return np.asarray(found[found[:, HEAD] <= head])
 
     def crowded(self, actor: int) -> bool:
-        """Whether an actor must wait for the learner to look at what it has written."""
+        """Whether an actor must wait for the learner to poll its rollouts."""
         return int(self.numbers[actor, 2] - self.store.current.noted[actor]) > self.behind - 4
 
     def _goes_on(self, f: dict[str, Array], head: int, r: Rollout) -> bool:
-        """Whether a rollout begins where the last ended; else it is of another environment, or of a new worker."""
+        """Whether a rollout continues the previous one, rather than coming from a restarted worker or environment."""
         at = head % self.rows
         if not head or not np.array_equal(f["obs"][at], r.obs[self.stack - 1]):
             return False
@@ -198,10 +197,10 @@ class ReplayBuffer:
     def gather(
         self, cells: NDArray[np.int64], heads: NDArray[np.int64], steps: int, gamma: float, weight: Array
     ) -> Batch:
-        """The transitions that begin at cells, up to `steps` steps long, none beyond the end of an episode.
+        """The n-step transitions that begin at `cells`; none crosses the end of an episode.
 
-        A return ends at a row of which nothing can be learned (a reset, an unknown outcome), and at the newest row. A
-        step of who waits for the next turn lasts until then, and has the rewards of all its rows.
+        A return also ends at an invalid row and at the newest row. A waiting agent's step lasts until its next turn,
+        and sums the rewards in between.
         """
         turns = bool(self.numbers[:, TURNS].any())
         actor, first, column = self.place(cells, heads)
@@ -236,7 +235,7 @@ class ReplayBuffer:
         self, actor: Array, row: Array, column: Array, heads: Array, alive: Array, reward: Array, discount: Array,
         before: Array,
     ) -> None:  # fmt: skip
-        """Go on, in place, from the rows of who waits to the next turn, the end of the episode or the newest row.
+        """Advance waiting agents, in place, to their next turn, the episode's end or the newest row.
 
         `before`: the discount of the step that lasts so long.
         """
@@ -252,7 +251,7 @@ class ReplayBuffer:
             alive[waits] = (flags[waits] & (TERMINATED | TRUNCATED)) == 0
 
     def observations(self, actor: Array, row: Array, column: Array) -> Array:
-        """What was seen at rows `[N]`, frames stacked; none is of an episode before."""
+        """The stacked observations at rows `[N]`, without frames of an earlier episode."""
         if self.stack == 1:
             return np.asarray(self.flat["obs"][self.cell(actor, row, column)])
         places = np.empty((len(row), self.stack), np.int64)
@@ -268,7 +267,7 @@ class ReplayBuffer:
         return {"heads": heads, **{name: a[:, :filled] for name, a in self.fields.items()}}
 
     def fill(self, arrays: dict[str, Array]) -> bool:
-        """Go on from what `save` gave, of any number of actors; False, and nothing is done, if rows are others."""
+        """Continue from what `save` gave, of any number of actors; False, and nothing is done, if rows are others."""
         if any(arrays[n].shape[2:] != a.shape[2:] for n, a in self.fields.items()):
             return False
         actors, filled = arrays["flags"].shape[:2]
@@ -284,7 +283,7 @@ class ReplayBuffer:
 
 
 def apart(store: Store, described: dict[str, Any]) -> Store:
-    """The same store with replay of its own, as empty, of the form `described`."""
+    """The same store with a replay buffer of its own, as empty, of the form `described`."""
     other = copy(store)
     row, _ = form(described)
     bytes_ = size(row, store.layout.actors, store.layout.replay[0], store.layout.moments)

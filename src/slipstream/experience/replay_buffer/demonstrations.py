@@ -1,4 +1,4 @@
-"""Demonstrations: steps of somebody who can do it, some of which are in every batch.
+"""Demonstrations: expert transitions that form a fixed part of every batch.
 
 As in Ball et al. 2023, arXiv 2302.02948. They are episodes of `slipstream eval --save`, or a data set of Minari; a run
 keeps its own copy.
@@ -32,14 +32,14 @@ FIELD = "replay.demonstrations"
 
 
 class Episodes:
-    """Takes down whole episodes, copy by copy, as they are played."""
+    """Records whole episodes of parallel environments."""
 
     def __init__(self, copies: int) -> None:
         self.now: list[list[tuple[Any, ...]]] = [[] for _ in range(copies)]
         self.done: dict[str, list[Any]] = {name: [] for name in FIELDS}
 
     def add(self, obs: Array, action: Array, step: Step, wanted: Array, cut: Array) -> None:
-        """One step of all copies; `wanted` are those whose episodes count, `cut` those that are ended here."""
+        """One step of all environments; `wanted` are those whose episodes count, `cut` those that are ended here."""
         final = {} if step.final is None else dict(zip(step.final[0].tolist(), step.final[1], strict=True))
         ended = step.terminated | step.truncated | cut
         for b in np.flatnonzero(step.valid & wanted).tolist():
@@ -145,7 +145,7 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
         import minari
     except ImportError:
         raise ConfigError(
-            f"{FIELD}: {name!r} is no file; data sets of Minari need: pip install 'slipstream-rl[minari]'"
+            f"{FIELD}: {name!r} is not a file; data sets of Minari need: pip install 'slipstream-rl[minari]'"
         ) from None
     try:
         data = minari.load_dataset(name)
@@ -164,7 +164,7 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
 
 
 class Demonstrations(Transform):
-    """Takes the place of some transitions in each batch."""
+    """Replaces a fraction of each batch with demonstrations."""
 
     def __init__(
         self, file: Path, decoder: Actions, share: float, steps: int, gamma: float, scale: float, clip: bool = False
@@ -197,7 +197,7 @@ class Demonstrations(Transform):
         return self.mix(batch, selection.rng)
 
     def mix(self, batch: Batch, rng: np.random.Generator) -> Array:
-        """Put demonstrations into a batch; returns the rows that are some now."""
+        """Put demonstrations into a batch; returns their indices."""
         rows = np.flatnonzero(rng.random(len(batch.obs)) < self.share)
         drawn = rng.integers(len(self.at), size=len(rows))
         batch.obs[rows], batch.next_obs[rows] = self.obs[self.at[drawn]], self.obs[self.next_obs[drawn]]

@@ -1,8 +1,8 @@
-"""What the flags of a row of replay say, of each of its columns."""
+"""The flags of a transition in the replay buffer."""
 
 TERMINATED, TRUNCATED = 1, 2
-VALID = 4  # there is something to learn from
-STARTS = 8  # an episode does
+VALID = 4  # a transition to learn from
+STARTS = 8  # an episode starts
 FLIP = 16  # the next to move is the opponent
-BEGINS = 32  # a rollout does
+BEGINS = 32  # a rollout begins
 WAITS = 64  # for the next turn, see `Rollout.waits`

@@ -1,6 +1,6 @@
-"""Hindsight experience replay (Andrychowicz et al. 2017, arXiv 1707.01495): what was reached is taken for the goal.
+"""Hindsight experience replay (HER, Andrychowicz et al. 2017, arXiv 1707.01495): achieved goals replace desired ones.
 
-Nothing is stored twice: goals are put in place, and rewards computed, in the batch that was drawn.
+Goals are replaced and rewards recomputed in the sampled batch, so nothing is stored twice.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
 from slipstream.rollout import Array, Batch
 
-AGAIN = 3  # times that another is drawn for a transition that has little to tell
+AGAIN = 3  # resampling attempts for an uninformative transition
 
 
 class Hindsight:
-    """Knows which rows are of one episode, and gives a share of each batch other goals."""
+    """Tracks episode boundaries, and relabels a fraction of each batch."""
 
     def __init__(self, memory: ReplayBuffer, goals: Goals, kind: str, share: float, scale: float, gamma: float) -> None:
-        """`kind`: whence goals are taken; `share` of the transitions get one; `scale` is that of rewards."""
+        """`kind`: the goal selection strategy. `share`: the relabelled fraction. `scale`: the reward scale."""
         self.memory, self.goals, self.kind, self.share, self.scale = memory, goals, kind, share, np.float32(scale)
         self.gamma = gamma
-        self.ending: bool | None = None  # whether an episode ends where its goal is reached; not yet asked
+        self.ending: bool | None = None  # whether reaching the goal terminates an episode; None: not yet known
         self.first = np.full(memory.cells, -1, np.int64)  # the row at which the episode of each cell began
         self.last = np.full(memory.cells, -1, np.int64)  # at that cell: the newest row of the episode
         self.begun = np.full((memory.actors, memory.columns), -1, np.int64)
 
     def note(self, actor: int, start: int, stop: int) -> None:
-        """Look at the rows of an actor that are new."""
+        """Index an actor's new rows."""
         m = self.memory
         rows, columns = np.arange(max(start, stop - m.rows), stop)[:, None], np.arange(m.columns)
         cells = m.cell(actor, rows, columns)
@@ -45,7 +45,7 @@ class Hindsight:
             self.begun[actor] = begun[-1]
 
     def still(self, cells: Array, heads: Array) -> Array:
-        """Which of these transitions are of episodes so far without a change: what is reached is what was at first."""
+        """Which transitions belong to episodes whose achieved goal has not changed so far."""
         m = self.memory
         actor, row, column = m.place(cells, heads)
         first, last = self._episode(actor, row, column, cells)
@@ -54,7 +54,7 @@ class Hindsight:
         return self._there(before, after)
 
     def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
-        """Put others in the place of some of the cells drawn, where one kind would hardly be among them."""
+        """Replace some sampled cells, where one kind of transition would be too rare."""
 
     def _episode(self, actor: Array, row: Array, column: Array, cells: Array) -> tuple[Array, Array]:
         """First and last row of the episode of each cell; the step's own where no more is known."""
@@ -67,7 +67,7 @@ class Hindsight:
     def _drawn(
         self, actor: Array, row: Array, first: Array, last: Array, heads: Array, rng: np.random.Generator
     ) -> Array:
-        """Steps of the same episodes, what each led to is to be the goal."""
+        """Sample steps of the same episodes, whose next achieved goals become the new goals."""
         m = self.memory
         if self.kind == "final":
             return last
@@ -83,10 +83,10 @@ class Hindsight:
     def filter(
         self, cells: Array, heads: Array, rng: np.random.Generator, redraw: Callable[[Array], None]
     ) -> tuple[Array, Array]:
-        """Which transitions get another goal, and these goals; few of all are at their goal before their step.
+        """Choose the transitions to relabel and their goals, so that few start at their goal.
 
-        Filtered hindsight (Manela & Biess 2021, arXiv 1905.05498), but some stay: they tell what it is worth to be
-        there. `redraw` is to put other cells at the places that it is given.
+        Filtered HER (Manela & Biess 2021, arXiv 1905.05498), except that some remain to teach the value at the goal.
+        `redraw` resamples the cells at the given indices.
         """
         m, at = self.memory, np.arange(len(cells))
         chosen, seen = rng.random(len(cells)) < self.share, m.observations(*m.place(cells, heads))
@@ -102,11 +102,11 @@ class Hindsight:
         return np.flatnonzero(chosen), goals[chosen]
 
     def _there(self, reached: Array, goals: Array) -> Array:
-        """Where what is reached is as good as the goal itself."""
+        """Where the achieved goal already earns the reward of the desired goal."""
         return np.asarray(self.goals.rewards(reached, goals) >= self.goals.rewards(goals, goals))
 
     def _other_goals(self, cells: Array, heads: Array, rng: np.random.Generator) -> Array:
-        """For each transition something that was reached in its episode."""
+        """For each transition, a goal that was achieved in its episode."""
         actor, row, column = self.memory.place(cells, heads)
         first, last = self._episode(actor, row, column, cells)
         drawn = self._drawn(actor, row, first, last, heads, rng)
@@ -124,7 +124,7 @@ class Hindsight:
             batch.discount[chosen] = np.where(over | otherwise, 0, self.gamma)
 
     def _otherwise(self, batch: Batch, rows: Array, reached: Array, info: Array | None = None) -> Array:
-        """Which of these transitions ended their episode otherwise than by what was wanted: so whatever is wanted."""
+        """Which transitions terminated for a reason other than their goal, and so terminate under any goal."""
         over: Array = batch.discount[rows] == 0
         wanted = self.goals.wanted(batch.next_obs)[rows[over]]
         if (by_goal := self._ends(reached[over], wanted, None if info is None else info[over])) is not None:
@@ -132,9 +132,9 @@ class Hindsight:
         return over
 
     def _ends(self, reached: Array, goals: Array, info: Array | None = None) -> Array | None:
-        """Whether the episode would have ended with what was reached; None where none does.
+        """Whether each relabelled transition terminates; None if goals never terminate an episode.
 
-        Else it would be learned to stay near a goal for ever, and not to enter it.
+        Without this the agent would learn to stay near a goal instead of entering it.
         """
         if self.ending is None and len(goals):
             over = self.goals.ends(goals[:1], goals[:1])

@@ -1,9 +1,9 @@
-"""Hindsight on both levels of an agent (Levy et al. 2019, arXiv 1712.00948, in the form for sub-goals as directions).
+"""HER for both levels of a hierarchical agent (Levy et al. 2019, arXiv 1712.00948), with relative subgoals.
 
-Either level learns as if the place that was reached had been wanted: the upper from another goal, and half of the time
-as if it had chosen the sub-goal that the lower did reach, so that it matters less how well the lower followed when that
-was collected; what it did choose tells it which sub-goals cannot be reached. The lower learns from another sub-goal:
-half of the time with another step's way to go, so that an ant that hardly moves learns where each step leads.
+The high level is relabelled with another goal, and half of the time also with the subgoal that the low level did reach,
+which makes it less dependent on the low-level policy at collection time. The original subgoals teach it which ones are
+unreachable. The low level is relabelled with another subgoal, half of the time with another step's offset, so that an
+agent that hardly moves still learns the effect of each action.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.hindsight import Hindsight
 from slipstream.rollout import Array, Batch
 
-UPPER, LOWER = 0, 1  # columns of each copy, and numbers of the networks
-OFTEN = 0.5  # share of the lower level's steps in whose place the turn that they are of is drawn; see `balance`
-SWAPPED = 0.5  # share of the lower level's relabelled steps that get the way to go of another
-CHOSEN = 0.5  # share of relabelled turns that keep the sub-goal which was chosen
+UPPER, LOWER = 0, 1  # columns of each environment, and numbers of the networks
+OFTEN = 0.5  # the fraction of low-level samples replaced by their high-level step; see `balance`
+SWAPPED = 0.5  # the fraction of relabelled low-level steps that get another step's offset
+CHOSEN = 0.5  # the fraction of relabelled high-level steps that keep their subgoal
 
 
 class LevelsHindsight(Hindsight):
@@ -28,19 +28,19 @@ class LevelsHindsight(Hindsight):
     def __init__(
         self, memory: ReplayBuffer, goals: Goals, kind: str, share: float, scale: float, gamma: float, level: TwoLevels
     ) -> None:
-        """`goals`: those of the upper level's rows."""
+        """`goals`: those of the high level's rows."""
         super().__init__(memory, goals, kind, share, scale, gamma)
         self.every, self.reach = level.every, level.reach
-        self.places = memory.flat["obs"][:, goals.parts[REACHED]]  # of the upper level's rows: a view, no copy
-        self.place = places(level.own)[REACHED]  # in what the lower level observes
+        self.places = memory.flat["obs"][:, goals.parts[REACHED]]  # of the high level's rows: a view, no copy
+        self.place = places(level.own)[REACHED]  # in what the low level observes
         self.way = slice(level.own.shape[0], level.own.shape[0] + level.width)
 
     def still(self, cells: Array, heads: Array) -> Array:
-        """Which transitions are of episodes so far without a change."""
+        """Which transitions belong to episodes whose achieved goal has not changed so far."""
         return super().still(cells - cells % 2, heads)
 
     def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
-        """Have the upper level learn as often as the lower, which acts many times as often."""
+        """Sample the high level as often as the low level, which acts far more often."""
         mine = np.flatnonzero((cells % 2 == LOWER) & (rng.random(len(cells)) < OFTEN))
         m = self.memory
         actor, row, column = (a[mine] for a in m.place(cells, heads))
@@ -50,20 +50,20 @@ class LevelsHindsight(Hindsight):
         cells[mine[known]] = m.cell(actor, turn, column - LOWER)[known]
 
     def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
-        """Give some transitions of a batch, which begin at `cells`, what was reached as goal or sub-goal."""
+        """Give some transitions of a batch, which begin at `cells`, what was reached as goal or subgoal."""
         chosen = rng.random(len(cells)) < self.share
         number = cells % 2
         for level, relabel in ((UPPER, self._upper), (LOWER, self._lower)):
             mine = np.flatnonzero(chosen & (number == level))
             if len(mine):
                 actor, row, column = (a[mine] for a in self.memory.place(cells, heads))
-                # the lower level acts at each step, so its rows say how long an episode was
+                # the low level acts at each step, so its rows say how long an episode was
                 column += LOWER - level
                 first, last = self._episode(actor, row, column, self.memory.cell(actor, row, column))
                 relabel(batch, mine, (actor, row, column - LOWER), first, last, heads, rng)
 
     def _reached(self, actor: Array, row: Array, column: Array) -> Array:
-        """Places `[N, width]`, by the upper level's rows."""
+        """Places `[N, width]`, by the high level's rows."""
         return np.asarray(self.places[self.memory.cell(actor, row, column)])
 
     def _upper(
@@ -106,9 +106,9 @@ class LevelsHindsight(Hindsight):
         for seen in batch.seen:
             seen[mine, self.way] = (goal - seen[mine, self.place]) / self.reach
         paid += _nearer(batch.obs[mine, self.way], moved)
-        batch.reward[mine] += self.scale * paid  # what else it was paid stays, as for a fall
+        batch.reward[mine] += self.scale * paid  # other rewards, such as for a fall, remain
 
 
 def _nearer(way: Array, moved: Array) -> Array:
-    """How much less of the ways `[N, width]` is left after these moves."""
+    """The progress that these moves make along the offsets `[N, width]`."""
     return np.asarray(np.linalg.norm(way, axis=1) - np.linalg.norm(way - moved, axis=1))

@@ -1,4 +1,4 @@
-"""Replay for another number of actors than wrote it: a run may be resumed with more workers, or fewer."""
+"""Redistribution of the replay buffer when a run is resumed with another number of actors."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from slipstream.rollout import Array
 
 
 def redistribute(saved: dict[str, Array], actors: int, rows: int, stack: int) -> dict[str, Array]:
-    """What `ReplayBuffer.save` gave, dealt out evenly to `actors` with room for `rows` rows each.
+    """Split the result of `ReplayBuffer.save` evenly among `actors` with `rows` rows each.
 
-    Where there is less room than before, each loses its oldest. What one actor wrote stays together but where a part
-    ends, there the row after its last is in both: a transition needs what it led to. `stack`: frames in an observation;
-    rows whose earlier frames are in another part are not learned from.
+    With less capacity, each drops its oldest rows. Where an actor's data is split, the next row is in both parts, as a
+    transition needs its next observation. Rows whose earlier frames (`stack`) lie in another part become invalid.
     """
     room = saved["flags"].shape[1]
     heads = [int(h) for h in saved["heads"]]

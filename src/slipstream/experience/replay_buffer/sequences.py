@@ -1,7 +1,7 @@
-"""Sequences drawn from replay, for networks with a memory (Kapturowski et al. 2019, "R2D2").
+"""Sequences from the replay buffer for recurrent networks (R2D2, Kapturowski et al. 2019).
 
-An actor writes what its policy remembered at the beginning of each rollout, and sequences begin there. Their first
-steps (`burn_in`) only bring that memory up to date with today's weights; the others are learned from.
+An actor stores its hidden state at the start of each rollout, where sequences begin. The first `burn_in` steps only
+update that state under the current weights; the loss covers the rest.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def gather(
     flags = memory.flat["flags"][at]
     starts, known, waits = ((flags & bit) > 0 for bit in (STARTS, VALID, WAITS))
     over = (flags & (TERMINATED | TRUNCATED)) > 0
-    goes_on = waits[-1] & ~over[-2]  # who waits in the last row, of which only what is seen there counts
+    goes_on = waits[-1] & ~over[-2]  # agents that wait in the last row, of which only the observation counts
     known[-1] = waits[-1] = False
     joined = np.ones_like(known)
     joined[1:] = known[:-1] | waits[:-1] | starts[1:]
@@ -52,7 +52,7 @@ def gather(
         discount = np.where(alive, discount * onward[now], discount).astype(np.float32)
         then = np.where(alive, lands[now], then)
         alive = alive & ~over[now]
-    if goes_on.any():  # what lasts longer than the sequence is left to that which sees most of it
+    if goes_on.any():  # a turn longer than the sequence is left to the sequence that covers most of it
         others = (flags[:L] & BEGINS) > 0  # where later ones begin
         others[0] = False
         valid = valid & ~(goes_on & np.logical_or.accumulate(others) & (then == len(at) - 1))

@@ -36,11 +36,11 @@ class Compressor(Protocol):
         ...
 
     def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
-        """JSON values and arrays from which `restore` goes on bit for bit; copies."""
+        """JSON values and arrays from which `restore` continues bit for bit; copies."""
         ...
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from what `save` of a compressor of the same spec and size returned."""
+        """Continue from what `save` of a compressor of the same spec and size returned."""
         ...
 
 

@@ -30,7 +30,7 @@ class Stateless:
 
 
 def bare(name: str, argument: str, options: list[str]) -> None:
-    """Refuse what was given to a compressor that takes nothing.
+    """Reject what was given to a compressor that takes nothing.
 
     Raises:
         ConfigError: an argument or options were given.

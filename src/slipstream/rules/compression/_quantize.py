@@ -7,7 +7,7 @@ Either way the variance of a bucket of n is at most min(n / s^2, sqrt(n) / s) ||
 
 Details that the maths leaves open:
 - rounding is floor(v_i / step + r) with r uniform on the multiples of 2^-16 below 1. The r are read from a pool drawn
-  anew for each gradient, from a random place for each piece of 65,536 elements: each r by itself is uniform,
+  again for each gradient, from a random place for each piece of 65,536 elements: each r by itself is uniform,
   which is all that mean and variance ask for. The bias is at most 2^-16 of a step;
 - the step is 2^-21 greater than norm / s, so that float32 rounding cannot give a level above s. Sender and receiver
   use the same float32 step, so this adds no bias;
@@ -140,5 +140,5 @@ class Quantizer:
         return {"generator": self.generator.state}, {}
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on with the same random bits."""
+        """Continue with the same random bits."""
         self.generator.state = values["generator"]

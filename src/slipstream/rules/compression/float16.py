@@ -1,8 +1,8 @@
 """float16 (IEEE binary16), rounded to nearest, ties to even; 2 bytes an element.
 
 Relative error at most 2^-11 from 2^-14 on, absolute error at most 2^-25 below. Values beyond 65504 are sent as 65504,
-never as infinity. The casts are torch's, which uses the processor's instructions; those of stock NumPy wheels do not
-and take ten times as long.
+never as infinity. The casts are torch's, which uses the CPU's instructions; those of stock NumPy wheels do not and take
+ten times as long.
 """
 
 from __future__ import annotations

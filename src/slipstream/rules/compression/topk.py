@@ -113,7 +113,7 @@ class TopK:
         return self.values.save()[0], {"residual": self.residual.copy(), "velocity": self.velocity.copy()}
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on."""
+        """Continue."""
         self.residual[:], self.velocity[:] = arrays["residual"], arrays["velocity"]
         self.values.restore(values, {})
 

@@ -77,7 +77,7 @@ def make_environment(
         if not isinstance(made, Agents) and asked.seen != Seen():
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
-            raise ConfigError(f"{name}: {value} is for environments of many agents (pettingzoo:...), not for {run.env}")
+            raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
         fit(run, made)
     except ConfigError:
         made.close()
@@ -134,7 +134,7 @@ def critics_of(run: Run) -> Critics | None:
 
 
 def check_bounds(run: Run, head: Head, space: Any) -> None:
-    """Refuse actions that a policy cannot keep within bounds.
+    """Reject actions that a policy cannot keep within bounds.
 
     Raises:
         ConfigError: the actions are not continuous, or have no bounds.
@@ -142,7 +142,7 @@ def check_bounds(run: Run, head: Head, space: Any) -> None:
     others = "a3c, ppo, impala and appo take them"
     if head.kind != "gaussian":
         raise ConfigError(
-            f"algorithm: {run.algorithm!r} acts by numbers, so it needs a Box of actions; those of {run.env} are "
+            f"algorithm: {run.algorithm!r} needs continuous actions (a Box); those of {run.env} are "
             f"{head.kind} ({others}{', and dqn' if head.kind == 'categorical' else ''})"
         )
     for leaf in leaves(space):

@@ -61,15 +61,15 @@ def make_sampler(run: Run, head: distributions.Head, envs: int) -> Sample:
 
 
 def marks_revisits(run: Run, env: Description) -> bool:
-    """Whether rollouts say what has been seen before in its episode, of which nothing new is to be learned."""
+    """Whether rollouts mark states that were visited earlier in the episode."""
     return run.explore == "rnd" and not run.has_replay and is_discrete(env.observation_space)
 
 
 def epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArray[np.float32]:
-    """Share of random actions of each of `rows`, of `total` in the run, where the algorithm acts by values.
+    """Epsilon of each of `rows`, out of `total` in the run.
 
-    Of two levels the lower acts at random only as long as both always do. Else it is chance that frees it from walls,
-    and the upper learns to set sub-goals behind them.
+    A low-level policy acts at random only during the initial random steps. Otherwise noise would free it from walls,
+    and the high level would learn to set subgoals behind them.
     """
     shares = find_algorithm(run.algorithm).explore
     assert shares is not None

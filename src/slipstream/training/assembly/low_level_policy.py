@@ -1,6 +1,6 @@
-"""A lower level that another run has trained: an agent of two levels begins with its weights and statistics.
+"""A pretrained low-level policy from another run, with its normalization statistics.
 
-A run keeps its own copy, from which it can be executed again when the other is gone.
+The run keeps its own copy, so it can be replayed without the other run.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ MOMENTS = "moments"
 
 
 def read(run: Run, directory: Path | None) -> Arrays:
-    """The parameters of the lower level by name, and `moments`, the statistics of what it observes.
+    """The parameters of the low level by name, and `moments`, the statistics of what it observes.
 
     Raises:
-        ConfigError: `run.hierarchy.lower` has no such level, or its options do not go with this run's.
+        ConfigError: `run.hierarchy.lower` has no such level, or its options are incompatible with this run's.
     """
     file = None if directory is None else directory / FILE
     if file is not None and file.exists():
@@ -42,10 +42,10 @@ def read(run: Run, directory: Path | None) -> Arrays:
     config = loaded.state["config"]
     theirs = config.get("hierarchy", {})
     if not theirs.get("every"):
-        raise ConfigError(f"{FIELD}: {source} has one level; it must be a run with hierarchy.every")
+        raise ConfigError(f"{FIELD}: {source} is not hierarchical; it must be a run with hierarchy.every")
     if theirs["reach"] != run.hierarchy.reach:
         raise ConfigError(
-            f"hierarchy.reach: {run.hierarchy.reach} is not that of {source}, whose lower level measures ways by "
+            f"hierarchy.reach: {run.hierarchy.reach} is not that of {source}, whose lower level measures offsets by "
             f"{theirs['reach']}"
         )
     if config["normalize_observations"] != run.normalize_observations:
@@ -55,12 +55,12 @@ def read(run: Run, directory: Path | None) -> Arrays:
     for one in (Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]):
         if _is_lower(one):
             found[one.name] = weights[_span(one)].reshape(one.shape)
-    size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the upper level's are before them
+    size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the high level's are before them
     return found | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
 
 
 def put(level: Arrays, policy: Network, weights: NDArray[np.float32], source: str) -> None:
-    """Give a policy's flat weights this lower level.
+    """Give a policy's flat weights this low level.
 
     Raises:
         ConfigError: it is of another form.
@@ -91,13 +91,13 @@ def moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
         part = made[sizes[0] : sizes[0] + sizes[1]]
         part[0] = kept[0]
         for there, here in zip(np.split(kept[1:], 2), np.split(part[1:], 2), strict=True):
-            both = min(len(there), len(here))  # the rest is what only an upper level observes
+            both = min(len(there), len(here))  # the rest is what only an high level observes
             here[:both] = there[:both]
     return made
 
 
 def begin(policy: Network) -> int:
-    """Where the lower level begins in a policy's flat weights; it is the last."""
+    """Where the low level begins in a policy's flat weights; it is the last."""
     return next(piece.offset for piece in pieces(policy)[0] if _is_lower(piece))
 
 

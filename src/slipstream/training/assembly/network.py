@@ -33,7 +33,7 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
     if by_value(run):
         if env.head.kind != "categorical":
             raise ConfigError(
-                f"algorithm: {run.algorithm!r} has a value for each action, so it needs one discrete choice; this "
+                f"algorithm: {run.algorithm!r} is value-based, so it needs a Discrete action space; this "
                 f"environment's actions are {env.head.kind} (a3c, ppo, impala and appo take them)"
             )
         if net.critic == "central":
@@ -73,7 +73,7 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
 
 
 def relate_goals(policy: Policy, env: Description) -> None:
-    """Have a network see the way to its goal.
+    """Give a network the offset to its goal as an input.
 
     Raises:
         ConfigError: there is no such way, or no MLP to see it.
@@ -81,15 +81,16 @@ def relate_goals(policy: Policy, env: Description) -> None:
     both = places_of_goals(env) if env.goals else None
     if both is None or not isinstance(policy.torso, MLP):
         raise ConfigError(
-            f"net.relative_goals: true is for one agent of one level with an MLP, which observes {REACHED} and "
-            f"{WANTED} of one size and no pictures; set it to false"
+            "net.relative_goals: true is for a single, non-hierarchical agent with an MLP, which observes "
+            f"{REACHED} and "
+            f"{WANTED} of one size and no images; set it to false"
         )
     for torso in (policy.torso, policy.value_torso or policy.torso):
         torso.relative = RelativeGoals(*both)
 
 
 def by_value(run: Run) -> bool:
-    """Whether the algorithm acts by the values of actions, and explores by actions at random."""
+    """Whether the algorithm is value-based and epsilon-greedy."""
     return find_algorithm(run.algorithm).by_value
 
 

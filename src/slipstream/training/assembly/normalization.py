@@ -18,7 +18,7 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
     """The run's normalizer of observations and rewards; each network of many agents has its own statistics."""
     env = describe(source)
     if run.normalize_observations and env.dtype == np.uint8:
-        what = "8-bit images" if len(env.shape) > 1 else "pictures and numbers, or bytes"
+        what = "8-bit images" if len(env.shape) > 1 else "images and numbers, or bytes"
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
     options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma, run.normalize_epsilon
     if env.team is not None:
@@ -26,7 +26,7 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
         return Normalizers(*options[:-1], network, run.normalize_epsilon, frozen, invariant=run.unit_invariant)
     # the achieved goal takes the place of the desired one
     alike = places_of_goals(env) if env.relabels and relabels(run) else None
-    if run.net.relative_goals:  # else the way would not be 0 at the goal
+    if run.net.relative_goals:  # otherwise the offset would not be 0 at the goal
         alike = places_of_goals(env)
     return Normalizer(*options, alike, invariant=run.unit_invariant)
 

@@ -60,7 +60,7 @@ def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes
 
 
 def buffer_row(run: Run, env: Described, policy: Network) -> tuple[Shapes, int]:
-    """What a row of replay holds, and the frames stacked in an observation."""
+    """What a row of the replay buffer holds, and the frames stacked in an observation."""
     arrays, stack = rollout_shapes(run, env, policy)
     return row_of(arrays, stack, env.head.choices), stack
 
@@ -72,7 +72,7 @@ def inference_shapes(run: Run, env: Described, policy: Network) -> Shapes:
 
 
 def make_sink(run: Run, store: Store, env: Environment, policy: Network, actor: int) -> RolloutRing | Inserter:
-    """An actor's end of its ring, or of replay."""
+    """An actor's end of its ring, or of the replay buffer."""
     arrays, stack = rollout_shapes(run, env, policy)
     if not run.has_replay:
         return RolloutRing(store, actor, arrays, stack)
@@ -81,7 +81,7 @@ def make_sink(run: Run, store: Store, env: Environment, policy: Network, actor: 
 
 
 def make_source(context: WorkerContext, store: Store, env: Described, policy: Network) -> RolloutQueue | ReplayBatches:
-    """The learner's end of all rings, or of replay."""
+    """The learner's end of all rings, or of the replay buffer."""
     run, index, incarnation = context.run, context.index, context.incarnation
     rng = np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, index, incarnation)))
     sizes = moment_sizes(run, env)
@@ -126,7 +126,7 @@ def rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normal
 
 
 def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None:
-    """What gives experience other goals, where the run asks for it and the environment has any."""
+    """The HER of the replay buffer, if the run uses it and the environment has goals."""
     kind = run.replay.hindsight
     if kind == "none":
         return None
@@ -135,18 +135,19 @@ def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None
     if goals is None:
         if kind != "auto":
             raise ConfigError(
-                f"replay.hindsight: {kind!r} is for environments with goals, whose observations are a Dict with "
+                f"replay.hindsight: {kind!r} is for goal-conditioned environments, whose observations are a Dict with "
                 f"achieved_goal and desired_goal, not for {run.env}"
             )
         return None
     if run.n_step > 1 or run.chain is not None:
         what = f"algo.n_step: {run.n_step}" if run.n_step > 1 else f"net.core: {run.net.core!r}"
-        raise ConfigError(f"{what} does not go with replay.hindsight: {kind}, whose goals are for single steps")
+        raise ConfigError(f"{what} is incompatible with replay.hindsight: {kind}, whose goals are for single steps")
     options = "future" if kind == "auto" else kind, run.replay.relabelled, run.reward_scale, run.algo.gamma
     if levels is not None:
         if run.replay.filtered:
             raise ConfigError(
-                f"replay.filtered: true is for agents of one level, not with hierarchy.every {run.hierarchy.every}; "
+                "replay.filtered: true is for non-hierarchical agents, not with hierarchy.every "
+                f"{run.hierarchy.every}; "
                 "set it to false"
             )
         return LevelsHindsight(memory, goals, *options, levels.level)
@@ -154,10 +155,10 @@ def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None
 
 
 def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
-    """What adds to rollouts the same with other goals, where the algorithm asks for it.
+    """The HER of rollouts, if the algorithm uses it.
 
     Raises:
-        ConfigError: the environment has none, or an option does not go with it.
+        ConfigError: the environment has none, or an option is incompatible with it.
     """
     times = 0 if run.has_replay else getattr(run.algo, "hindsight", 0)
     if not times:
@@ -165,7 +166,8 @@ def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
     goals = goals_of(env)
     if goals is None:
         raise ConfigError(
-            f"algo.hindsight: {times} is for environments with goals, whose observations are a Dict with achieved_goal "
+            f"algo.hindsight: {times} is for goal-conditioned environments, whose observations are a Dict with "
+            "achieved_goal "
             f"and desired_goal, not for {run.env}"
         )
     for name, value, plain in (
@@ -173,7 +175,7 @@ def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
         ("net.core", run.net.core, "none"),
     ):
         if value != plain:
-            raise ConfigError(f"{name}: {value} does not go with algo.hindsight, which changes what was seen")
+            raise ConfigError(f"{name}: {value} is incompatible with algo.hindsight, which changes the observations")
     return HindsightRollouts(goals, times, run.reward_scale)
 
 

@@ -1,6 +1,6 @@
-"""What the store of a run must hold, its first weights, and what the run's files say of its parts.
+"""The layout of a run's store, its initial weights and the description of its parts.
 
-Environment and network are made once for it, and so are options refused that do not fit them.
+The environment and network are created once for this, which also rejects options that do not fit them.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ def _layout(
             least = run.least_rows * env.agents * run.worker_count * run.copies
             raise ConfigError(
                 f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
-                f"copies of {run.worker_count} actors: the least is {least}"
+                f"copies of {run.worker_count} actors: the minimum is {least}"
             )
         replay = rows, memory_size(row, run.worker_count, rows, sum(moment_sizes(run, env)))
         parts["memory"] = describe(row, stack)
@@ -182,7 +182,7 @@ def reward_model(run: Run, objects: UserObjects) -> bytes:
 
 
 def show_first(policy: Network, env: Environment) -> None:
-    """Let the convolutions of a policy keep what an episode begins with as their background."""
+    """Set the CNN's background from the first observations of an episode."""
     each = policy.each if isinstance(policy, MultiPolicy) else [policy]
     if not any(name.endswith("background") for name, _ in policy.named_parameters()):
         return
@@ -205,12 +205,12 @@ def first_moments(run: Run, parts: dict[str, Any], directory: Path | None = None
 def scaled(run: Run, env: description.Description) -> list[str]:
     """What becomes of observations before the network sees them, in words; nothing where they stay as they are."""
     if env.images_apart:
-        return ["pictures among the observations go through convolutions, the rest through an MLP"]
+        return ["images among the observations go through convolutions, the rest through an MLP"]
     if env.dtype == np.uint8:
         return [f"observations {tuple(env.shape)} are bytes: the network sees them divided by 255"]
     space = env.observation_space
     if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, leaves(space))):
-        return ["pictures among the observations are divided by 255, and joined to the rest as numbers"]
+        return ["images among the observations are divided by 255, and joined to the rest as numbers"]
     if run.normalize_observations and not run.unit_invariant:  # else the derived configuration says so
         return ["observations are normalized by their running mean and deviation"]
     return []
@@ -223,10 +223,10 @@ def shortened(run: Run) -> list[str]:
 
 
 def check_opponents(run: Run, env: Environment) -> None:
-    """Refuse a pool where there is no opponent.
+    """Reject a pool where there is no opponent.
 
     Raises:
-        ConfigError: the environment is no board game, the policy has a memory, or an anchor cannot play.
+        ConfigError: the environment is no board game, the policy is recurrent, or an anchor cannot play.
     """
     if run.self_play == "mirror":
         return
@@ -234,22 +234,23 @@ def check_opponents(run: Run, env: Environment) -> None:
         raise ConfigError(f"self_play: {run.self_play!r} is for games of two players, which {run.env} is not")
     if run.net.core != "none":
         raise ConfigError(
-            f"net.core: {run.net.core!r} does not go with self_play: {run.self_play}: opponents see single positions "
-            "(which tell all in these games); use none"
+            f"net.core: {run.net.core!r} is incompatible with self_play: {run.self_play}: opponents observe single "
+            "positions "
+            "(the whole state in these games); use none"
         )
     for anchor in run.pool.anchors:
         program(anchor, env.game, np.random.default_rng(0), "pool.anchors")
 
 
 def check_demonstrations(run: Run, env: Environment) -> None:
-    """Refuse demonstrations where single steps of one agent are not what is learned from.
+    """Reject demonstrations where single steps of one agent are not what is learned from.
 
     Raises:
         ConfigError: says why not.
     """
     said = "replay.demonstrations: they are for "
     if run.chain is not None:
-        raise ConfigError(f"{said}networks without a memory, not for net.core: {run.net.core!r}")
+        raise ConfigError(f"{said}feed-forward networks, not for net.core: {run.net.core!r}")
     if isinstance(env, agents.Agents | boards.Boards) or not hasattr(env, "decoder"):
         raise ConfigError(f"{said}environments of Gymnasium with one agent, not for {run.env}")
     if isinstance(env.decoder.space, spaces.Dict | spaces.Tuple):

@@ -39,7 +39,7 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
 
 
 def weight_decay(run: Run) -> float:
-    """That of algorithms with critics of actions; others that have an option of this name see to it themselves."""
+    """The decoupled weight decay of SAC, TD3 and TQC; other algorithms apply their own."""
     return float(getattr(run.algo, "weight_decay", 0.0)) if find_algorithm(run.algorithm).critics else 0.0
 
 

@@ -39,7 +39,8 @@ def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bo
         return instances.Instance(existing, borrow)
     if not callable(env):
         raise ConfigError(
-            f"env: {type(env).__name__} is no environment; give an id, 'file.py:Name', a class, a function that makes "
+            f"env: {type(env).__name__} is not an environment; give an id, 'file.py:Name', a class, a function that "
+            "makes "
             "one, or an environment"
         )
     return env  # type: ignore[no-any-return]
@@ -124,7 +125,7 @@ def stored_user_objects(
     Args:
         run: its directory, a checkpoint in it, or the result of `train`, which knows it by itself.
         env: takes the place of its environment: anything that `train` takes.
-        torso: the torso's maker; if it is not given it is imported where it can be.
+        torso: the torso's factory; if it is not given it is imported where it can be.
         once: the environment exists once, so an object is used and not copied.
 
     Raises:
@@ -161,7 +162,7 @@ def with_arguments(run: Run, objects: UserObjects, directory: Path, kwargs: dict
 
 
 def _callables(directory: Path) -> list[str]:
-    """Names of what a run was given, of a time when only they were written."""
+    """The names of a run's Python objects, in the format that stored only names."""
     try:
         parts = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
         return [str(n) for n in parts[-1]["callables"]]

@@ -1,4 +1,4 @@
-"""Who a worker is and where it says what it does: shared by its parts, whether it acts, learns or both."""
+"""A worker's identity, counters and log, shared by its acting and learning parts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class WorkerContext:
 
     Attributes:
         run: what to do.
-        given: Python objects that override names in `run`.
+        objects: Python objects that override names in `run`.
         index: which worker.
         incarnation: how often it had been started before.
         row: its counters.
@@ -34,7 +34,7 @@ class WorkerContext:
         pool: where past versions of the policy are, if not in it.
         spans: books its time.
         numbers: sums of what has no counter.
-        rollouts: how many it has collected, or taken up to learn from.
+        rollouts: how many it has collected, or consumed to learn from.
     """
 
     run: Run

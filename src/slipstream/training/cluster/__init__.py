@@ -1,1 +1,1 @@
-"""Workers on other machines, by Ray: each node has a copy of the parameter store, and one process that keeps it so."""
+"""Workers on other machines, with Ray: each node has a copy of the parameter store, and a process that syncs it."""

@@ -1,7 +1,7 @@
-"""What workers leave for the learner or server, taken out of one store and put into another.
+"""The transfer of workers' output for the learner or server from one store to another.
 
-Either messages in a ring for each worker (rollouts, gradients), or rows of replay. Both ends count alike, and write in
-the order in which the worker did.
+The output is messages in a ring buffer (rollouts, gradients), or rows of the replay buffer. Both ends number them
+alike, and write them in the worker's order.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ class Channel(Protocol):
     """What one worker sends."""
 
     def state(self) -> Any:
-        """Where it stands, which `begin` takes up on another node."""
+        """Where it stands, which `begin` consumes on another node."""
 
     def begin(self, state: Any) -> None:
-        """A worker goes on here."""
+        """A worker continues here."""
 
     def new(self) -> Any:
         """What was sent since the last time, with its size as `nbytes`; None: nothing."""
@@ -34,11 +34,11 @@ class Channel(Protocol):
         """Make what was sent on the node known here."""
 
     def done(self) -> int:
-        """How far that has been taken up."""
+        """How far the output has been consumed."""
 
     @property
     def pending(self) -> bool:
-        """Whether something has yet to be, which the worker may wait for."""
+        """Whether some output is unconsumed, for which the worker may wait."""
 
     def free(self, done: int) -> bool:
         """Make that known to the worker; whether it may have waited for it."""
@@ -49,7 +49,7 @@ class Channel(Protocol):
 
 
 def channel(store: Store, worker: int, memory: dict[str, Any] | None) -> Channel:
-    """Of a worker; `memory` describes the form of replay, where there is any."""
+    """Of a worker; `memory` describes the form of the replay buffer, where there is any."""
     if store.layout.replicas:
         return Silent()
     return Ring(store, worker) if memory is None else Rows(store, worker, memory)
@@ -73,13 +73,13 @@ class Silent:
         """Nothing comes."""
 
     def done(self) -> int:
-        """Nothing is taken up."""
+        """Nothing is consumed."""
         return 0
 
     pending = False
 
     def free(self, done: int) -> bool:
-        """Nobody waits."""
+        """No worker waits."""
         return False
 
 
@@ -115,7 +115,7 @@ class Ring:
         return int(self.head[0])
 
     def begin(self, state: int) -> None:
-        """Go on after it; what was there is done with."""
+        """Continue after it; what was there is done with."""
         self.tail[0] = self.head[0] = self.sent = state
 
     @property
@@ -162,7 +162,7 @@ class Ring:
 
 @dataclass
 class Written:
-    """Rows of replay from number `first` on, what is seen after the last included, and the journal of their rollouts.
+    """Replay buffer rows from `first` on, with the next observation and the journal of their rollouts.
 
     `number` is that of the last of these.
     """
@@ -179,7 +179,7 @@ class Written:
 
 
 class Rows:
-    """Rows of replay that an actor has written."""
+    """Rows of the replay buffer that an actor has written."""
 
     def __init__(self, store: Store, worker: int, described: dict[str, Any]) -> None:
         self.worker, self.memory = worker, open_replay(store, described)
@@ -187,14 +187,14 @@ class Rows:
         self.head = self.rollouts = 0  # rows and rollouts sent so far
 
     def state(self) -> tuple[Array, Written]:
-        """How much it has written so far, and the last row, where the next rollout may go on."""
+        """How much it has written so far, and the last row, where the next rollout may continue."""
         head, number = int(self.numbers[0]), int(self.numbers[2])
         return self.numbers.copy(), self._written(
             head, head, self.memory.journal[self.worker, [number % self.memory.behind]]
         )
 
     def begin(self, state: tuple[Array, Written]) -> None:
-        """Go on after it."""
+        """Continue after it."""
         numbers, last = state
         self._copy(last, last.first, last.first)
         self.memory.journal[self.worker, numbers[2] % self.memory.behind] = last.journal[0]
@@ -241,7 +241,7 @@ class Rows:
             a[self.worker, at % self.memory.rows] = new.fields[name][at - new.first]
 
     def done(self) -> int:
-        """Nothing: what weights tell of the steps in them says who waits."""
+        """Nothing: the steps counted in the weights throttle the actors."""
         return 0
 
     pending = False

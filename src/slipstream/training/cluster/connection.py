@@ -53,7 +53,7 @@ def connect(address: str, gpus: int = 0) -> int:
 
 
 def _check_reachable(address: str) -> None:
-    """Refuse an address at which nobody listens: Ray itself tries for minutes."""
+    """Reject an address at which no process listens: Ray itself tries for minutes."""
     try:
         place = urlsplit(address if "://" in address else f"ray://{address}")
         if place.hostname is None or place.port is None:
@@ -64,7 +64,7 @@ def _check_reachable(address: str) -> None:
 
 
 def _check_membership(address: str) -> None:
-    """Refuse HOST:PORT on a machine that is no node: Ray needs a local raylet for it, and waits a minute for one."""
+    """Reject HOST:PORT on a machine that is no node: Ray needs a local raylet for it, and waits a minute for one."""
     try:
         raylet = importlib.import_module("ray._raylet")  # the public API lists nodes only after joining
         found = raylet.GcsClient(address=address).get_all_node_info(timeout=TIMEOUT).values()

@@ -1,11 +1,10 @@
-"""What travels between the parameter store of a run and its copy on another node.
+"""Synchronization of a run's parameter store with its copy on another node.
 
-To the node: the newest weights, requests to pause and stop, and how far the messages of its workers have been taken up.
-From the node: those messages (rollouts for a learner, gradients for the server of rule `server`) or rows of replay, the
-counters of the workers, and their finished episodes. Workers on either side see a store as they always do. Under
-`gossip` weights travel both ways, as replicas.py says.
+To the node go the newest weights, pause and stop requests, and acknowledgements. From the node come rollouts, gradients
+or replay buffer rows, and the workers' counters and finished episodes. Workers on either side see an ordinary store.
+Under `gossip` weights go both ways (replicas.py).
 
-Everything is written in the order in which a worker would: messages before the counters that tell of them.
+Everything is written in a worker's order: messages before the counters that refer to them.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.cluster.channels import Channel, channel
 from slipstream.training.cluster.replicas import Changes, Replicas, put
 
-NAP = 5e-4  # seconds between two looks
+NAP = 5e-4  # seconds between two polls
 PAUSES = 4  # times as long as an exchange of weights takes, none follows
 WORDS = [int(w) for w in (Word.PAUSE_STATE, Word.PAUSE_TICK, Word.PAUSE, Word.RESUME, Word.STOP)]  # in this order
 
@@ -38,8 +37,8 @@ class Down:
         tick: of the newest weights.
         slot: that slot but for the optimizer's state, if the node has another one.
         rows: counters of all workers, of which others' matter to who keeps pace with them.
-        done: of each worker on the node, how far what it sent has been taken up.
-        written: with replay, how much of it each actor has written: together they are held back.
+        done: of each worker on the node, how far what it sent has been consumed.
+        written: with a replay buffer, how much of it each actor has written: together they are held back.
         due: whether the node is to tell its changes, where workers have weights of their own.
         changes: those of the other stores then.
     """
@@ -78,7 +77,7 @@ class Up:
 
 
 def numbers_of(store: Store) -> Array:
-    """How much of replay each actor has written, as `ReplayBuffer` keeps it."""
+    """How much of the replay buffer each actor has written, as `ReplayBuffer` keeps it."""
     memory, at = store.replay
     return np.frombuffer(memory, np.int64, 16 * store.layout.actors, at).reshape(-1, 16)
 
@@ -89,7 +88,7 @@ def parts_of(slot: Slot) -> dict[str, Array]:
     parts["applied"] = slot.applied
     if len(slot.noted):
         parts["noted"] = slot.noted
-    elif "target" in slot.optimizer:  # with replay only the learner computes with it
+    elif "target" in slot.optimizer:  # with a replay buffer only the learner computes with it
         parts["target"] = slot.optimizer["target"]
     return parts
 
@@ -98,7 +97,7 @@ class Source:
     """The run's end: the store that learns."""
 
     def __init__(self, store: Store, parts: dict[str, Any]) -> None:
-        """`parts` are those of the run: with the form of replay, where there is any."""
+        """`parts` are those of the run: with the form of the replay buffer, where there is any."""
         self.store, self.sent, self.memory = store, -1, parts.get("memory")
         self.channels: dict[int, Channel] = {}
         self.numbers: dict[int, NamedNumbers] = {}
@@ -106,7 +105,7 @@ class Source:
         self.due = 0.0
 
     def join(self, worker: int) -> tuple[Array, Any, Changes | None]:
-        """A worker of the node begins: its counters, where what it sends goes on, and its own weights."""
+        """A worker of the node begins: its counters, where what it sends continues, and its own weights."""
         if worker not in self.channels:
             self.channels[worker] = channel(self.store, worker, self.memory)
         own = self.replicas.lend(worker) if self.replicas else None
@@ -142,7 +141,7 @@ class Source:
             self.replicas.take(changes)
 
     def settle(self, longest: float) -> None:
-        """Wait until what came has been taken up: the next news then tell of it, and its sender may go on."""
+        """Wait until the received messages are consumed, so that the next update acknowledges them."""
         end = perf_counter() + longest
         while any(c.pending for c in self.channels.values()) and perf_counter() < end:
             sleep(NAP)
@@ -217,7 +216,7 @@ class Copy:
     def up(self, worker: int, named: bool) -> Up:
         """What a worker has done since the last time; `named`: with the numbers that have names."""
         store = self.store
-        row = store.rows[worker].copy()  # before what it sent: it tells of nothing that is not in that
+        row = store.rows[worker].copy()  # copied first, so that the counters refer to nothing that is not sent
         store.fence()
         new = self.channels[worker].new()
         last, first = int(row[Counter.EPISODE_HEAD]), self.episodes[worker]

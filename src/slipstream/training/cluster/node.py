@@ -25,7 +25,7 @@ from slipstream.training.cluster.replicas import Changes
 from slipstream.training.processes.process_pool import Ended, ProcessPool
 from slipstream.training.workers.job import Job
 
-OFTEN = 0.5  # seconds between looks at what workers print and at numbers that have names
+OFTEN = 0.5  # seconds between polls at what workers print and at numbers that have names
 
 
 @dataclass
@@ -64,7 +64,8 @@ class Node:
         layout = replace(layout, apart="")
         self.segments = parameters.create(layout, weights, self.directory, "")
         self.store = Store(self.segments[0].path)
-        self.bell = Bell(self.store.lock.fd, layout.actors)  # workers ring it for whom their messages are
+        # workers wake this seat in the place of the learner or server
+        self.bell = Bell(self.store.lock.fd, layout.actors)
         self.copy = Copy(self.store, parts, first)
         self.pool = ProcessPool(self.directory, None)
         self.workers: set[int] = set()

@@ -21,7 +21,7 @@ from slipstream.training.processes.process_pool import Ended, ProcessPool
 from slipstream.training.workers.job import Job
 
 WAIT = 0.05  # seconds until a node answers that has nothing to say: each exchange costs both sides some milliseconds
-SETTLE = 0.005  # seconds for what a node has sent to be taken up
+SETTLE = 0.005  # seconds for what a node has sent to be consumed
 PATIENCE = 60.0  # seconds for a node to begin, and to answer
 LOST = 1  # exit code of the workers of a node that is gone
 
@@ -158,7 +158,7 @@ class ClusterPool(ProcessPool):
         return self.relays[node] if node else None
 
     def ended(self) -> list[Ended]:
-        """Jobs that ended since the last look; all of a node that is gone."""
+        """Jobs that ended since the last poll; all of a node that is gone."""
         found = super().ended()
         for relay in self.relays.values():
             while relay.ended:

@@ -1,8 +1,8 @@
-"""Rule `gossip` between machines: both stores hold every worker's own weights, and tell each other what has changed.
+"""Rule `gossip` between machines: both stores hold every replica, and exchange their changes.
 
-A worker's weights belong to the store it works at; the other has a copy. An average with a copy changes that, and the
-difference travels to where the worker is: as within one store, one gets what the other gives, but nobody waits for the
-network. Steps, updates and statistics add up likewise.
+A replica belongs to its worker's store, and the other has a copy. Averaging changes the copy, and the difference is
+sent to the owner, so the sum is conserved and no worker waits for the network. Steps, updates and statistics are added
+likewise.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Replicas:
 
     @contextmanager
     def _still(self) -> Iterator[Slot]:
-        """The current slot while nobody makes another."""
+        """The current slot, under the lock."""
         self.store.lock.acquire()
         try:
             yield self.store.current
@@ -74,7 +74,7 @@ class Replicas:
             self.store.lock.release()
 
     def lend(self, worker: int) -> Changes | None:
-        """A worker begins at the other end: all that it goes on from; None if it was there before."""
+        """A worker begins at the other end: all that it continues from; None if it was there before."""
         if worker in self.away:
             return None
         self.away.add(worker)

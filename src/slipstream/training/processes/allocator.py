@@ -1,4 +1,4 @@
-"""Has the C library keep memory that a worker frees, which its next update needs again."""
+"""Tuning of glibc's allocator, so that a worker keeps the freed memory that its next update needs."""
 
 from __future__ import annotations
 

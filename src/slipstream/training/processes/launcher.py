@@ -101,7 +101,7 @@ class Launcher:
                 del self.unsent[: self.channel.send(self.unsent)]
 
     def messages(self) -> list[dict[str, Any]]:
-        """What the launcher has said since the last look."""
+        """What the launcher has said since the last poll."""
         self._flush()
         with suppress(BlockingIOError, ConnectionError):
             while part := self.channel.recv(65536):
@@ -136,7 +136,7 @@ class Launcher:
             if not self.open:  # the next run numbers its jobs from 0 again
                 self.started.clear()
                 if self.key and threading.current_thread() is not threading.main_thread():
-                    break  # the thread may end, and nobody else would have it
+                    break  # the thread may end, and no other process would have it
                 self.idle_since = time.monotonic()
                 _kept[self.inherited["thread"]] = self
                 return
@@ -149,7 +149,7 @@ class Launcher:
             self.closed = True
             self.channel.close()
             if self.key and isinstance(self.process, subprocess.Popen):
-                _stand_by(self.process)  # it goes on importing for the next
+                _stand_by(self.process)  # it continues importing for the next
             else:
                 self.process.kill()
                 self.process.wait()
@@ -160,7 +160,7 @@ _standing: list[subprocess.Popen[bytes] | standby.Adopted] = []
 
 
 def _stand_by(process: subprocess.Popen[bytes] | standby.Adopted) -> None:
-    """Look after what stands by and was started here: who has ended stays a zombie else."""
+    """Reap the standby processes that were started here."""
     _standing[:] = [p for p in (*_standing, process) if p.poll() is None]
 
 

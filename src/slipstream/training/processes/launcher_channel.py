@@ -18,7 +18,7 @@ def framed(data: bytes) -> bytes:
 
 
 def say(channel: socket.socket, message: dict[str, Any]) -> None:
-    """In a launcher: tell the process that is served; where it has ended, nobody wants to know any more."""
+    """In a launcher: tell the process that is served; where it has ended, no process wants to know any more."""
     try:
         channel.sendall(framed(json.dumps(message).encode()))
     except ConnectionError:

@@ -58,7 +58,7 @@ class ProcessPool:
         return self.room / f"{index}.error"
 
     def ended(self) -> list[Ended]:
-        """Jobs that ended since the last look."""
+        """Jobs that ended since the last poll."""
         found = []
         for launcher in list(self.launchers):
             for m in launcher.messages():
@@ -150,7 +150,7 @@ class ThreadPool:
         return self.room / f"{index}.error"
 
     def ended(self) -> list[Ended]:
-        """Jobs that ended since the last look."""
+        """Jobs that ended since the last poll."""
         done = [i for i, t in self.jobs.items() if not t.is_alive()]
         for i in done:
             del self.jobs[i]

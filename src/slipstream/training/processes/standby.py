@@ -30,10 +30,10 @@ from slipstream.training.processes.launcher_channel import LENGTH, exactly, fram
 
 VARIABLE = "SLIPSTREAM_STANDBY"
 SHELLS_OWN = {"_", "PWD", "OLDPWD", "SHLVL", "COLUMNS", "LINES"}  # differ from command to command
-# begin what is read by libraries that no launcher has imported; some put them there themselves
+# Prefixes of variables that only libraries outside the launcher read; some of these set them.
 LATER = ("KMP_DUPLICATE_LIB_OK", "MUJOCO_", "PYGAME_", "PYOPENGL_", "PYTEST_", "SDL_", "TORCHINDUCTOR_")
 IMPORTED = ("slipstream", "torch", "numpy", "gymnasium", "yaml", "cloudpickle", "safetensors")
-PATIENCE = 3.0  # seconds for an answer; who waits gives it in milliseconds
+PATIENCE = 3.0  # seconds to wait for an answer, which normally takes milliseconds
 CREDENTIALS = struct.Struct("3i")  # process, user, group
 NUMBER = struct.Struct("i")  # of a process
 LINUX_ONLY = f"{VARIABLE} needs Linux"
@@ -98,7 +98,7 @@ def _code(path: list[str]) -> list[tuple[str, int]]:
 
 
 def _room() -> Path:
-    """A directory that nobody else can write to or look into.
+    """A directory that no other process can write to or look into.
 
     Raises:
         OSError: there is none.
@@ -113,7 +113,7 @@ def _room() -> Path:
 
 
 def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] | None:
-    """The channel to a launcher forked for this command, and its process; None: nobody waits for such a command."""
+    """The channel to a launcher forked for this command, and its process; None: no process waits for such a command."""
     with suppress(OSError):
         for place in sorted(_room().glob(f"{key}-*")):
             channel = socket.socket(socket.AF_UNIX)
@@ -121,7 +121,7 @@ def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] 
             with suppress(OSError, struct.error):
                 try:
                     channel.connect(str(place))
-                except ConnectionRefusedError:  # nobody waits there any more
+                except ConnectionRefusedError:  # no process waits there any more
                     place.unlink(missing_ok=True)
                     raise
                 if _peer(channel)[1] == os.getuid():
@@ -209,7 +209,7 @@ def serve(channel: socket.socket, parent: int, key: str, patience: float) -> tup
         return channel, parent
     channel.close()
     nobody = os.open(os.devnull, os.O_RDWR)
-    for descriptor in (1, 2):  # else who reads the command's output would wait for this process, too
+    for descriptor in (1, 2):  # otherwise a reader of the command's output would wait for this process too
         os.dup2(nobody, descriptor)
     os.close(nobody)
     os.chdir("/")

@@ -1,4 +1,4 @@
-"""Who runs, who hangs, who is started again: heartbeats, restarts, clean stop.
+"""Supervision of workers: heartbeats, restarts and a clean stop.
 
 The supervisor decides for a pool of processes or of threads. It polls; it has no thread of its own.
 """
@@ -20,7 +20,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.processes.process_pool import Ended, ProcessPool, ThreadPool
 from slipstream.watch.log import Log
 
-SILENT = 0.2  # seconds without a heartbeat after which it is looked at whether a signal has stopped a worker
+SILENT = 0.2  # seconds without a heartbeat before checking whether a signal has suspended the worker
 
 
 @dataclass
@@ -87,7 +87,7 @@ class Supervisor:
         return any(ended.index in self.hubs for ended in self.dead)
 
     def tick(self, replace: bool = True) -> None:
-        """Look after every worker once; with `replace=False` the dead are dealt with at a later tick.
+        """Check every worker once; with `replace=False` dead ones are restarted at a later tick.
 
         Raises:
             ConfigError, RunFailed: what a worker ended with, if it is no use to start it again.
@@ -105,7 +105,7 @@ class Supervisor:
                 (self.pool.room / f"{ended.index}.state").unlink(missing_ok=True)
                 self.dead.append(ended)
         gap, self.looked = time.monotonic() - self.looked, time.monotonic()
-        if gap > 0.5:  # this process was stopped or busy itself (Ctrl-Z, a slow disk): the gap is nobody's fault
+        if gap > 0.5:  # this process was itself suspended or busy (Ctrl-Z, a slow disk), so the gap does not count
             for seat in self.seats:
                 seat.changed += gap
                 seat.held += gap if seat.held else 0.0
@@ -174,7 +174,7 @@ class Supervisor:
         """Kill a worker that hangs; one that waits for another does not hang."""
         seat, row, now = self.seats[index], self.store.rows[index], time.monotonic()
         beat, phase = float(row[Counter.BEAT]), row[Counter.PHASE]
-        # blocked at the lock while nobody else gets on either; in `sync` a worker that waits has a heartbeat
+        # Blocked at the lock while no other worker progresses; under `sync` a waiting worker has a heartbeat.
         waits = phase == Phase.WAIT and self.store.tick == seat.tick and index not in self.hubs
         if beat != seat.beat or (waits and not self.pool.stopped(index)):
             seat.beat, seat.tick, seat.changed = beat, self.store.tick, now
@@ -183,9 +183,9 @@ class Supervisor:
             seat.held, seat.held_beat = (now if holds else 0.0), beat
         if now - min(seat.changed, seat.held or now) > SILENT:
             before, seat.stopped = seat.stopped, self.pool.stopped(index)
-            if before and not seat.stopped:  # it was silent because it could not speak: its time begins again
+            if before and not seat.stopped:  # it was suspended, so its timeout restarts
                 seat.changed, seat.held = now, (now if holds else 0.0)
-        # if others wait for one that is stopped, few seconds; one that only gets no processor will go on
+        # A short limit for a suspended worker that blocks others; one that is only starved of CPU will continue.
         patience = float(self.limits.lock_seconds if seat.stopped else self.limits.hang_seconds)
         if seat.held and now - seat.held > patience:
             self._kill(index, f"held the lock for {now - seat.held:.1f} s")

@@ -1,7 +1,6 @@
-"""Self-play against a pool: who sits opposite in each game, and how they move.
+"""The workers' side of self-play against a pool: choosing each game's opponent, and its moves.
 
-A worker's side. Which opponents it draws is a function of its seeds, of the versions it has pulled and of its own
-games, so a run against a pool is executed again bit for bit like any other.
+The opponents are a function of the worker's seeds, pulled versions and own games, so such a run is replayable.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.self_play.pool import WINDOW, files, interval, score_of
 
 SHORTLIST = 4  # opponents that new games of a rollout are played against
-FLOOR = 0.02  # least share of an opponent's even weight under pfsp: ratings need a game now and then
+FLOOR = 0.02  # least fraction of an opponent's even weight under pfsp: ratings need a game now and then
 
 
 @dataclass
@@ -74,10 +73,10 @@ class Opponents:
         return Member(spec, lambda positions, obs, mask: played(positions))
 
     def catch_up(self, steps: int, stopped: Callable[[], bool] = lambda: False) -> None:
-        """Know all members up to `steps`, and draw whom games that begin from now on are played against.
+        """Load all members up to `steps`, and sample the opponents of the next games.
 
-        Waits for a member that is about to be written, unless `stopped()`. Only a few are drawn, so that each moves in
-        many games at once.
+        Waits for a member that is about to be written, unless `stopped()`. Few are sampled, so that each moves in a
+        large batch of games.
         """
         due = steps // self.every * self.every
         while due > self.known:
@@ -117,7 +116,7 @@ class Opponents:
         return Member(str(number), moves)
 
     def begin(self, row: int) -> None:
-        """A game begins: choose who plays it."""
+        """Choose the opponent of a new game."""
         if not self.shortlist or self.rng.random() >= self.run.pool.share:
             self.seat[row], self.number[row] = -1, 0
             return
@@ -125,7 +124,7 @@ class Opponents:
         self.seat[row], self.number[row] = seat, 1 + self.shortlist[at]
 
     def _drawn(self) -> int:
-        """A member, as `self_play` says: the latest, any, or by how hard it is to beat."""
+        """Sample a member by `self_play`: the latest, uniformly, or by how hard it is to beat."""
         kind, count = self.run.self_play, len(self.members)
         if kind == "latest":
             return count - 1
@@ -162,7 +161,7 @@ class Opponents:
         }  # fmt: skip
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave.
+        """Continue from what `save` gave.
 
         Raises:
             ValueError: a member is gone, or the anchors are others.

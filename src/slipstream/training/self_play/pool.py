@@ -1,7 +1,7 @@
-"""The pool of past versions that self-play meets again: files in `pool/`, and ratings from the games against them.
+"""The opponent pool of self-play: past versions in `pool/`, and ratings from the games against them.
 
-A member is written once and never changed. Its number of steps is a multiple of the interval at which versions join;
-workers wait for a member whose turn has come, so which ones they know is a function of the steps they have pulled.
+A member is immutable, and joins at a multiple of the interval. Workers wait for a member that is due, so the members
+that they know are a function of the steps they have pulled.
 """
 
 from __future__ import annotations

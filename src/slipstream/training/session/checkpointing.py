@@ -1,4 +1,4 @@
-"""Checkpoints of a run that goes on, and its end: every worker comes to the boundary of a rollout first."""
+"""Checkpoints during and at the end of training: every worker first reaches a rollout boundary."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Checkpointing:
     def _pause(self, patience: float, stopping: bool) -> bool:
         """Bring every worker to the boundary of a rollout, its state written; False if one did not come.
 
-        `stopping`: the run is to end, so the wish to end it is no reason to wait no longer.
+        `stopping`: the run is ending, so a stop request does not cut the wait short.
         """
         context, control, rows = self.context, self.store.control, self.store.rows
         self.requests += 1
@@ -56,7 +56,7 @@ class Checkpointing:
         return False
 
     def checkpoint(self) -> Path | None:
-        """A checkpoint in the middle of training: nothing in flight, nobody moves, then on."""
+        """Pause all workers, write a checkpoint, and continue."""
         whole = self._pause(PATIENCE, stopping=False)
         if not (whole or self.context.signal):
             self.context.log(
@@ -75,7 +75,7 @@ class Checkpointing:
             late = [i for i in self.supervisor.running if self.store.rows[i, Counter.PAUSED] < self.requests]
             self.context.log("warning", f"workers {late} did not finish their rollouts in {limit} s")
         self.store.control[Word.STOP] = 1
-        # who has paused leaves at once; an environment that exists once must be closed before it is opened again
+        # Paused workers exit at once; an exclusive environment must be closed before it is opened again.
         deadline = time.monotonic() + (limit if self.context.run.exclusive else 1.0)
         while self.supervisor.running and time.monotonic() < deadline and not self.context.hurry:
             time.sleep(0.005)

@@ -173,7 +173,7 @@ def _derived(
     elif facts.conflict and "copies" not in asked:
         asked |= {"copies": 1}
         asked["exclusive"] = exists_once({**asked, "exclusive": None})
-        warnings.append(f"{facts.conflict}. Each worker has one copy; see `slipstream check`")
+        warnings.append(f"{facts.conflict}. Each worker has one environment; see `slipstream check`")
     elif facts.conflict:
         raise ConfigError(f"copies: {first.copies} is too many, as {facts.conflict}; use workers=1, copies=1")
     typed = {name: value for name, value in flat(run_to_dict(first)).items() if name in asked} | {

@@ -16,7 +16,7 @@ from slipstream.store import checkpoint
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.workers.entry_points import describe
 
-POLL = 0.005  # seconds between looks
+POLL = 0.005  # seconds between polls
 WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
 
 

@@ -17,7 +17,7 @@ from slipstream.training.session.context import Context
 
 @dataclasses.dataclass(frozen=True)
 class Result:
-    """What came of a run; `slipstream.load` and `slipstream.evaluate` take it as they take its directory."""
+    """The result of a run; `slipstream.load` and `slipstream.evaluate` accept it in the place of its directory."""
 
     directory: Path
     steps: int
@@ -30,7 +30,7 @@ class Result:
     interrupted: str | None
     summary: dict[str, Any]
     given: UserObjects = dataclasses.field(default_factory=UserObjects, repr=False, compare=False)
-    """What it was trained with in Python: so `slipstream.evaluate` needs not be told again."""
+    """The run's Python objects, so that `slipstream.evaluate` need not be given them again."""
 
     def __fspath__(self) -> str:
         return str(self.directory)

@@ -53,7 +53,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
                 raise ConfigError(f"run: {path} is a file") from None
             if wanted and any(path.iterdir()):
                 raise ConfigError(
-                    f"run: {path} is not empty; `slipstream resume {shell_word(path)}` goes on with it"
+                    f"run: {path} is not empty; `slipstream resume {shell_word(path)}` continues it"
                 ) from None
             if wanted:
                 return path

@@ -32,13 +32,13 @@ from slipstream.watch.iqm import bootstrap, iqm
 
 @dataclass(frozen=True)
 class Evaluation:
-    """Raw returns over whole episodes.
+    """The undiscounted returns of whole episodes.
 
     Attributes:
         iqm: interquartile mean; `iqm_low`, `iqm_high` its 95 % bootstrap interval.
-        agents: where there are many, the mean return of each; `returns` are those of all together.
-        cut: episodes that did not end within the limit of steps and were counted as they stood.
-        success_rate: share of them that the environment says succeeded (`is_success` in `info`); None if it does not.
+        agents: multi-agent: each agent's mean return; `returns` are their sums.
+        cut: episodes truncated at the step limit, which count with their return so far.
+        success_rate: the fraction of episodes with `is_success` in `info`; None if the environment has no such key.
     """
 
     run: str
@@ -60,7 +60,7 @@ class Evaluation:
     success_rate: float | None = None
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain values."""
+        """As a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -71,22 +71,22 @@ def evaluate(
     torso: Callable[..., Any] | None = None, save: str | os.PathLike[str] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Evaluation:  # fmt: skip
-    """Measure a run's newest policy, or a loaded one, on environments of its own.
+    """Evaluate a run's latest policy, or a loaded one, in fresh environments.
 
-    Every copy plays the same number of episodes, so long ones are not under-represented; normalization is
-    frozen and returns are raw.
+    Every environment plays the same number of episodes, so long ones are not under-represented. Normalization is frozen
+    and returns are raw.
 
     Args:
         run: a run directory, a checkpoint in it, the result of `train`, or a `Policy`.
-        episodes: 100 by default; of traffic, where one takes a minute, 5. An environment here is taken as `env`.
+        episodes: 100 by default; 5 for traffic. An environment here is taken as `env`.
         deterministic: take the deterministic action, else a sample.
         copies: parallel environments; an environment that exists once has one.
         seed: of the episodes; default: the run's.
-        max_episode_steps: an episode is cut after so many.
-        env: takes the place of the run's environment; anything that `train` takes.
-        torso: the torso's maker, for a run trained with a callable.
-        save: a file for the episodes, from which others may learn (`replay.demonstrations`).
-        env_kwargs: arguments that go over the run's, such as test data.
+        max_episode_steps: truncates an episode.
+        env: replaces the run's environment; anything that `train` takes.
+        torso: the torso's factory, for a run trained with a callable.
+        save: a file for the episodes, as demonstrations (`replay.demonstrations`).
+        env_kwargs: arguments that override the run's, such as test data.
 
     Raises:
         ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
@@ -97,7 +97,7 @@ def evaluate(
         if not isinstance(value, Integral):
             raise ConfigError(f"{name}: {value!r} is not int")
         if int(value) < 1:
-            raise ConfigError(f"{name}: {value} is too small, the least is 1")
+            raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
     if isinstance(run, Policy):
         policy, place = run, checkpoint.home(run.checkpoint)
         objects = replace(run.objects, arguments=dict(run.objects.arguments))
@@ -164,7 +164,7 @@ def measure(
 
 
 def _episodes(rows: Any, env: str, file: Path) -> Episodes:
-    """What takes down the episodes of an evaluation; refused before they are played rather than after."""
+    """The recorder of an evaluation's episodes; invalid requests are rejected before playing."""
     if isinstance(rows, Agents) or hasattr(rows, "player"):
         raise ConfigError(f"save: episodes of one agent can be saved, {env} has several")
     if file.suffix != ".npz":
@@ -186,7 +186,7 @@ Played = tuple[Array, Array, int, dict[str, float], float | None]
 
 
 def _quota(episodes: int, copies: int) -> Array:
-    """How many episodes each copy plays: as many as the others, so that long ones are not under-represented."""
+    """How many episodes each environment plays: as many as the others, so that long ones are not under-represented."""
     quota = np.full(copies, episodes // copies)
     quota[: episodes % copies] += 1
     return quota
@@ -232,7 +232,7 @@ def _play(
 
 
 def _together(policy: Policy, env: Agents, episodes: int, deterministic: bool, limit: int) -> Played:
-    """The same where a copy has many agents."""
+    """The same for multi-agent environments."""
     quota, cut = _quota(episodes, env.copies), 0
     done: list[tuple[float, int]] = []
     each: dict[str, list[float]] = {name: [] for name in env.names}

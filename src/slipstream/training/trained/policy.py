@@ -62,7 +62,7 @@ class Policy:
         self.reset()
 
     def reset(self, row: int | None = None) -> None:
-        """Forget the past of one row, or of all: a new episode begins."""
+        """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
         if isinstance(self.env, Levels):
             self.env.forget()
         if row is None:
@@ -80,12 +80,11 @@ class Policy:
         """Actions for the environment.
 
         Args:
-            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary
-                of what those observe that are there, as PettingZoo's environments give it. With `hierarchy.every`
-                `reset` says where an episode begins.
-            deterministic: the best action, else a sample: where values are learned, one in 20 at random.
+            obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary by
+                agent, as PettingZoo returns it. A hierarchical policy needs `reset` at each episode's start.
+            deterministic: the deterministic action, else a sample (epsilon = 0.05 for value-based algorithms).
             action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
-            batched: whether `obs` is a batch; found out by its shape if not given.
+            batched: whether `obs` is a batch; inferred from its shape if not given.
 
         Returns:
             An action the environment takes, or `B` of them; multi-agent: a dictionary.
@@ -104,7 +103,7 @@ class Policy:
             raise ArgumentError(f"act: {why}") from None
         raw = self.choose(rows, deterministic, mask)
         if isinstance(self.env, Agents):
-            self.starts = ~self.env.present[0]  # who is not there remembers nothing
+            self.starts = ~self.env.present[0]  # absent agents reset their hidden state
             return self.env.decided(raw)
         chosen = self.env.decoder.decode(raw)
         return self.env.decoder.unpack(chosen if many else chosen[0])
@@ -153,7 +152,7 @@ class Policy:
 
 
 def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
-    """The file of what is made of a policy, in a room of its run's directory (also where `run` is a checkpoint)."""
+    """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", policy.run.env.split(":")[-1])
     return checkpoint.home(run) / room / f"{name}-step{policy.steps}{suffix}"
 
@@ -186,15 +185,15 @@ def load(
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Policy:
-    """The policy of a run's newest whole checkpoint (or of a checkpoint directory, or a past version of its pool).
+    """Load the policy of a run's newest intact checkpoint, of a checkpoint directory, or of a pool member.
 
     Args:
         run: a run directory, a checkpoint directory or `pool/` file in it, or the result of `train`.
         which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
-        env: where the policy is to be evaluated, in the place of the run's environment; anything that `train` takes.
-            It is not opened here, except for runs of formats 1 and 2.
-        torso: the torso's maker, for a run trained with a callable.
-        env_kwargs: arguments that go over the run's, likewise.
+        env: where the policy is to be evaluated, in the place of the run's environment; anything that `train` takes. It
+            is not opened here, except for runs of formats 1 and 2.
+        torso: the torso's factory, for a run trained with a callable.
+        env_kwargs: arguments that override the run's, likewise.
 
     Raises:
         ConfigError: nothing there to load, or it is damaged.

@@ -33,7 +33,7 @@ YIELD = 5  # niceness: where cores are few the learner goes first, as actors soo
 
 
 class Actor:
-    """Steps environments with a policy: its collectors, whom it plays against and how often it acts at random."""
+    """Steps environments with a policy: its collectors, opponents and exploration rates."""
 
     def __init__(self, context: WorkerContext, learns: bool = False) -> None:
         """`learns`: its policy is learned with too, by the same worker."""
@@ -47,8 +47,7 @@ class Actor:
         if run.split.double_buffer:
             if not hasattr(self.env, "send"):
                 raise ConfigError(
-                    "split.double_buffer: copies of this environment do not step beside the interpreter; it is for "
-                    "Atari's vector form"
+                    "split.double_buffer: this environment does not step asynchronously; it is for Atari's vector form"
                 )
             seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
             envs.append(make_environment(run, objects, run.columns, seed, training=True))
@@ -56,7 +55,7 @@ class Actor:
 
     @property
     def rng(self) -> np.random.Generator:
-        """What its actions are drawn by."""
+        """The generator of its actions."""
         return self.collectors[0].rng
 
     def collect(self, rollouts: list[Rollout], stopped: Callable[[], bool]) -> bool:
@@ -73,7 +72,7 @@ class Actor:
         return True
 
     def _prepare(self, stopped: Callable[[], bool]) -> None:
-        """Know the opponents up to these weights, and how often to act at random: each row has its own share."""
+        """Update the opponents and each environment's epsilon for these weights."""
         steps = self.policy.snapshot.steps
         if self.opponents is not None:
             self.opponents.catch_up(steps, stopped)
@@ -84,9 +83,9 @@ class Actor:
                 noise.epsilon = collector.rollout.epsilon = epsilons(run, steps, streams, rows * run.worker_count)
 
     def finite(self, c: Collector) -> bool:
-        """Whether the environment gave numbers only; copies that did not begin a new episode.
+        """Whether the environment's raw outputs were finite; environments that returned others are reset.
 
-        Looks at what the collector was given, not at what normalization and its bounds made of that.
+        Checks the values before normalization and clipping.
         """
         seen = c.rollout.obs if c.raw is None else c.raw
         good = np.isfinite(c.raw_reward)
@@ -97,13 +96,13 @@ class Actor:
         t, b = (int(i[0]) for i in np.nonzero(~good))
         what = "reward" if not np.isfinite(c.raw_reward[t, b]) else "observation"
         arrays = {**arrays_of(c.rollout), "raw_reward": c.raw_reward, **({} if c.raw is None else {"raw_obs": c.raw})}
-        why = f"{what} of environment copy {b} not finite at step {t} of the rollout"
+        why = f"{what} of environment {b} not finite at step {t} of the rollout"
         self.context.not_finite(why, self.policy.snapshot, arrays)
         c.drop(np.flatnonzero(~good.all(0)))
         return False
 
     def screen(self, collector: Collector) -> None:
-        """See that a rollout can be learned from: one with NaN is sent all the same, but blank; its place is taken."""
+        """Invalidate a rollout with NaN. It is still sent, because its slot is reserved."""
         if self.finite(collector):
             self.context.row[Counter.NONFINITE_IN_A_ROW] = 0
         else:
@@ -121,7 +120,7 @@ class Actor:
             row[Counter.EPISODES] += 1
 
     def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
-        """What it would go on from, as (JSON values, arrays)."""
+        """What it would continue from, as (JSON values, arrays)."""
         values: dict[str, Any] = {"rng": generator_state(self.rng), "env": None}
         if len(self.collectors) > 1:  # environments stepped by turns cannot give their state
             return values, {}
@@ -129,7 +128,7 @@ class Actor:
         return values, arrays
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
-        """Go on from what `save` gave.
+        """Continue from what `save` gave.
 
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
@@ -152,7 +151,7 @@ def begin(context: WorkerContext, store: Store) -> Actor:
 
 
 def ask(actor: Actor, store: Store) -> list[Asking]:
-    """Have an actor's collectors ask the inference server for what their own network would say."""
+    """Make an actor's collectors use the inference server."""
     arrays, made = inference_shapes(actor.context.run, actor.env, actor.policy.network), []
     for i, collector in enumerate(actor.collectors):
         box = Mailbox(store, actor.context.index, i, arrays)
@@ -190,7 +189,7 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
             row[Counter.BEAT] += 1
             store.bell.wait()
             store.spans.add(Counter.T_BLOCKED, begun)
-        # the learner lets nobody fall too far behind: it must know no later version than the one pulled
+        # The learner bounds the policy lag, so it must not assume a later version than the one pulled.
         row[Counter.PULLED] = store.progress()[0]
         row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
         store.read(snapshot)

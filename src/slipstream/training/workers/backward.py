@@ -22,7 +22,7 @@ GENERATOR = threading.Lock()  # torch has one for all threads
 
 
 class Backward:
-    """An algorithm's loss and its derivative by a policy's weights, in the fastest way that policy has."""
+    """An algorithm's loss and its gradient with respect to a policy's weights, in the fastest way that policy has."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Backward:
             log(level, text)
         for follower in self.networks[1:]:  # the target network, which only evaluates
             configure(follower, run.precision, compile=False)
-        # where critics judge actions, each network of many agents learns from its own transitions
+        # With Q-networks, each network of a multi-agent team learns from its own transitions.
         first = self.networks[0]
         self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
         self.own_torsos = [p for p in (first.each if isinstance(first, MultiPolicy) else [first]) if p.own_torso]
@@ -50,7 +50,7 @@ class Backward:
         if self.team is not None:
             members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
             self.each = list(zip(*members, strict=True))
-        # of each what takes the place of autograd; nothing where nothing does
+        # Each network's hand-written backward pass; empty where autograd is needed.
         self.derivatives: list[list[Any]] = [[] for _ in self.each]
         plain = run.precision == "float32" and not run.compile and not self.twins
         self.autograd = not plain or run.split.threads > 1  # for an auxiliary loss; NumPy has one thread
@@ -58,11 +58,11 @@ class Backward:
             found = [[self._derivative(n, i == 0) for i, n in enumerate(own)] for own in self.each]
             self.derivatives = [[] if None in own else own for own in found]
         if self.sparse and sparse_backprop.MISSING and any(self.derivatives):
-            log("info", f"no sparse products, which only costs time: {sparse_backprop.MISSING}")
+            log("info", f"no sparse matrix multiplication, which only costs time: {sparse_backprop.MISSING}")
 
     @property
     def sparse(self) -> bool:
-        """Whether products are to skip units that are off; only the libraries' dense ones use several threads."""
+        """Whether to skip zero activations; only dense matrix multiplication uses several threads."""
         net, threads = self.run.net, self.run.split.threads
         return bool(self.algorithm.critics and net.sparse) and net.activation == "relu" and threads == 1
 

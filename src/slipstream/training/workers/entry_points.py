@@ -73,7 +73,7 @@ def serve(job: Job) -> None:
 
 
 def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
-    """In a process of its own: measure a policy, and write what came of it. Workers come first."""
+    """In a process of its own, at low priority: evaluate a policy and write the result."""
     import json
 
     if run.backend == "process":

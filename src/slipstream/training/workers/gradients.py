@@ -21,7 +21,7 @@ from slipstream.training.workers.backward import Backward
 
 
 class Gradients:
-    """Makes one contribution after the other, of experience that it is given.
+    """Computes successive contributions from the experience that it is given.
 
     Where the algorithm has minibatches, several are made of one rollout, each with the weights pulled for it: then
     `left` says how many are still to come.
@@ -46,7 +46,7 @@ class Gradients:
         self.loss = self.norm = 0.0  # fingerprints of the last gradient, for the record
 
     def begin(self, experience: Rollout | Drawn, finite: bool, rng: np.random.Generator) -> None:
-        """Take up a rollout or batch; nothing is learned from it if it is not `finite`."""
+        """Start on a rollout or batch; nothing is learned from it unless it is `finite`."""
         policy, algorithm = self.policy, self.learning.algorithm
         self.steps, self.auxiliary = experience.steps, {}
         if policy.exploration.has_loss and not len(experience.moments):
@@ -152,7 +152,7 @@ class Gradients:
         row[Counter.GRADIENT_NORM] += norm
         row[Counter.GRADIENT_NORM_CLIPPED] += clipped
         row[Counter.NONFINITE_IN_A_ROW] = 0
-        for name, value in terms.items():  # whatever the algorithm says of its loss is a metric
+        for name, value in terms.items():  # every term of the loss is a metric
             if name != "loss" and math.isfinite(value):
                 context.numbers.add(name, value)
         if self.left and algorithm.too_far is not None and algorithm.too_far(hyper, terms):
@@ -160,7 +160,7 @@ class Gradients:
         return True
 
     def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
-        """What `restore` goes on from, as (JSON values, arrays)."""
+        """What `restore` continues from, as (JSON values, arrays)."""
         values: dict[str, Any] = {}
         arrays: dict[str, Any] = {}
         if self.left:
@@ -174,7 +174,7 @@ class Gradients:
         return values, arrays
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
-        """Go on from what `save` gave."""
+        """Continue from what `save` gave."""
         self.left, self.steps = values.get("left", 0), values.get("samples", 0)
         if self.left:
             self._divide({k[5:]: v for k, v in arrays.items() if k.startswith("data.")})

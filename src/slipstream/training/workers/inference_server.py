@@ -1,7 +1,7 @@
 """The inference server: one process computes the network for all actors, many observations at a time.
 
-Weights are renewed when a question asks for later ones than it holds, as those at the beginning of a rollout do. All
-else it needs is in the questions (inference_client.py), so it may be killed at any moment and started again.
+It pulls new weights when a request asks for a later version, as at a rollout's start. All other state is in the
+requests (inference_client.py), so it can be killed and restarted at any time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Questions = list[tuple[Mailbox, int]]
 
 
 class Desk:
-    """Gathers questions and answers them together."""
+    """Batches requests and answers them together."""
 
     def __init__(
         self, run: Run, store: Store, boxes: list[Mailbox], arrays: Shapes, snapshot: Snapshot, policy: Network
@@ -59,9 +59,9 @@ class Desk:
         self.row[Counter.BYTES_DOWN] += self.snapshot.weights.nbytes
 
     def due(self) -> tuple[Questions, float]:
-        """The questions to answer now, the oldest first; or none, and for how many seconds to wait for others.
+        """The requests to answer now, oldest first; or none, and the seconds to wait for more.
 
-        Nobody is waited for who does not act: then those that wait are all there are.
+        It waits only for actors that are acting.
         """
         there = [(box, number) for box in self.boxes if (number := box.asked())]
         there.sort(key=lambda question: question[0].since)

@@ -1,6 +1,6 @@
-"""The learner: batches of rollouts from the actors' rings, or drawn from replay -> gradient -> push.
+"""The learner: batches from the rollout queue or the replay buffer -> gradient -> push.
 
-All it needs is in the store, the rings and replay: it may be killed at any moment and started again.
+All its state is in shared memory, so it can be killed and restarted at any time.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from slipstream.training.workers.lifecycle import pause, write_state
 
 
 class Learner:
-    """Gradients of what others have done: of rollouts as they come, or of batches from replay."""
+    """Computes gradients from the actors' experience: rollouts, or batches from the replay buffer."""
 
     def __init__(self, context: WorkerContext, store: Store) -> None:
         run, objects = context.run, context.objects
@@ -73,7 +73,7 @@ class Learner:
         return contribution
 
     def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
-        """Everything it would go on from, as (JSON values, arrays)."""
+        """Everything it would continue from, as (JSON values, arrays)."""
         values, arrays = self.gradients.save()
         values |= {"rng": generator_state(self.source.rng), "env": None}
         if isinstance(self.source, ReplayBatches):
@@ -82,7 +82,7 @@ class Learner:
         return values, arrays
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
-        """Go on from what `save` gave."""
+        """Continue from what `save` gave."""
         self.source.rng = generator_from(values["rng"])
         self.gradients.restore(values, arrays)
         if isinstance(self.source, ReplayBatches):

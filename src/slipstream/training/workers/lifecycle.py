@@ -1,4 +1,4 @@
-"""The life of the process of a worker, actor or learner: open the store, begin or go on, pause, write its state."""
+"""The life cycle of a worker, actor or learner process: open the store, start or resume, pause, save its state."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ class Member(Protocol):
     context: WorkerContext
 
     def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
-        """Everything it would go on from, as (JSON values, arrays)."""
+        """Everything it would continue from, as (JSON values, arrays)."""
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
-        """Go on from what `save` gave; raises ValueError where that is impossible."""
+        """Continue from what `save` gave; raises ValueError where that is impossible."""
 
     def close(self) -> None:
         """Release what its environments hold."""
@@ -84,7 +84,7 @@ def live(life: Life, job: Job) -> None:
 
 
 def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path | None) -> Member:
-    """A worker, where it was saved if it can go on from there."""
+    """A worker, where it was saved if it can continue from there."""
     if resume is not None:
         values, arrays = checkpoint.read_part(resume)
         member: Member = make(values["incarnation"])
@@ -92,21 +92,21 @@ def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path |
             restore(member, values, arrays)
             return member
         except ValueError as e:
-            log("warning", f"open episodes begin anew: {e}")
+            log("warning", f"open episodes restart: {e}")
             member.close()
     fresh: Member = make(incarnation)
     return fresh
 
 
 def state_of(member: Member) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Everything a worker would go on from, and which it is."""
+    """Everything a worker would continue from, and which it is."""
     values, arrays = member.save()
     c = member.context
     return {"index": c.index, "incarnation": c.incarnation, "rollouts": c.rollouts, **values}, arrays
 
 
 def restore(member: Member, values: dict[str, Any], arrays: dict[str, Any]) -> None:
-    """Go on from what `state_of` gave.
+    """Continue from what `state_of` gave.
 
     Raises:
         ValueError: the environment's state could not be saved or does not come back.
@@ -116,7 +116,7 @@ def restore(member: Member, values: dict[str, Any], arrays: dict[str, Any]) -> N
 
 
 def pause(member: Member, store: Store, directory: Path) -> None:
-    """Wait at the boundary of a rollout, with nothing in flight, until the parent has looked."""
+    """Wait at a rollout boundary, with nothing in flight, until the parent resumes training."""
     row, control, begun = store.row, store.control, perf_counter()
     request = int(control[Word.PAUSE])
     row[Counter.PHASE] = Phase.PAUSED
@@ -130,7 +130,7 @@ def pause(member: Member, store: Store, directory: Path) -> None:
 
 
 def write_state(member: Member, directory: Path) -> None:
-    """Write `workers/N.state`, from which a resumed run goes on; a full disk does not end the worker."""
+    """Write `workers/N.state`, from which a resumed run continues; a full disk does not end the worker."""
     try:
         checkpoint.write_part(directory / "workers" / f"{member.context.index}.state", *state_of(member))
     except OSError as e:

@@ -34,7 +34,7 @@ class Server:
     ) -> None:
         self.store, self.optimizer, self.rate, self.decompress = store, optimizer, rate, decompress
         self.transport, self.options = transport, optimizer.options
-        self.seen = [int(n) for n in store.current.applied]  # last message of each worker taken up or applied
+        self.seen = [int(n) for n in store.current.applied]  # last message of each worker consumed or applied
         for worker, number in enumerate(self.seen):
             transport.acknowledge(worker, number)  # published by a server that died before it said so
         self.under_way = self.options.under_way(store.layout.actors)
@@ -137,7 +137,7 @@ def serve(job: Job) -> None:
         log("info", "server started", incarnation=incarnation)
         held = run.compress.startswith("topk") and "feedback=no" not in run.compress
         if held and not incarnation and a.optimizer != "sgd":
-            advice = "--algo.optimizer sgd, with its own learning rate, takes them for what they are"
+            advice = "--algo.optimizer sgd, with its own learning rate, handles such sums correctly"
             log("warning", f"topk sends sums of many gradients, which {a.optimizer} takes for one; {advice}")
         while not control[Word.STOP]:
             row[Counter.BEAT] += 1

@@ -24,7 +24,7 @@ from slipstream.training.workers.lifecycle import pause, write_state
 
 
 class Worker:
-    """An actor and gradients of what it has just done. It knows nothing of rules or processes."""
+    """An actor that computes gradients from its own rollouts. It knows nothing of update rules or processes."""
 
     def __init__(self, context: WorkerContext) -> None:
         self.context = context
@@ -51,12 +51,12 @@ class Worker:
         return self.gradients.next(rollout, finite, mark), rollout
 
     def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
-        """Everything it would go on from, as (JSON values, arrays)."""
+        """Everything it would continue from, as (JSON values, arrays)."""
         (values, arrays), (more, kept) = self.actor.save(), self.gradients.save()
         return values | more, arrays | kept
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
-        """Go on from what `save` gave.
+        """Continue from what `save` gave.
 
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
@@ -88,7 +88,7 @@ def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:
         row[Counter.BEAT] += 1
         if control[Word.PAUSE] > row[Counter.PAUSED] and snapshot.tick >= control[Word.PAUSE_TICK]:
             pause(worker, store, directory)
-            continue  # the newest version again: nobody moved meanwhile
+            continue  # no update was made during the pause
         if snapshot.steps >= run.total_steps:
             write_state(worker, directory)
             break

@@ -1,4 +1,4 @@
-"""A sum tree over an array: a leaf is drawn with probability proportional to its weight, many at once.
+"""A batched sum tree: samples leaves with probability proportional to their weights.
 
 Every node has 16 children, and whatever is done at a level is done for a whole batch. Sums are recomputed from their
 children, never changed by differences: they do not drift.
@@ -48,10 +48,9 @@ class SumTree:
                 above[at] = below[at].sum(1)
 
     def find(self, at: NDArray[np.float64]) -> NDArray[np.int64]:
-        """The leaf at each place of the line on which leaves lie side by side, as long as their weights.
+        """The leaf at each position of the cumulative weights.
 
-        Places are in [0, total). A leaf that weighs 0 is never found, whatever rounding does: who is found ends beyond
-        the place, and who is before does not.
+        Positions are in [0, total). A leaf of weight 0 is never returned, whatever the rounding.
         """
         ends = self.flat[self.top].cumsum()
         rest = np.minimum(at, np.nextafter(ends[-1], 0))

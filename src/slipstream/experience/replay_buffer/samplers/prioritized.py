@@ -15,7 +15,7 @@ from slipstream.experience.replay_buffer.samplers._sum_tree import SumTree
 from slipstream.rollout import Array
 
 Cells = NDArray[np.int64]
-LEAST, MOST = 1e-6, 1e6  # priorities: none is 0, and none takes all draws for ever
+LEAST, MOST = 1e-6, 1e6  # bounds of a priority, so that no transition starves or dominates
 
 
 class Sampler:
@@ -55,11 +55,11 @@ class Sampler:
         self.top = max(self.top, float(weights.max(initial=0.0)))
 
     def save(self) -> dict[str, Array]:
-        """What `restore` goes on from."""
+        """What `restore` continues from."""
         return {"weights": self.tree.flat[0], "top": np.array([self.top])}
 
     def restore(self, arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave."""
+        """Continue from what `save` gave."""
         weights = arrays["weights"]
         self.tree.set(np.arange(len(weights)), weights)
         self.size, self.top = int((weights > 0).sum()), float(arrays["top"][0])

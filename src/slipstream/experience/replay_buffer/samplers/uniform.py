@@ -13,7 +13,7 @@ Cells = NDArray[np.int64]
 
 
 class Sampler:
-    """Which cells hold a transition, and draws of them with replacement."""
+    """Uniform sampling, with replacement, of the cells that hold a transition."""
 
     blind = True
 
@@ -26,7 +26,7 @@ class Sampler:
         """Say which of these (distinct) cells hold a transition now."""
         self.size += int(valid.sum()) - int(self.valid[cells].sum())
         self.valid[cells] = valid
-        # of all that are named, not only those that hold one: then it does not matter at which moments this is called
+        # Count all named cells, also empty ones, so that the result does not depend on when this is called.
         self.filled = max(self.filled, int(cells.max(initial=-1)) + 1)
 
     def sample(
@@ -46,10 +46,10 @@ class Sampler:
         """Nothing depends on errors."""
 
     def save(self) -> dict[str, Array]:
-        """What `restore` goes on from."""
+        """What `restore` continues from."""
         return {"valid": self.valid, "filled": np.array([self.filled])}
 
     def restore(self, arrays: dict[str, Array]) -> None:
-        """Go on from what `save` gave."""
+        """Continue from what `save` gave."""
         self.valid[:], self.filled = arrays["valid"], int(arrays["filled"][0])
         self.size = int(self.valid.sum())
