@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 Array = NDArray[Any]
+Saved = tuple[dict[str, Any], dict[str, Array]]  # a state for a checkpoint: JSON values and arrays
 Shapes = dict[str, tuple[tuple[int, ...], np.dtype[Any]]]
 
 
@@ -81,7 +82,7 @@ class Environment(Protocol):
     def replace(self, row: int) -> None:
         """Begin a new episode in one environment at its next step, without stepping it."""
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """State as (JSON values, arrays), or None where it cannot be had."""
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:

@@ -7,7 +7,7 @@ import dataclasses
 from fnmatch import fnmatchcase
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import tyro
 
@@ -15,6 +15,7 @@ from slipstream.commands.json_output import put
 from slipstream.config.machine import installed
 from slipstream.config.presets import preset_for
 from slipstream.config.registry import KINDS, announced, find_algorithm, is_path, names
+from slipstream.config.values import Json
 
 NEEDS = {  # module of an entry point -> (package it imports, extra or None)
     "gymnasium.envs.box2d": ("Box2D", "box2d"),
@@ -25,7 +26,7 @@ NEEDS = {  # module of an entry point -> (package it imports, extra or None)
 ZOO_NEEDS = {"atari/": "multi_agent_ale_py", "butterfly/pistonball": "pymunk"}  # of PettingZoo's, beyond the extra
 
 
-def environments() -> list[dict[str, Any]]:
+def environments() -> list[Json]:
     """Every registered environment: its id, whether it has a preset or a vectorized version, and what is missing."""
     import gymnasium as gym
 

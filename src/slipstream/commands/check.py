@@ -20,6 +20,7 @@ from slipstream.config.defaults import Facts
 from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs import random_play, registry
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.core.sync_vector import Copies
@@ -67,16 +68,16 @@ class EnvCheck:
 
     env: str
     problems: list[Problem] = field(default_factory=list)
-    measured: dict[str, Any] = field(default_factory=dict)
+    measured: Json = field(default_factory=dict)
     reasons: list[str] = field(default_factory=list)
-    config: dict[str, Any] = field(default_factory=dict)
+    config: Json = field(default_factory=dict)
 
     @property
     def ok(self) -> bool:
         """Whether there is no error; there may be warnings."""
         return all(problem.severity != "error" for problem in self.problems)
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return {"ok": self.ok, **asdict(self)}
 
@@ -170,7 +171,7 @@ def _longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPla
     return random_play.play(env, 10_000, 100, probe.SECONDS, rng)
 
 
-def _measured(played: RandomPlay) -> dict[str, Any]:
+def _measured(played: RandomPlay) -> Json:
     def spread(values: Any) -> dict[str, float] | None:
         finite = np.asarray(values, np.float64)[np.isfinite(values)]
         figures = {"mean": np.mean, "std": np.std, "min": np.min, "max": np.max}
@@ -186,7 +187,7 @@ def _measured(played: RandomPlay) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def _figures(m: dict[str, Any]) -> list[str]:
+def _figures(m: Json) -> list[str]:
     def ranges(seen: dict[str, list[float]]) -> str:
         each = [f"{low:.4g} to {high:.4g}" for low, high in zip(seen["min"], seen["max"], strict=True)]
         overall = f"{np.fmin.reduce(seen['min']):.4g} to {np.fmax.reduce(seen['max']):.4g} in {len(each)} features"

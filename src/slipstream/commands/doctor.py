@@ -7,13 +7,13 @@ import platform
 import sys
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from typing import Any
 
 from slipstream.config.machine import installed, usable_cores
+from slipstream.config.values import Json
 from slipstream.store.shared_memory import usual_places
 
 
-def examine() -> list[dict[str, Any]]:
+def examine() -> list[Json]:
     """One check a line: name, ok, text, and whether training needs it."""
     checks = [_versions(), _cores(), _bfloat16(), _sparse(), _gpu(), _memory(), _store()]
     for extra, package, what in (
@@ -48,7 +48,7 @@ def examine() -> list[dict[str, Any]]:
     return checks
 
 
-def _versions() -> dict[str, Any]:
+def _versions() -> Json:
     names = []
     for package in ("torch", "gymnasium", "numpy", "tensorboard"):
         try:
@@ -64,13 +64,13 @@ def _versions() -> dict[str, Any]:
     }
 
 
-def _cores() -> dict[str, Any]:
+def _cores() -> Json:
     cores, host = usable_cores(), os.cpu_count()
     text = f"{cores} usable" + (f" of the host's {host} (affinity and cgroup limits)" if host != cores else "")
     return {"name": "cores", "ok": True, "text": text, "needed": True}
 
 
-def _bfloat16() -> dict[str, Any]:
+def _bfloat16() -> Json:
     from slipstream.config.machine import native_bfloat16
 
     native = native_bfloat16()
@@ -83,14 +83,14 @@ def _bfloat16() -> dict[str, Any]:
     return {"name": "bfloat16", "ok": bool(native), "text": text, "needed": False}
 
 
-def _sparse() -> dict[str, Any]:
+def _sparse() -> Json:
     from slipstream.nets.sparse_backprop import MISSING
 
     text = f"none, so sac, td3 and tqc are slower: {MISSING}" if MISSING else "sac, td3 and tqc skip zero activations"
     return {"name": "sparse products", "ok": not MISSING, "text": text, "needed": False}
 
 
-def _gpu() -> dict[str, Any]:
+def _gpu() -> Json:
     import torch
 
     names = [torch.cuda.get_device_name(i) for i in range(torch.cuda.device_count())]
@@ -98,7 +98,7 @@ def _gpu() -> dict[str, Any]:
     return {"name": "GPU", "ok": bool(names), "text": text, "needed": False}
 
 
-def _memory() -> dict[str, Any]:
+def _memory() -> Json:
     place = Path("/dev/shm")
     if not place.is_dir():
         return {"name": "shared memory", "ok": True, "text": "no /dev/shm; a file is used", "needed": True}
@@ -110,7 +110,7 @@ def _memory() -> dict[str, Any]:
     return {"name": "shared memory", "ok": True, "text": text, "needed": True}
 
 
-def _store() -> dict[str, Any]:
+def _store() -> Json:
     """Make a store, update and read it: shared memory, the lock and the optimizer at once."""
     import numpy as np
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 import json
 import os
 import sys
-from typing import Any, TextIO
+from typing import TextIO
+
+from slipstream.config.values import Json
 
 _own: TextIO | None = None  # the real standard output
 
@@ -21,6 +23,6 @@ def keep_apart() -> None:
     sys.stdout = sys.stderr
 
 
-def put(value: dict[str, Any]) -> None:
+def put(value: Json) -> None:
     """Print an object."""
     print(json.dumps(value), file=_own or sys.stdout, flush=True)

@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.config.files import load_config
+from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.watch.budget import WHAT, budget, seats, traced
 
@@ -67,7 +68,7 @@ def trace_command(arguments: list[str]) -> int:
     return 0
 
 
-def table(workers: list[dict[str, Any]]) -> str:
+def table(workers: list[Json]) -> str:
     """Fractions of each worker's time, one line each; unused phases are left out."""
     kinds = [k for k in WHAT if any(w["shares"][k] >= 0.0005 for w in workers)]
     wide = max(len(w["name"]) for w in workers)
@@ -78,7 +79,7 @@ def table(workers: list[dict[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def write(directory: Path, out: Path | None = None, last: float = 0.0) -> dict[str, Any] | None:
+def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json | None:
     """Write a run's timeline; returns its `file`, `spans`, `seconds` and how many spans are `lost`, or None.
 
     It is None where the run was not traced. `last`: only so many seconds before the end; 0: all that is kept.
@@ -108,9 +109,7 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> dict[s
     }  # fmt: skip
 
 
-def timeline(
-    tracks: dict[int, dict[int, Spans]], names: dict[int, str], title: str, begin: float
-) -> Iterator[dict[str, Any]]:
+def timeline(tracks: dict[int, dict[int, Spans]], names: dict[int, str], title: str, begin: float) -> Iterator[Json]:
     """Events of the spans of each worker and incarnation; times are since `begin`, which is in their clock."""
     yield {"ph": "M", "name": "process_name", "pid": 1, "tid": 0, "ts": 0, "args": {"name": title}}
     for index, lives in tracks.items():
@@ -130,7 +129,7 @@ def nanoseconds(seconds: Any, begin: float) -> Any:
     return np.rint((seconds - begin) * 1e9).astype(np.int64)
 
 
-def _events(spans: Spans, place: dict[str, int], begin: float) -> Iterator[dict[str, Any]]:
+def _events(spans: Spans, place: dict[str, int], begin: float) -> Iterator[Json]:
     """One event a span; what a collection does between steps of the environment is an event `act` of its own."""
     for start, end in acting(spans):
         first, last = nanoseconds(np.array([start, end]), begin).tolist()
@@ -160,7 +159,7 @@ def acting(spans: Spans) -> NDArray[np.float64]:
     return np.stack([start, spans["begun"][steps]], 1)
 
 
-def _counters(tracks: list[Spans], begin: float, most: int = 500) -> Iterator[dict[str, Any]]:
+def _counters(tracks: list[Spans], begin: float, most: int = 500) -> Iterator[Json]:
     """Steps and updates a second, and the mean staleness of the updates, over the whole timeline."""
     updates = np.concatenate([s[s["what"] == Counter.T_APPLY] for s in tracks])
     # a learner takes rollouts, too, but makes no steps

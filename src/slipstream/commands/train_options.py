@@ -22,7 +22,7 @@ from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.presets import has_preset, preset_for
 from slipstream.config.registry import hyperparameters, names, spelled_out
 from slipstream.config.run import Run
-from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, flat
+from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, Json, flat
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, nearest
 
@@ -86,9 +86,9 @@ def _options_class(hyper: type) -> type:
     return dataclass(frozen=True)(Options)
 
 
-def options_of(cls: type, where: str = "") -> dict[str, Any]:
+def options_of(cls: type, where: str = "") -> Json:
     """Every option by its name on the command line, without dashes, and its type."""
-    found: dict[str, Any] = {}
+    found: Json = {}
     hints = typing.get_type_hints(cls)
     for f in dataclasses.fields(cls):
         name, hint = f"{where}{f.name}".replace("_", "-"), hints[f.name]
@@ -208,18 +208,18 @@ def option_names(arguments: list[str]) -> list[str]:
     return [name for name in found if name not in (*OF_THE_COMMAND, "help")]
 
 
-def named(arguments: list[str], parsed: Any) -> dict[str, Any]:
+def named(arguments: list[str], parsed: Any) -> Json:
     """These options with their values."""
     return {name: functools.reduce(getattr, name.split("."), parsed) for name in option_names(arguments)}
 
 
-def _is_whole(file: str, values: dict[str, Any]) -> bool:
+def _is_whole(file: str, values: Json) -> bool:
     """Whether a file is a configuration that a run or a search has written: nothing lies under it."""
     with Path(file).open("rb") as opened:
         return {"algorithm", "limits", "check_reads"} <= set(values) or opened.readline().startswith(MARK.encode())
 
 
-def _shown(arguments: list[str], env: str | None, values: dict[str, Any], preset: bool) -> Run:
+def _shown(arguments: list[str], env: str | None, values: Json, preset: bool) -> Run:
     """What the options are parsed over, which gives their types and the defaults in --help."""
     algorithm = _value_of(arguments, "--algorithm") or values.get("algorithm")
     if preset and not values and env is not None and has_preset(env, algorithm):

@@ -19,6 +19,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -27,7 +28,7 @@ FOLDER = "arguments"  # in a run's directory
 INLINE = 2_000  # characters of JSON up to which an argument stays in the configuration
 INLINE_ELEMENTS = 200
 COLLECTIONS: dict[str, type] = {"tuple": tuple, "set": set, "frozenset": frozenset}
-TIMES: dict[str, Any] = {"date": datetime.date, "datetime": datetime.datetime, "time": datetime.time}
+TIMES: Json = {"date": datetime.date, "datetime": datetime.datetime, "time": datetime.time}
 Arrays = dict[str, Array]
 
 
@@ -93,7 +94,7 @@ def _sorted(values: Any) -> list[Any]:
     return sorted(values, key=repr)
 
 
-def _array(value: Array, arrays: Arrays | None) -> dict[str, Any]:
+def _array(value: Array, arrays: Arrays | None) -> Json:
     if value.dtype.hasobject:
         return {TYPE: "objects", "shape": list(value.shape), "items": encode(value.ravel().tolist(), arrays)}
     if arrays is not None:
@@ -105,7 +106,7 @@ def _array(value: Array, arrays: Arrays | None) -> dict[str, Any]:
     return {TYPE: "array", "dtype": str(value.dtype), "shape": list(value.shape), "items": items}
 
 
-def _table(value: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
+def _table(value: Any, arrays: Arrays | None, pandas: Any) -> Json:
     """A DataFrame, a Series or a Timestamp; only if it comes back equal, with its dtypes."""
     if isinstance(value, pandas.Timestamp):
         return {TYPE: "timestamp", "column": _column(pandas.DatetimeIndex([value]), arrays, pandas)}
@@ -125,14 +126,14 @@ def _table(value: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
     raise Unstorable(type(value).__name__)
 
 
-def _index(index: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
+def _index(index: Any, arrays: Arrays | None, pandas: Any) -> Json:
     made = {"names": encode(list(index.names)), "freq": getattr(index, "freqstr", None)}
     if isinstance(index, pandas.RangeIndex):
         return {**made, "range": [index.start, index.stop, index.step]}
     return {**made, "levels": [_column(index.get_level_values(i), arrays, pandas) for i in range(index.nlevels)]}
 
 
-def _column(column: Any, arrays: Arrays | None, pandas: Any) -> dict[str, Any]:
+def _column(column: Any, arrays: Arrays | None, pandas: Any) -> Json:
     values, dtype = column.array, column.dtype
     if isinstance(dtype, np.dtype):
         return {"values": _array(column.to_numpy(), arrays), "dtype": str(dtype)}
@@ -188,7 +189,7 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
     except ImportError:
         raise ConfigError("env_kwargs: a table needs pandas: pip install 'slipstream-rl[notebook]'") from None
 
-    def column(c: dict[str, Any]) -> Any:
+    def column(c: Json) -> Any:
         values = decode(c["values"], arrays)
         if "categories" in c:
             return pandas.Series(pandas.Categorical.from_codes(values, index(c["categories"]), c["ordered"]))
@@ -196,7 +197,7 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
             return pandas.Series(values).dt.tz_localize("UTC").dt.tz_convert(c["zone"])
         return pandas.Series(values, dtype=c["dtype"])
 
-    def index(i: dict[str, Any]) -> Any:
+    def index(i: Json) -> Any:
         if "range" in i:
             made = pandas.RangeIndex(*i["range"])
         elif len(i["levels"]) > 1:
@@ -214,7 +215,7 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
     return pandas.concat(columns, axis=1).set_axis(rows).set_axis(index(data["names"]), axis=1)
 
 
-def stored_form(kwargs: dict[str, Any]) -> dict[str, Any]:
+def stored_form(kwargs: dict[str, Any]) -> Json:
     """Arguments as a configuration holds them; one that does not fit is only named."""
     return {name: encode(_inline(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
 
@@ -231,14 +232,14 @@ def _inline(name: str, value: Any) -> Any:
         return External(type(value).__name__, name, False)
 
 
-def separate(kwargs: dict[str, Any], outside: dict[str, Any], option: str) -> dict[str, Any]:
+def separate(kwargs: dict[str, Any], outside: dict[str, Any], option: str) -> Json:
     """Arguments with an `External` for each that stays outside the configuration; its value goes to `outside`."""
     made = {name: _inline(f"{option}.{name}", value) for name, value in kwargs.items()}
     outside.update({v.key: kwargs[name] for name, v in made.items() if v is not kwargs[name]})
     return made
 
 
-def joined(kwargs: dict[str, Any], outside: dict[str, Any]) -> dict[str, Any]:
+def joined(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
     """The reverse of `separate`.
 
     Raises:
@@ -274,7 +275,7 @@ def files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> d
     return {path: _packed(outside[key]) for key, path in paths.items() if not path.exists()}
 
 
-def read(directory: Path, kwargs: dict[str, Any]) -> dict[str, Any]:
+def read(directory: Path, kwargs: dict[str, Any]) -> Json:
     """The values in a run's directory of those arguments that are stored there, by key.
 
     Raises:

@@ -12,7 +12,7 @@ from typing import Any
 from slipstream.config import arguments
 from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, coerce, flat, overlay, without_aliases
+from slipstream.config.values import KWARGS, Json, coerce, flat, overlay, without_aliases
 from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError
 
@@ -24,7 +24,7 @@ FORMAT = 3
 """
 
 
-def run_from_dict(values: dict[str, Any], base: Run | None = None) -> Run:
+def run_from_dict(values: Json, base: Run | None = None) -> Run:
     """A run from nested plain values laid over `base` (default: the defaults).
 
     Raises:
@@ -39,7 +39,7 @@ def run_from_dict(values: dict[str, Any], base: Run | None = None) -> Run:
     return typing.cast(Run, overlay(dataclasses.replace(base, algo=algo), values, ""))
 
 
-def run_to_dict(run: Run) -> dict[str, Any]:
+def run_to_dict(run: Run) -> Json:
     """Plain nested values, as YAML and JSON hold them."""
 
     def plain(value: Any) -> Any:
@@ -88,7 +88,7 @@ def load_config(path: str | Path) -> Run:
     return run_from_dict(read_config(path))
 
 
-def read_config(path: str | Path) -> dict[str, Any]:
+def read_config(path: str | Path) -> Json:
     """The options in a file: what a run has saved, or what a person has written.
 
     Raises:

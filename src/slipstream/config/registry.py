@@ -22,6 +22,7 @@ from types import ModuleType
 from typing import Any
 
 from slipstream.config.contracts import Algorithm, Compression, Contract, ReplaySampler, UpdateRule
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, unknown
 
 PACKAGE = Path(__file__).parents[1]
@@ -63,7 +64,7 @@ def find_algorithm(name: str) -> Algorithm:
     return found
 
 
-def spelled_out(options: Mapping[str, Any]) -> dict[str, Any]:
+def spelled_out(options: Mapping[str, Any]) -> Json:
     """The options with `a2c` expanded to a3c under the rule sync.
 
     Raises:

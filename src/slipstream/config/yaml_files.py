@@ -10,6 +10,7 @@ from typing import Any
 
 import yaml
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 
 MOST_BYTES = 2**20
@@ -48,13 +49,13 @@ class _FastLoader(_Once, getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type
     """In C where PyYAML has it: ten times as fast."""
 
 
-def to_yaml(values: dict[str, Any]) -> str:
+def to_yaml(values: Json) -> str:
     """Values as the text of a YAML file, in their order."""
     dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
     return str(yaml.dump(values, Dumper=dumper, sort_keys=False))
 
 
-def read_yaml(path: str | Path, limit_size: bool = True) -> dict[str, Any]:
+def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
     """A YAML file that holds a mapping.
 
     Raises:

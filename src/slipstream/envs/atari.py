@@ -17,6 +17,7 @@ import gymnasium as gym
 import numpy as np
 from gymnasium.vector import AutoresetMode
 
+from slipstream.config.values import Json
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.spaces import observations
 from slipstream.envs.core.sync_vector import Copies
@@ -69,7 +70,7 @@ def owns(env: Any) -> bool:
     return isinstance(env, str) and IDS.fullmatch(env) is not None
 
 
-def drawn(kwargs: dict[str, Any], render_mode: str) -> dict[str, Any]:
+def drawn(kwargs: dict[str, Any], render_mode: str) -> Json:
     """`env_kwargs` of the same game with rendering."""
     kept = {k: v for k, v in kwargs.items() if k not in ONLY_NATIVE}
     return {**kept, "wrappers": True, "render_mode": render_mode}
@@ -277,7 +278,7 @@ class Atari(Native):
     def save(self) -> None:
         """None: a vectorized environment does not give the state of its emulators; resumed runs begin new games."""
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Impossible, see `save`."""
         raise ValueError("the state of Atari's vectorized environment cannot be restored")
 

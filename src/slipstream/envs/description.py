@@ -11,14 +11,13 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config import arguments
+from slipstream.config.values import Json
 from slipstream.envs.core.goals import has_goals
-from slipstream.envs.core.spaces import Actions, Observations, actions, is_text, observations
+from slipstream.envs.core.spaces import Actions, Observations, Space, actions, is_text, observations
 from slipstream.envs.multi_agent.policy_mapping import Part
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.envs.wrappers.hierarchy import Levels, TwoLevels
 from slipstream.nets.distributions import Head
-
-Space = spaces.Space[Any]
 
 
 @dataclass(frozen=True)
@@ -129,7 +128,7 @@ class Description:
         made.parts, made.head = team.groups, self.head
         return made
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As JSON holds it."""
         plain = {name: getattr(self, name) for name in PLAIN}
         return {
@@ -190,7 +189,7 @@ def _head(data: dict[str, Any]) -> Head:
     return Head(**{**data, "sizes": tuple(data["sizes"])})
 
 
-def _team_to_dict(team: Team) -> dict[str, Any]:
+def _team_to_dict(team: Team) -> Json:
     kinds: list[Any] = []  # a thousand vehicles have one
     known: dict[tuple[int, int], int] = {}
     for seen, done in team.spaces:
@@ -225,13 +224,13 @@ def _team_from_dict(data: dict[str, Any]) -> Team:
     )
 
 
-def stored(parts: dict[str, Any]) -> Description | None:
+def stored(parts: Json) -> Description | None:
     """The description among a run's parts; None in older formats, and where agents' ids could not be written."""
     data = parts.get("environment")
     return None if data is None or (data["team"] and data["team"]["ids"] is None) else Description.from_dict(data)
 
 
-def space_to_dict(space: Space) -> dict[str, Any]:
+def space_to_dict(space: Space) -> Json:
     """A supported space as JSON holds it."""
     if isinstance(space, spaces.Dict):
         return {"dict": [[arguments.encode(k), space_to_dict(part)] for k, part in space.spaces.items()]}

@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.envs.description import Description, describe
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.exploration.interface import ActionSelector
@@ -233,7 +234,7 @@ class Collector:
                     r.episodes.append((t, float(self.returns[b]), int(self.lengths[b]), against, success))
                 self.returns[b], self.lengths[b] = 0.0, 0
 
-    def save(self) -> tuple[dict[str, Any] | None, dict[str, Array]]:
+    def save(self) -> tuple[Json | None, dict[str, Array]]:
         """The state for a resume: the environment's values (None if unavailable), and arrays."""
         arrays = {
             "obs": self.obs, "starts": self.starts, "state": self.state, "returns": self.returns,
@@ -247,7 +248,7 @@ class Collector:
             return None, arrays
         return env[0], arrays | {f"env.{k}": v for k, v in env[1].items()}
 
-    def restore(self, env: dict[str, Any] | None, arrays: dict[str, Array]) -> None:
+    def restore(self, env: Json | None, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave.
 
         Raises:

@@ -7,10 +7,10 @@ The actions were chosen for the original goal. Importance weights correct for th
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.envs.core.goals import Goals
 from slipstream.rollout import Rollout
 
@@ -25,7 +25,7 @@ class HindsightRollouts:
     def __call__(self, rollout: Rollout, rng: np.random.Generator) -> Rollout:
         """The rollout, followed by its columns with a goal drawn for each episode in them."""
         each = [rollout, *(self._once(rollout, rng) for _ in range(self.times))]
-        joined: dict[str, Any] = {
+        joined: Json = {
             name: np.concatenate([getattr(r, name) for r in each], axis=axis)
             for name, axis in (
                 ("obs", 1), ("action", 1), ("reward", 1), ("terminated", 1), ("truncated", 1), ("valid", 1),

@@ -15,6 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.rollout import Array, Rollout, Shapes, Source, aligned
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import LINE, Word, as_memoryview, padded
@@ -225,7 +226,7 @@ def side_by_side(parts: list[Rollout], room: Rollout, sizes: tuple[int, ...]) ->
     """One rollout with the columns of all `parts`, in the memory of `room` (or its first columns)."""
     columns = [len(p.state) for p in parts]
     ends = np.cumsum(columns)
-    made: dict[str, Any] = {"mask": room.mask} if any(p.mask is not None for p in parts) else {}
+    made: Json = {"mask": room.mask} if any(p.mask is not None for p in parts) else {}
     made |= {n: a for n, a in vars(room).items() if isinstance(a, np.ndarray) and n not in ("moments", "mask")}
     made = {name: a[: ends[-1]] if name == "state" else a[:, : ends[-1]] for name, a in made.items()}
     moments = np.zeros_like(parts[0].moments)

@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 from safetensors import SafetensorError
@@ -21,6 +20,7 @@ from safetensors.numpy import load, save
 
 from slipstream.config.files import FORMAT, check_format, run_from_dict
 from slipstream.config.files import write_file as write_file
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, shell_word
 from slipstream.rollout import Array
 from slipstream.store.layout import Header, Slot, Word, checksum
@@ -32,14 +32,14 @@ VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being rec
 WISH = ".save"  # this file's presence requests a checkpoint
 
 
-def write_part(path: Path, values: dict[str, Any], arrays: Arrays) -> None:
+def write_part(path: Path, values: Json, arrays: Arrays) -> None:
     """Write JSON values and arrays as one safetensors file, atomically."""
     whole: Arrays = {k: np.ascontiguousarray(v).reshape(np.shape(v)) for k, v in arrays.items()}
     whole["_"] = np.zeros(1, np.uint8)  # a file of no tensors cannot carry values
     write_file(path, save(whole, metadata={"json": json.dumps(values)}))
 
 
-def read_part(path: Path) -> tuple[dict[str, Any], Arrays]:
+def read_part(path: Path) -> tuple[Json, Arrays]:
     """What `write_part` wrote.
 
     Raises:
@@ -56,7 +56,7 @@ def read_part(path: Path) -> tuple[dict[str, Any], Arrays]:
     return values, dict(arrays)
 
 
-def save_checkpoint(directory: Path, slot: Slot, state: dict[str, Any], workers: list[Path], keep: int) -> Path:
+def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path], keep: int) -> Path:
     """Write `checkpoints/<steps>/` (`<steps>.1` if that exists) from a slot that no process changes meanwhile.
 
     Args:
@@ -176,7 +176,7 @@ class Loaded:
         self.path = path
         self.passed_over: list[tuple[Path, str]] = []  # newer ones that are damaged, and how
         try:
-            self.state: dict[str, Any] = json.loads((path / "state.json").read_text(encoding="utf-8"))
+            self.state: Json = json.loads((path / "state.json").read_text(encoding="utf-8"))
         except (OSError, ValueError) as e:
             raise ConfigError(f"{path}: no readable state.json ({e})") from None
         if not isinstance(self.state, dict):
@@ -262,7 +262,7 @@ class SavedPolicy:
     """The contents of a policy-only file: enough to act, not to resume training."""
 
     path: Path
-    state: dict[str, Any]
+    state: Json
     arrays: Arrays
 
     def write(self, path: Path) -> None:

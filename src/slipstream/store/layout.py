@@ -11,6 +11,7 @@ from typing import Any, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.store.counters import RING, ROW
 
 STORE_MAGIC = b"SLIPSTO1"
@@ -153,12 +154,10 @@ class Layout:
         return LINE + padded(4 * self.weights) + state + padded(8 * self.moments) + applied + noted
 
 
-def layout_from(fields: dict[str, Any]) -> Layout:
+def layout_from(fields: Json) -> Layout:
     """A layout from its fields as JSON holds them."""
     optimizer = tuple((name, n) for name, n in fields["optimizer"])
-    pairs: dict[str, Any] = {
-        name: tuple(fields[name]) for name in ("uplink", "rollouts", "replay", "pieces") if name in fields
-    }
+    pairs: Json = {name: tuple(fields[name]) for name in ("uplink", "rollouts", "replay", "pieces") if name in fields}
     spans = {name: tuple((first, end) for first, end in fields.get(name, ())) for name in ("resting", "decaying")}
     return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
 

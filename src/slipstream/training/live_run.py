@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
 from slipstream.training.segments import Segments
@@ -122,7 +123,7 @@ class LiveRun:
         """Whether the run is still training."""
         return not self._over.is_set()
 
-    def _lines(self) -> list[dict[str, Any]]:
+    def _lines(self) -> list[Json]:
         file = self.directory / "metrics.jsonl"
         text = file.read_text(encoding="utf-8") if file.exists() else ""
         return [json.loads(line) for line in text.splitlines(keepends=True) if line.endswith("\n")]

@@ -11,6 +11,7 @@ import numpy as np
 
 from slipstream.config.files import load_config
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import timing
 from slipstream.store.counters import ROW, Counter
@@ -109,7 +110,7 @@ def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
     return "summary", kept
 
 
-def budget(directory: str | Path, run: Run | None = None) -> dict[str, Any]:
+def budget(directory: str | Path, run: Run | None = None) -> Json:
     """Where the time of a run went, as plain data; `run` takes the place of its stored configuration.
 
     Returns:

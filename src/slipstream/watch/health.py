@@ -17,6 +17,7 @@ import psutil
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 
 Line = dict[str, Any]
 Lines = Sequence[Line]
@@ -96,7 +97,7 @@ def speed(past: Lines, recent: Lines, run: Run) -> str | None:
     return f"{now:,.0f} steps/s, where it was {then:,.0f}; {why}"
 
 
-def entropy(past: Lines, recent: Lines, run: Run, actions: dict[str, Any]) -> str | None:
+def entropy(past: Lines, recent: Lines, run: Run, actions: Json) -> str | None:
     """The policy has stopped exploring, and its returns are not near the best it has had."""
     now, earlier, returns = middle(recent, "entropy"), of(past, "entropy"), of(past, "return")
     if now is None or not returns or run.env.startswith(("openspiel:", "pettingzoo:")):
@@ -194,7 +195,7 @@ Alarm = Callable[[Lines, Lines, Run], str | None]
 class Health:
     """The alarms of one run."""
 
-    def __init__(self, run: Run, actions: dict[str, Any]) -> None:
+    def __init__(self, run: Run, actions: Json) -> None:
         """`actions`: kind and sizes of the policy's head, as in parts.json."""
         self.run = run
         self.alarms: dict[str, Alarm] = {

@@ -13,6 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from slipstream.config.values import Json
+
 
 class Log:
     """Writes lines `{time, clock, worker, level, message, ...}`; `clock` is monotonic seconds of this machine."""
@@ -34,7 +36,7 @@ class Log:
             os.close(self.fd)
 
 
-def read(directory: Path) -> list[dict[str, Any]]:
+def read(directory: Path) -> list[Json]:
     """Every line of a run's log in the order of its clock; a line cut off by a kill is left out."""
     lines = []
     for text in (directory / "log.jsonl").read_text(encoding="utf-8").splitlines():

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.store.counters import RING, STALENESS_BINS, Counter
 from slipstream.store.layout import Header
 from slipstream.store.named_numbers import names
@@ -137,7 +138,7 @@ class Meter:
         self.started = self.last = time.perf_counter()
         self.version, self.steps = store.progress()
 
-    def poll(self) -> dict[str, Any]:
+    def poll(self) -> Json:
         """Metrics of the time since the last poll."""
         store, now = self.store, time.perf_counter()
         rows, before, seconds = store.rows.copy(), self.rows, max(1e-9, now - self.last)
@@ -147,7 +148,7 @@ class Meter:
         total = delta.sum(0)
         learned = max(1.0, total[Counter.LEARNED])
         e = self.episodes
-        out: dict[str, Any] = {
+        out: Json = {
             "steps": steps,
             "updates": version,
             "wall": round(now - self.started, 4),
@@ -200,7 +201,7 @@ class Meter:
         self.rows, self.last, self.version, self.steps = rows, now, version, steps
         return out
 
-    def _named(self) -> dict[str, Any]:
+    def _named(self) -> Json:
         """Means of the dynamically named metrics since the last poll; `terms` are the loss's."""
         store, now = self.store, self.store.all_named.copy()
         sums, self.named = (now - self.named).sum(0), now
@@ -208,7 +209,7 @@ class Meter:
         terms = [name for name in means if not name.startswith(INFO)]
         return {name.replace(INFO, "info_"): mean for name, mean in means.items()} | {"terms": terms}
 
-    def totals(self) -> dict[str, Any]:
+    def totals(self) -> Json:
         """Figures of the whole run so far, for its summary."""
         rows, actors = self.store.rows, self.store.layout.actors
         total, seconds = rows.sum(0), max(1e-9, time.perf_counter() - self.started)
@@ -222,7 +223,7 @@ class Meter:
                 phases["learner_gradient"] = float(hub[Counter.T_GRADIENT])
                 phases["learner_idle"] = float(hub[Counter.T_IDLE])
         busy = max(1e-9, sum(phases[name.removesuffix("_share")] for name in SHARES))
-        out: dict[str, Any] = {
+        out: Json = {
             "wait_share": phases["wait"] / busy,
             "phases": {k: round(v, 4) for k, v in phases.items()},
             "times": [times(row, i in range(len(rows))[hubs(self.store)]) for i, row in enumerate(rows)],

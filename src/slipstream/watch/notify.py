@@ -7,12 +7,13 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
-from typing import Any
+
+from slipstream.config.values import Json
 
 SECONDS = 20.0  # for either to take it
 
 
-def notify(whom: str, text: str, summary: dict[str, Any]) -> None:
+def notify(whom: str, text: str, summary: Json) -> None:
     """Post to an `http(s)://` address, or run a command that reads standard input; a failure is one line.
 
     `text` and `content` say it in a sentence, as Slack, Mattermost and Discord show it.

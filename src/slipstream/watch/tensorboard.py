@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.rollout import Array
 from slipstream.watch.append import Appender
 
@@ -85,7 +86,7 @@ EACH = {  # one for each anchor, each agent, each number that environments say o
 }  # fmt: skip
 
 
-def points(metrics: dict[str, Any]) -> dict[str, float]:
+def points(metrics: Json) -> dict[str, float]:
     """One point of each curve, by its tag; what is not a finite number has none."""
     values = {tag: metrics[name] for name, tag in {**TAGS, **SOME_TAGS}.items() if name in metrics}
     values |= {f"loss/{name}": metrics[name] for name in metrics.get("terms", ()) if name not in TAGS}
@@ -121,7 +122,7 @@ class Events:
         self.Record(framed).write(event.SerializeToString())
         self.file.add(framed.getvalue())
 
-    def scalars(self, metrics: dict[str, Any]) -> None:
+    def scalars(self, metrics: Json) -> None:
         """One point of each metric."""
         step = int(metrics["steps"])
         summary = self.Summary(

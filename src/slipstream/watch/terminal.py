@@ -8,6 +8,8 @@ import time
 from collections import deque
 from typing import Any, TextIO
 
+from slipstream.config.values import Json
+
 BARS = "▁▂▃▄▅▆▇█"
 TERMS = 6  # of the loss that fit a line
 WINDOW = 5.0  # seconds over which a speed is measured, or more
@@ -33,7 +35,7 @@ def number(n: float) -> str:
     return f"{n:,.0f}"
 
 
-def age(m: dict[str, Any]) -> str:
+def age(m: Json) -> str:
     """How old gradients are, or rollouts where a learner learns from them."""
     return f"lag {m['policy_lag_mean']:.2f}" if "policy_lag_mean" in m else f"staleness {m['staleness_mean']:.2f}"
 
@@ -45,7 +47,7 @@ class Speed:
         self.name = name
         self.changes: deque[tuple[float, float]] = deque()  # wall time, count
 
-    def after(self, m: dict[str, Any]) -> float:
+    def after(self, m: Json) -> float:
         """The speed, with the metrics of one more look."""
         changes, now, count = self.changes, m["wall"], m[self.name]
         if not changes or count != changes[-1][1]:
@@ -66,7 +68,7 @@ class Plain:
         self.stream, self.total, self.every, self.last = stream, total_steps, every, 0.0
         self.steps = Speed("steps")
 
-    def show(self, m: dict[str, Any], last: bool = False) -> None:
+    def show(self, m: Json, last: bool = False) -> None:
         """Print the metrics of a look, if it is time."""
         now, rate = time.monotonic(), self.steps.after(m)
         if now - self.last < self.every and not last:
@@ -108,7 +110,7 @@ class Live:
         self.live = RichLive(console=self.console, auto_refresh=False)
         self.live.start()
 
-    def show(self, m: dict[str, Any], last: bool = False) -> None:
+    def show(self, m: Json, last: bool = False) -> None:
         """Draw the metrics of a look."""
         from rich.table import Table
 
@@ -168,7 +170,7 @@ class Silent:
         if self.stream is not None:
             print(text, file=self.stream, flush=True)
 
-    def show(self, m: dict[str, Any], last: bool = False) -> None:
+    def show(self, m: Json, last: bool = False) -> None:
         """Nothing."""
 
     def say(self, text: str) -> None:
@@ -187,7 +189,7 @@ class Notebook(Plain):
         self.said: list[str] = []
         self.line = ""
 
-    def show(self, m: dict[str, Any], last: bool = False) -> None:
+    def show(self, m: Json, last: bool = False) -> None:
         """Draw the metrics of a look, if it is time."""
         super().show(m, last)
         if line := self.stream.getvalue():  # type: ignore[attr-defined]

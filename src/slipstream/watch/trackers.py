@@ -25,7 +25,7 @@ from slipstream.config import telemetry
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.options import Watch
 from slipstream.config.run import Run
-from slipstream.config.values import flat
+from slipstream.config.values import Json, flat
 from slipstream.watch.log import Log
 from slipstream.watch.tensorboard import points
 
@@ -87,7 +87,7 @@ class Wandb:
             dir=directory / "trackers", settings=wandb.Settings(console="off"),
         )  # fmt: skip
 
-    def send(self, lines: list[dict[str, Any]]) -> None:
+    def send(self, lines: list[Json]) -> None:
         """A point of each curve for each line."""
         for line in lines:
             self.run.log(points(line), step=line["steps"])
@@ -129,7 +129,7 @@ class Mlflow:
             self.client.update_run(key, status="RUNNING")
         self.key = key
 
-    def send(self, lines: list[dict[str, Any]]) -> None:
+    def send(self, lines: list[Json]) -> None:
         """A point of each curve for each line."""
         from mlflow.entities import Metric
 
@@ -157,7 +157,7 @@ class Sender:
         self.tracker: Wandb | Mlflow | None = None
         self.next, self.told = 0.0, False
         self.lines: IO[bytes] = (directory / "metrics.jsonl").open("rb")
-        self.waiting: list[dict[str, Any]] = []
+        self.waiting: list[Json] = []
 
     def poll(self, outcome: Outcome | None = None) -> None:
         """Send what is new, and the `outcome` at the end. A tracker that fails is tried again; the log says so once."""

@@ -12,6 +12,8 @@ from typing import Any
 
 import psutil
 
+from slipstream.config.values import Json
+
 MIB = 2**20
 Pids = Mapping[int, int | None]  # processes of a run: whose seat each has; None: a launcher
 
@@ -70,9 +72,9 @@ class Usage:
         self.peak = max(self.peak, now)
         return now or None
 
-    def poll(self, pids: Pids) -> dict[str, Any]:
+    def poll(self, pids: Pids) -> Json:
         """Metrics: memory at the last poll at it; the rest since the last call, and so missing at the first."""
-        out: dict[str, Any] = {"memory_mib": sum(self.groups.values()) if self.groups else float("nan")}
+        out: Json = {"memory_mib": sum(self.groups.values()) if self.groups else float("nan")}
         out |= {f"memory_{name}_mib": mib for name, mib in self.groups.items()}
         out["mapped_files_mib"] = self.files
         now, spent = time.monotonic(), {pid: _spent(pid) for pid in [os.getpid(), *pids]}

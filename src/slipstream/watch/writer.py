@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.run import Watch
+from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
@@ -35,7 +36,7 @@ class Writer:
         self.next_histograms = 0.0
         self.last = -1 if first_step is None else first_step - 1
 
-    def write(self, metrics: dict[str, Any], store: Store) -> None:
+    def write(self, metrics: Json, store: Store) -> None:
         """One look: a line, a point of each curve, and histograms when they are due."""
         new = metrics["steps"] - self.last  # x is global steps and never falls back
         if new < 0 or (new == 0 and "evaluation_return" not in metrics):  # the last policy's comes after its last step

@@ -10,11 +10,11 @@ Games are resampled in pairs, one from each seat, because the two may share an o
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.rollout import Array
 
 SCALE = 400 / np.log(10)
@@ -32,7 +32,7 @@ class Rating:
     low: float
     high: float
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 

@@ -8,6 +8,7 @@ from typing import Any, TextIO
 import numpy as np
 
 from slipstream.commands.arena.players import parted, preferences, trained
+from slipstream.config.values import Json
 from slipstream.envs.board_games import rows
 from slipstream.envs.board_games.positions import Game, Position
 from slipstream.envs.board_games.programs import Player
@@ -33,7 +34,7 @@ class Played:
     result: str
     moves: list[int]
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
-from typing import Any
 
 import numpy as np
 
 from slipstream.commands.arena.players import Seed
+from slipstream.config.values import Json
 from slipstream.envs.board_games.positions import Game
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
@@ -44,7 +44,7 @@ class Tally:
         wins, draws, losses = self.counts
         return (wins + draws / 2) / (wins + draws + losses)
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return {**asdict(self), "score": self.score}
 

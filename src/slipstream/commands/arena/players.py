@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
 from slipstream.commands.arena.lookahead import ahead
+from slipstream.config.values import Json
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.positions import Game, Position
 from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, program
@@ -136,7 +136,7 @@ def _own(policy: Policy, game: Game, name: str) -> Game:
     return own
 
 
-def _rules(game: Game) -> tuple[str, dict[str, Any]]:
+def _rules(game: Game) -> tuple[str, Json]:
     return game.spiel.get_type().short_name, game.spiel.get_parameters()
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import combinations
-from typing import Any
 
 import numpy as np
 
@@ -14,6 +13,7 @@ from slipstream.commands.arena.match import Tally, check, play_games
 from slipstream.commands.arena.nash import nash_conv
 from slipstream.commands.arena.players import loaded, player
 from slipstream.config.machine import one_thread
+from slipstream.config.values import Json
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import Player, is_program
 from slipstream.errors import ConfigError
@@ -54,7 +54,7 @@ class Arena:
         wins, draws, losses = (sum(c) for c in zip(*own, strict=True))
         return wins, draws, losses
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         rows = []
         for i, name in enumerate(self.players):

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, get_args, get_type_hints
+from typing import get_args, get_type_hints
 
 import tyro
 
@@ -33,6 +33,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.presets import preset_for
 from slipstream.config.registry import find_algorithm, find_rule, names, parse_compression
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, unknown
 from slipstream.store.checkpoint import write_file
@@ -344,7 +345,7 @@ def claim(directory: Path, patience: float = 0.0) -> Iterator[None]:
         os.close(fd)
 
 
-def finished(job: Job) -> dict[str, Any] | None:
+def finished(job: Job) -> Json | None:
     """The record of a run that has ended, well or not, or None.
 
     Raises:
@@ -358,7 +359,7 @@ def finished(job: Job) -> dict[str, Any] | None:
     return record or None
 
 
-def carry_out(job: Job) -> dict[str, Any]:
+def carry_out(job: Job) -> Json:
     """Start a run from scratch and record its result.
 
     Raises:
@@ -444,9 +445,9 @@ def _measure(job: Job, mark: str, aim: bool, say: Callable[[str], None]) -> Meas
     return m
 
 
-def _machines(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def _machines(records: list[Json]) -> list[Json]:
     """The machines and versions the runs were made with, each with the first and last date."""
-    found: dict[str, dict[str, Any]] = {}
+    found: dict[str, Json] = {}
     for r in sorted(records, key=lambda r: r["date"]):
         entry = found.setdefault(json.dumps(r["machine"], sort_keys=True), {**r["machine"], "first": r["date"]})
         entry["last"] = r["date"]

@@ -24,6 +24,7 @@ import psutil
 
 from slipstream.commands.compare.statistics import MOVED, PHASES, Measured
 from slipstream.config.machine import usable_cores
+from slipstream.config.values import Json
 from slipstream.training.processes.launcher import die_with_parent
 from slipstream.training.processes.standby import VARIABLE
 from slipstream.version import __version__
@@ -63,7 +64,7 @@ class Tree:
                 self.gpu.append(max(float(line) for line in said.split()) / 100)  # the busiest
 
 
-def execute(arguments: list[str]) -> dict[str, Any]:
+def execute(arguments: list[str]) -> Json:
     """Carry out `slipstream <arguments>` in a fresh process that does not outlive this one, and watch it to its end.
 
     Returns:
@@ -121,7 +122,7 @@ def _end(process: subprocess.Popen[bytes]) -> None:
             process.wait()
 
 
-def machine() -> dict[str, Any]:
+def machine() -> Json:
     """What the figures depend on: cores, CPU, system and versions."""
     cpu = platform.processor() or platform.machine()
     with suppress(OSError):
@@ -137,7 +138,7 @@ def machine() -> dict[str, Any]:
 # -- what a run left -------------------------------------------------------------------------------
 
 
-def read_json(path: Path) -> dict[str, Any]:
+def read_json(path: Path) -> Json:
     """A JSON object, or an empty one where there is none."""
     with suppress(OSError, ValueError):
         found = json.loads(path.read_text(encoding="utf-8"))
@@ -145,7 +146,7 @@ def read_json(path: Path) -> dict[str, Any]:
     return {}
 
 
-def read_lines(path: Path) -> list[dict[str, Any]]:
+def read_lines(path: Path) -> list[Json]:
     """The objects of a JSON Lines file; skips a truncated last line."""
     found = []
     with suppress(OSError):
@@ -155,10 +156,10 @@ def read_lines(path: Path) -> list[dict[str, Any]]:
     return found
 
 
-def collect(directory: Path, record: dict[str, Any]) -> Measured:
+def collect(directory: Path, record: Json) -> Measured:
     """The figures of a run from its directory and its record; what the run did not write is None."""
     summary, lines = read_json(directory / "summary.json"), read_lines(directory / "metrics.jsonl")
-    last: dict[str, Any] = lines[-1] if lines else {}
+    last: Json = lines[-1] if lines else {}
     failure = _failure(record, summary)
     solved = summary.get("solved_at") if failure is None else None
     totals = {**{k: last.get(k) for k in ("steps", "updates", "bytes_down", "bytes_up")}, "seconds": last.get("wall")}
@@ -179,7 +180,7 @@ def collect(directory: Path, record: dict[str, Any]) -> Measured:
     )  # fmt: skip
 
 
-def _failure(record: dict[str, Any], summary: dict[str, Any]) -> str | None:
+def _failure(record: Json, summary: Json) -> str | None:
     if record["code"] < 0:
         return f"killed by signal {-record['code']}"
     if record["code"]:
@@ -187,9 +188,7 @@ def _failure(record: dict[str, Any], summary: dict[str, Any]) -> str | None:
     return None if summary else "it left no summary.json"
 
 
-def _figures(
-    summary: dict[str, Any], totals: dict[str, Any], known: list[dict[str, Any]], record: dict[str, Any]
-) -> dict[str, float | None]:
+def _figures(summary: Json, totals: Json, known: list[dict[str, Any]], record: Json) -> dict[str, float | None]:
     """A run's scalar figures; keys as in statistics.FIGURES."""
     most = max((m["return_episodes"] for m in known), default=0)  # early means are biased towards short episodes
     full = [m for m in known if m["return_episodes"] == most]
@@ -214,7 +213,7 @@ def _ratio(a: float | None, b: float | None, scale: float = 1.0) -> float | None
     return None if a is None or not b else a / b * scale
 
 
-def _phases(summary: dict[str, Any], lines: list[dict[str, Any]]) -> dict[str, float]:
+def _phases(summary: Json, lines: list[Json]) -> dict[str, float]:
     """Seconds of each phase, all workers together; a run that failed has their shares in its metrics."""
     if "phases" in summary:
         return {k: float(summary["phases"][k]) for k in PHASES}

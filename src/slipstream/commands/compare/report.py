@@ -25,6 +25,7 @@ from slipstream.commands.compare.statistics import (
     statistics,
 )
 from slipstream.commands.compare.target import SHARE
+from slipstream.config.values import Json
 
 Draw = Callable[[Any, list[Any]], None]
 Table = tuple[str, list[list[str]]]
@@ -155,10 +156,10 @@ def _marked(row: list[str]) -> str:
 
 def csv_text(c: Comparison) -> str:
     """One row a cell: counts, then for every figure the median, IQM, interval, runs counted and lower-bound marks."""
-    rows: list[dict[str, Any]] = []
+    rows: list[Json] = []
     for cell in c.cells:
         runs = c.of(cell)
-        row: dict[str, Any] = {"cell": cell, "runs": len(runs), "reached": sum(r.reached for r in runs),
+        row: Json = {"cell": cell, "runs": len(runs), "reached": sum(r.reached for r in runs),
                                "failed": sum(r.failure is not None for r in runs)}  # fmt: skip
         for name, s in statistics(c, cell).items():
             for field in ("median", "iqm", "low", "high"):

@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 
 Array = NDArray[np.float64]
@@ -85,14 +86,14 @@ class Comparison:
     grid: str
     cells: list[str]
     runs: list[Measured]
-    machines: list[dict[str, Any]]
+    machines: list[Json]
     target_given: bool = True
 
     def of(self, cell: str) -> list[Measured]:
         """The runs of a cell, failed ones included."""
         return [r for r in self.runs if r.cell == cell]
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """Plain values: every run, and the statistics of every cell."""
         cells = {c: {k: s and dataclasses.asdict(s) for k, s in statistics(self, c).items()} for c in self.cells}
         return {**dataclasses.asdict(self), "statistics": cells}

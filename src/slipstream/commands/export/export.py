@@ -13,6 +13,7 @@ import tyro
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.config.machine import one_thread
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.version import __version__
 
@@ -42,7 +43,7 @@ class Export:
     run: str
     checkpoint: str
     steps: int
-    inputs: list[dict[str, Any]]
+    inputs: list[Json]
     outputs: list[str]
     observations: int
     episodes: int
@@ -51,7 +52,7 @@ class Export:
     tolerance: float
     bytes: int
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 
@@ -142,7 +143,7 @@ def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: P
     )
 
 
-def describe(policy: Policy, standalone: Standalone) -> dict[str, Any]:
+def describe(policy: Policy, standalone: Standalone) -> Json:
     """The metadata stored with the file."""
     n = policy.normalizer
     drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}

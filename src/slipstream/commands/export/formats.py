@@ -20,6 +20,7 @@ from torch.torch_version import TorchVersion
 
 from slipstream.commands.export.standalone import Standalone
 from slipstream.config import telemetry
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
@@ -45,7 +46,7 @@ class Format:
 
     suffix: str
     needs: tuple[str, ...]
-    write: Callable[[Standalone, Path, dict[str, Any]], None]
+    write: Callable[[Standalone, Path, Json], None]
     read: Callable[[Path], Callable[[Arrays], Arrays]]
 
 
@@ -64,7 +65,7 @@ def check(name: str) -> Format:
     return FORMATS[name]
 
 
-def write(kind: Format, name: str, standalone: Standalone, path: Path, about: dict[str, Any]) -> None:
+def write(kind: Format, name: str, standalone: Standalone, path: Path, about: Json) -> None:
     """Write a policy.
 
     Raises:
@@ -111,7 +112,7 @@ def _quiet() -> Iterator[None]:
         log.setLevel(before)
 
 
-def _write_onnx(standalone: Standalone, path: Path, about: dict[str, Any]) -> None:
+def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
     metadata = {key: value if isinstance(value, str) else json.dumps(value) for key, value in about.items()}
     names = [i.name for i in standalone.inputs]
     with _quiet():
@@ -153,12 +154,12 @@ def _read_onnx(path: Path) -> Callable[[Arrays], Arrays]:
     return lambda arrays: session.run(None, dict(zip(names, arrays, strict=True)))
 
 
-def _write_export(standalone: Standalone, path: Path, about: dict[str, Any]) -> None:
+def _write_export(standalone: Standalone, path: Path, about: Json) -> None:
     with _quiet():
         torch.export.save(_program(standalone), path, extra_files={"metadata.json": json.dumps(about)})
 
 
-def _write_script(standalone: Standalone, path: Path, about: dict[str, Any]) -> None:
+def _write_script(standalone: Standalone, path: Path, about: Json) -> None:
     jit: Any = torch.jit  # without types
     with _quiet(), torch.no_grad():
         traced = jit.trace(standalone, _example(standalone), check_trace=False)
@@ -189,7 +190,7 @@ def _load_script(path: Path) -> Callable[..., Any]:
 # -- NumPy -----------------------------------------------------------------------------------------
 
 
-def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> None:
+def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     """Layers `policy.N.weight [in, out]` and `policy.N.bias`, the same of `value`, and what comes before and after.
 
     Observations: clip((x - mean) * scale). Between layers `activation`. Then `log_std` or `start`; see `_read_numpy`.
@@ -209,7 +210,7 @@ def _write_numpy(standalone: Standalone, path: Path, about: dict[str, Any]) -> N
     torso = cast(MLP, net.torso)
     width = int(np.prod(standalone.shape))
     seen = standalone.inputs[0].dtype == "uint8"
-    made: dict[str, Any] = {
+    made: Json = {
         "mean": standalone.mean.numpy().ravel(),
         "scale": np.full(width, 1 / 255, np.float32) if seen else standalone.scale.numpy().ravel(),
         "clip": np.float32(CLIP if standalone.normalized else np.inf),

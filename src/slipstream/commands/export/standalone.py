@@ -13,7 +13,17 @@ import torch
 from gymnasium import spaces
 from torch import Tensor, nn
 
-from slipstream.envs.core.spaces import Affine, Observations, bounded, decoded, is_image, is_picture, leaves, width
+from slipstream.envs.core.spaces import (
+    Affine,
+    Observations,
+    Space,
+    bounded,
+    decoded,
+    is_image,
+    is_picture,
+    leaves,
+    width,
+)
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
@@ -32,7 +42,7 @@ class Input:
     dtype: str
 
 
-def observed(space: spaces.Space[Any], name: str = "observation") -> list[Input]:
+def observed(space: Space, name: str = "observation") -> list[Input]:
     """The arrays that make up an observation: one, or one for each part of a Dict or Tuple, in the space's order."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         parts: Any = space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces)
@@ -42,7 +52,7 @@ def observed(space: spaces.Space[Any], name: str = "observation") -> list[Input]
     return [Input(name, space.shape or (), "uint8" if is_image(space) else "float32")]
 
 
-def encode(space: spaces.Space[Any], parts: Iterator[Tensor], apart: bool = False) -> Tensor:
+def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor:
     """`[B, width]` of a structured observation, as `envs.spaces.Observations.encode` makes it.
 
     `apart`: images come last and as they are, as `nets.torsos.Joined` takes them.
@@ -183,7 +193,7 @@ class Standalone(nn.Module):
         return chosen.to(kind).reshape(-1, *self.action_space.shape)
 
 
-def affine(space: spaces.Space[Any]) -> dict[str, Array]:
+def affine(space: Space) -> dict[str, Array]:
     """The mapping from a raw action to the environment's.
 
     Discrete actions add `start`. Continuous actions are clip(middle + stretch * raw, low, high), as in `Actions`.

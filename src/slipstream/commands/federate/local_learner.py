@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from slipstream.config.checks import check_run
 from slipstream.config.machine import single_threaded
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 from slipstream.store.layout import Header
@@ -70,7 +71,7 @@ def local(run: Run) -> Run:
 
 
 @contextmanager
-def opened(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, dict[str, Any]]]:
+def opened(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, Json]]:
     """A parameter store of the run's network, the arrays a federation begins with, and a description of the parts."""
     layout, weights, parts = store_contents.layout(run, objects)
     room = Path(tempfile.mkdtemp(prefix="slipstream-"))

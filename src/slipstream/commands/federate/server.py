@@ -28,6 +28,7 @@ from slipstream.commands.federate.flower import (
 from slipstream.commands.federate.settings import Federation, from_flower, written
 from slipstream.config.files import run_to_dict, save_config
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.errors import RunFailed
 from slipstream.store import checkpoint
 from slipstream.store.layout import Header, checksum
@@ -68,7 +69,7 @@ class Rounds:
         self.returns: list[float] = []
         save_config(run, directory / "config.yaml")
 
-    def play(self, grid: Grid) -> dict[str, Any]:
+    def play(self, grid: Grid) -> Json:
         """Carry out all rounds; returns the result of them.
 
         Raises:
@@ -81,7 +82,7 @@ class Rounds:
             while len(list(grid.get_node_ids())) < f.clients:
                 self.say(f"waiting for devices: {len(list(grid.get_node_ids()))} of {f.clients} are there")
                 time.sleep(3)
-            options: dict[str, Any] = {
+            options: Json = {
                 "fraction_train": f.fraction, "fraction_evaluate": 0.0, "min_train_nodes": 1, "min_evaluate_nodes": 0,
                 "min_available_nodes": 1, "weighted_by_key": "steps", "train_metrics_aggr_fn": self._together,
             }  # fmt: skip
@@ -146,7 +147,7 @@ class Rounds:
             f"sent {self.bytes / 2**20:,.1f} MiB  {seconds:.0f} s"
         )
 
-    def _evaluate(self, grid: Grid, arrays: ArrayRecord, told: dict[str, Any]) -> dict[str, float]:
+    def _evaluate(self, grid: Grid, arrays: ArrayRecord, told: Json) -> dict[str, float]:
         """The mean return of the final policy on each device."""
         content = RecordDict({"arrays": arrays, "config": ConfigRecord(told)})
         asked = [Message(content, dst_node_id=n, message_type=MessageType.EVALUATE) for n in grid.get_node_ids()]

@@ -10,6 +10,7 @@ from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.presets import preset_under
 from slipstream.config.registry import spelled_out
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, unknown
 
@@ -51,7 +52,7 @@ class Federation:
             raise ConfigError(f"timeout: {self.timeout} is not above 0")
 
 
-def from_flower(config: dict[str, Any]) -> tuple[Run, Federation]:
+def from_flower(config: Json) -> tuple[Run, Federation]:
     """The run and federation of a Flower app's `run-config`: fields of `Federation`, and `env`, `algorithm`, `options`.
 
     Raises:

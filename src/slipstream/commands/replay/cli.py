@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from bdb import BdbQuit
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated
 
 import tyro
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.config.values import Json
 from slipstream.errors import shell_word
 
 
@@ -76,7 +77,7 @@ def replay_command(arguments: list[str]) -> int:
     return 0
 
 
-def _tell(t: dict[str, Any], files: str | None) -> None:
+def _tell(t: Json, files: str | None) -> None:
     """What a worker was computing."""
     came = t["computed_from"]
     print(

@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.files import differences, run_from_dict
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import recording
 from slipstream.store.recording import Kind, plain
@@ -60,7 +61,7 @@ class Diff:
     cause: Event | None
     configuration: list[str]
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 

@@ -27,6 +27,7 @@ from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.machine import one_thread, this_machine
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, shell_word
 from slipstream.experience.replay_buffer.buffer import apart, refill
@@ -83,10 +84,10 @@ class Replay:
     cpu_seconds: float = 0.0
     not_finite: int = 0
     first_not_finite: dict[str, int] | None = None
-    looked_at: dict[str, Any] | None = None
+    looked_at: Json | None = None
     files: str | None = None
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 
@@ -162,7 +163,7 @@ def replay(
     return replace(done, seconds=time.perf_counter() - begun, cpu_seconds=time.process_time() - spent)
 
 
-def _parts(directory: Path) -> list[dict[str, Any]]:
+def _parts(directory: Path) -> list[Json]:
     """The run segments that can be replayed.
 
     Raises:
@@ -171,7 +172,7 @@ def _parts(directory: Path) -> list[dict[str, Any]]:
     if not (directory / "parts.json").exists():
         raise ConfigError(f"{directory}: not a run directory")
     read_config(directory / "config.yaml")  # rejects a newer format
-    parts: list[dict[str, Any]] = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
+    parts: list[Json] = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
     for part in parts:
         if why_not := run_from_dict(part["config"]).unrepeatable:
             raise ConfigError(f"{directory}: {why_not}")
@@ -193,7 +194,7 @@ class _Replayer:
     def __init__(
         self,
         directory: Path,
-        parts: list[dict[str, Any]],
+        parts: list[Json],
         objects: UserObjects,
         scratch: Path,
         entries: NDArray[np.void],
@@ -263,7 +264,7 @@ class _Replayer:
             newest = -1
         return pulls, due
 
-    def _result(self, begun: int, at: int, compared: bool, looked: dict[str, Any] | None) -> Replay:
+    def _result(self, begun: int, at: int, compared: bool, looked: Json | None) -> Replay:
         done = self.entries[begun:at]
         offered = done[done["kind"] != Kind.TAKEN]
         bad = offered[offered["kind"] == Kind.DROPPED]
@@ -375,7 +376,7 @@ class _Replayer:
 
     # -- the events --------------------------------------------------------------------------------
 
-    def _compute(self, due: list[int], aim: Aim | None) -> dict[str, Any] | None:
+    def _compute(self, due: list[int], aim: Aim | None) -> Json | None:
         """Collect and compute for the entries that pulled the current tick; returns the inspected one, if any."""
         entries, taken = self.entries, Kind.TAKEN
         for i in [i for i in due if entries["kind"][i] == taken] + [i for i in due if entries["kind"][i] != taken]:

@@ -18,6 +18,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector
 from slipstream.rollout import Array
@@ -101,13 +102,13 @@ class Look:
         return out
 
 
-def describe(poll: Look, arrays: dict[str, Array], c: Contribution | None, why: str) -> dict[str, Any]:
+def describe(poll: Look, arrays: dict[str, Array], c: Contribution | None, why: str) -> Json:
     """The same in words and numbers, as JSON holds them."""
     e, w = poll.entry, poll.worker
     assert w is not None
     snapshot = w.policy.snapshot
     norms = {k[9:]: float(np.linalg.norm(v)) for k, v in arrays.items() if k.startswith("gradient.")}
-    told: dict[str, Any] = {
+    told: Json = {
         "worker": w.context.index, "start": w.context.incarnation, "rollout": int(e["rollout"]),
         "update": int(e["version"]),
         "computed_from": {"tick": snapshot.tick, "update": snapshot.version, "steps": snapshot.steps},
@@ -122,7 +123,7 @@ def describe(poll: Look, arrays: dict[str, Array], c: Contribution | None, why: 
     return plain(told)  # type: ignore[no-any-return]
 
 
-def write(place: Path, arrays: dict[str, Array], told: dict[str, Any]) -> Path:
+def write(place: Path, arrays: dict[str, Array], told: Json) -> Path:
     """Write arrays (.npz) and the rest (.json) side by side; `place` is the first, or a directory for both."""
     if place.suffix != ".npz":
         place = place / f"update{told['update']}-worker{told['worker']}.npz"

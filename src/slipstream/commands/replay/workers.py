@@ -17,6 +17,7 @@ import numpy as np
 import torch
 
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
 from slipstream.experience.rollout_queue import RolloutQueue
@@ -109,7 +110,7 @@ class Workers:
         self.waiting[index] = []
         return found
 
-    def adopt(self, index: int, incarnation: int, state: tuple[dict[str, Any], dict[str, Any]]) -> None:
+    def adopt(self, index: int, incarnation: int, state: tuple[Json, Json]) -> None:
         """Continue from a worker's state in the previous segment, as a resumed run does."""
         again = self.make(index, incarnation)
         try:

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from slipstream.commands.compare.statistics import PHASES
 from slipstream.commands.report.run_files import RunFiles, outline
+from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.iqm import bootstrap, iqm
@@ -218,7 +219,7 @@ def phases(groups: Groups) -> Chart | None:
     return _stack(rows, names, "") if rows else None
 
 
-def _budget(left: RunFiles) -> dict[str, Any] | None:
+def _budget(left: RunFiles) -> Json | None:
     """Fractions of each worker's time; known for a finished or traced run."""
     with suppress(SlipstreamError, OSError, ValueError, LookupError, TypeError, AttributeError):  # damaged files
         return budget(left.directory, outline(left))

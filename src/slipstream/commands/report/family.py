@@ -7,15 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.commands.compare.one_run import read_json
+from slipstream.config.values import Json
 
 WIDTH, LANE, LEFT, TOP, RIGHT = 900, 44, 80, 14, 30  # pixels
 
 
 def family(directory: Path) -> str:
     """An SVG, or nothing where a run has no population."""
-    lives: list[dict[str, Any]] = [
-        life for life in read_json(directory / "population.json").get("lives", []) if life["scores"]
-    ]
+    lives: list[Json] = [life for life in read_json(directory / "population.json").get("lives", []) if life["scores"]]
     if not lives:
         return ""
     last = max(life["steps"] for life in lives) or 1

@@ -8,10 +8,11 @@ import os
 from array import array
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
+
+from slipstream.config.values import Json
 
 Array = NDArray[np.float64]
 SAMPLES = 64  # lines that are enough for a small curve
@@ -88,7 +89,7 @@ class Metrics:
                 self.read, self.end = self.read + len(line), line
                 self._add(parsed(line))
 
-    def _add(self, line: dict[str, Any] | None) -> None:
+    def _add(self, line: Json | None) -> None:
         if line is None:
             return
         wall = number(line.get("wall"))
@@ -123,7 +124,7 @@ def number(value: object) -> float:
     return float(value) if isinstance(value, int | float) and not isinstance(value, bool) else math.nan
 
 
-def parsed(line: bytes) -> dict[str, Any] | None:
+def parsed(line: bytes) -> Json | None:
     """A line of metrics, or None if it is damaged or of another kind."""
     with suppress(ValueError):
         found = json.loads(line)
@@ -132,9 +133,9 @@ def parsed(line: bytes) -> dict[str, Any] | None:
     return None
 
 
-def sample(path: Path) -> list[dict[str, Any]]:
+def sample(path: Path) -> list[Json]:
     """Some lines of metrics, spread evenly, the last one among them: of a long file only those are read."""
-    lines: list[dict[str, Any] | None] = []
+    lines: list[Json | None] = []
     with suppress(OSError), path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         if size <= WHOLE:

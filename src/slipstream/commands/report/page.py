@@ -19,6 +19,7 @@ from slipstream.commands.report import charts
 from slipstream.commands.report.charts import Chart, Groups
 from slipstream.commands.report.family import family
 from slipstream.commands.report.run_files import RunFiles, commands, groups
+from slipstream.config.values import Json
 
 HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
@@ -323,7 +324,7 @@ def _log(runs: list[RunFiles]) -> str:
     return f"{top}<details><summary>The last {min(LOG_LINES, len(runs[0].log))} lines</summary>{end}</details>"
 
 
-def _line(line: dict[str, Any]) -> list[str]:
+def _line(line: Json) -> list[str]:
     when = line.get("time")
     clock = time.strftime("%H:%M:%S", time.localtime(when)) if isinstance(when, int | float) else ""
     who = "parent" if line.get("worker") is None else f"worker {line['worker']}"

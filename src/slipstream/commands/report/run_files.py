@@ -17,7 +17,7 @@ from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
 from slipstream.config.presets import has_preset, preset_for, preset_under
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, flat, nested
+from slipstream.config.values import KWARGS, Json, flat, nested
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
@@ -46,11 +46,11 @@ class RunFiles:
     standard: tuple[Options, Options]
     callables: list[str]
     metrics: Metrics
-    summary: dict[str, Any]
-    log: list[dict[str, Any]]
+    summary: Json
+    log: list[Json]
     state: str
     why: str
-    evaluation: dict[str, Any]
+    evaluation: Json
 
     @property
     def name(self) -> str:
@@ -151,7 +151,7 @@ def standard(options: Options) -> tuple[Options, Options]:
     return provided, default
 
 
-def log_end(directory: Path) -> list[dict[str, Any]]:
+def log_end(directory: Path) -> list[Json]:
     """The last lines of the log in the order they were written; broken ones are left out."""
     lines = []
     with suppress(OSError), (directory / "log.jsonl").open("rb") as file:
@@ -167,9 +167,7 @@ def log_end(directory: Path) -> list[dict[str, Any]]:
     return lines
 
 
-def state_of(
-    directory: Path, log: list[dict[str, Any]], summary: dict[str, Any], steps: float | None
-) -> tuple[str, str]:
+def state_of(directory: Path, log: list[Json], summary: Json, steps: float | None) -> tuple[str, str]:
     """A run's state (running, finished, interrupted or failed) and the reason; `steps` is from its latest metrics."""
     pid = trainer(directory)
     if pid is not None:

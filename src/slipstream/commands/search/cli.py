@@ -26,6 +26,7 @@ from slipstream.config.machine import usable_cores
 from slipstream.config.registry import short_name
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import ranges_of
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, shell_word
 
 
@@ -105,7 +106,7 @@ def search_command(arguments: list[str]) -> int:
     return 0
 
 
-def search(options: Options, more: list[str], tell: Callable[[str], None]) -> dict[str, Any]:
+def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Json:
     """Search, check the best on fresh seeds, write them; returns the figures."""
     metric, save = metric_of(options.metric), Path(options.save)
     results.may_write(save)

@@ -15,7 +15,7 @@ from slipstream.commands.train_options import MARK
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
-from slipstream.config.values import flat, nested
+from slipstream.config.values import Json, flat, nested
 from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.checkpoint import write_file
@@ -33,7 +33,7 @@ class Checked:
 
     number: int
     value: float
-    chosen: dict[str, Any]
+    chosen: Json
     again: list[float]
 
     @property

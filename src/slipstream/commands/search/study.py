@@ -20,7 +20,7 @@ from slipstream.commands.search.on_cluster import train_there
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
-from slipstream.config.values import flat, nested
+from slipstream.config.values import Json, flat, nested
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.training.callbacks import Progress
 from slipstream.training.session.result import Result
@@ -36,7 +36,7 @@ HOPELESS = 5  # a search ends if this many first trials all fail
 Tell = Callable[[str], None]
 
 
-def open_study(directory: Path, same: dict[str, Any], metric: Metric) -> optuna.Study:
+def open_study(directory: Path, same: Json, metric: Metric) -> optuna.Study:
     """The study in a directory, or a new one there.
 
     Args:
@@ -133,7 +133,7 @@ class Search:
         """Trials that have finished, been pruned or failed; interrupted ones do not count."""
         return [t for t in self.study.get_trials(deepcopy=False) if {"value", "error"} & set(t.user_attrs)]
 
-    def _start(self, trials: int) -> tuple[optuna.Trial, dict[str, Any], IO[bytes]] | None:
+    def _start(self, trials: int) -> tuple[optuna.Trial, Json, IO[bytes]] | None:
         """A new trial with its options and its claim; None if enough are finished or running in all processes."""
         from optuna.trial import TrialState
 
@@ -154,7 +154,7 @@ class Search:
             chosen = {name: range_.suggest(trial, name) for name, range_ in self.ranges.items()}
             return trial, chosen, self.claims.claim(trial.number)
 
-    def _try(self, trial: optuna.Trial, chosen: dict[str, Any], end: float) -> None:
+    def _try(self, trial: optuna.Trial, chosen: Json, end: float) -> None:
         """Run one trial, with pruning."""
         import optuna
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from slipstream.commands.tune.trial import Trial
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 
 SIZES = ((1, 1), (2, 2), (4, 2), (16, 4), (64, 8), (256, 16), (1024, 64))  # workers and nodes predicted
 LARGE = 1 << 24  # bytes of a message that shows the bandwidth
@@ -145,7 +146,7 @@ def predict(work: Work, link: Link, workers: int, nodes: int, waiting: int = 1) 
     return Prediction(workers, nodes, messages * work.samples, updates * age, sent * 3600 / 1e9, limit)
 
 
-def scaling(run: Run, trials: list[Trial], link: Link, tell: Callable[[str], None]) -> dict[str, Any]:
+def scaling(run: Run, trials: list[Trial], link: Link, tell: Callable[[str], None]) -> Json:
     """Say what larger clusters would do; returns the same as values."""
     work = work_of(run, trials)
     asked = f"{link.nodes} other nodes" if link.nodes != 1 else "the other node"

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
-from typing import Any
+
+from slipstream.config.values import Json
 
 
 @dataclass(frozen=True)
@@ -43,6 +44,6 @@ class Trial:
         """
         return self.steps_per_second / (1 + self.samples * (1 + self.staleness) / self.critical_batch)
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """Plain values, the derived ones included."""
         return {**dataclasses.asdict(self), "samples_per_update": self.samples, "progress_per_second": self.progress}

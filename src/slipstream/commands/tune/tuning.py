@@ -23,6 +23,7 @@ from slipstream.commands.arguments import EnvName
 from slipstream.commands.tune.trial import Trial as Trial
 from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.session.worker_count import NEAR
 
@@ -36,7 +37,7 @@ BAR = 40  # characters of the longest bar
 # -- a trial ---------------------------------------------------------------------------------------
 
 
-def read_trial(lines: list[dict[str, Any]], workers: int, copies: int, critical_batch: float) -> Trial | None:
+def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: float) -> Trial | None:
     """The trial that wrote these lines of metrics.jsonl; None if too little of it was spent at work.
 
     What counts is from the first line after every worker had begun to the line before the last, which is written when
@@ -131,7 +132,7 @@ def middle(trials: list[Trial]) -> Trial:
     """The median of repeats of one setting, number by number."""
     first = trials[0]
     numbers = ("steps_per_second", "updates_per_second", "wait_share", "staleness", "bytes_per_second")
-    found: dict[str, Any] = {n: median(getattr(t, n) for t in trials) for n in numbers}
+    found: Json = {n: median(getattr(t, n) for t in trials) for n in numbers}
     found["shares"] = {k: median(t.shares.get(k, 0.0) for t in trials) for k in first.shares}
     return dataclasses.replace(first, **found)
 
@@ -210,7 +211,7 @@ def parse(arguments: list[str]) -> tuple[Options, list[str]]:
     return options, [options.env, *rest]
 
 
-def command(options: Options, train: Callable[..., Any], run: Run, tell: Callable[[str], None]) -> dict[str, Any]:
+def command(options: Options, train: Callable[..., Any], run: Run, tell: Callable[[str], None]) -> Json:
     """Tune and print each line; returns the object for --json."""
     cores = usable_cores()
     if run.cluster:
@@ -230,7 +231,7 @@ def command(options: Options, train: Callable[..., Any], run: Run, tell: Callabl
     for line in ("", *curve(trials), *explain(trials, run.update)):
         tell(line)
     best = recommend(trials)
-    more: dict[str, Any] = {}
+    more: Json = {}
     if run.cluster and run.update_rule.replicated:
         tell(f"\nno prediction for larger clusters: under {run.update} the traffic depends on which workers average")
     elif run.cluster:

@@ -17,6 +17,7 @@ from slipstream.commands.video import encoder, render
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import one_thread
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
@@ -48,7 +49,7 @@ class Video:
     fps: float
     deterministic: bool
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 

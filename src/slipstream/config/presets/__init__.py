@@ -11,13 +11,11 @@ from typing import Any
 
 from slipstream.config.registry import find_algorithm, names
 from slipstream.config.run import Run
-from slipstream.config.values import flat
+from slipstream.config.values import Json, flat
 from slipstream.config.yaml_files import read_yaml
 
 
-def preset_for(
-    env: str, algorithm: str | None = None, explore: str | None = None, every: int | None = None
-) -> dict[str, Any]:
+def preset_for(env: str, algorithm: str | None = None, explore: str | None = None, every: int | None = None) -> Json:
     """The preset's options for an environment id (also `module:Id`) and an algorithm; may be empty.
 
     Precedence, lowest first: the preset's general options, the algorithm's own `PRESETS`, and the preset's section for
@@ -44,20 +42,20 @@ def has_preset(env: str, algorithm: str | None = None) -> bool:
     return options is not None and (not options.get("derived") or algorithm in options)
 
 
-def left_to_derive(env: str) -> dict[str, Any]:
+def left_to_derive(env: str) -> Json:
     """Algorithm and budget of a preset with `derived: true`, whose other options are no better than derived ones."""
     options = _matching(_presets(), env) or {}
     return {name: options[name] for name in ("algorithm", "total_steps")} if options.get("derived") else {}
 
 
-def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) -> dict[str, Any]:
+def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) -> Json:
     """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
     provided = flat(dict(options))
     every = provided.get("hierarchy.every")
     return preset_for(env, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
 
 
-def _preset(env: str, algorithm: str | None) -> dict[str, Any]:
+def _preset(env: str, algorithm: str | None) -> Json:
     options = _matching(_presets(), env)
     if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_own(algorithm, env), "algorithm": algorithm}
@@ -74,19 +72,19 @@ def _preset(env: str, algorithm: str | None) -> dict[str, Any]:
     return {**options, **merged(_own(algorithm, env), others.get(algorithm, {})), "algorithm": algorithm}
 
 
-def _own(algorithm: str, env: str) -> dict[str, Any]:
+def _own(algorithm: str, env: str) -> Json:
     """An algorithm's own `PRESETS` for an environment."""
     return _matching(find_algorithm(algorithm).PRESETS, env) or {}
 
 
-def _matching(presets: dict[str, dict[str, Any]], env: str) -> dict[str, Any] | None:
+def _matching(presets: dict[str, Json], env: str) -> Json | None:
     """The options of an id, else those of the first pattern it is of."""
     name = env.split(":")[-1]
     patterns = (found for pattern, found in presets.items() if "*" in pattern and fnmatch.fnmatchcase(name, pattern))
     return copy.deepcopy(presets.get(env) or presets.get(name) or next(patterns, None))
 
 
-def merged(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
+def merged(below: Json, above: Json) -> Json:
     """Merge `above` into `below`, group by group."""
     made = {**below, **above}
     for key in below.keys() & above.keys():
@@ -96,7 +94,7 @@ def merged(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
 
 
 @functools.cache
-def _presets() -> dict[str, dict[str, Any]]:
+def _presets() -> dict[str, Json]:
     """What each id, or pattern of ids, has in presets/."""
     files = sorted(Path(__file__).parent.glob("*.yaml"))
     return {name: options for file in files for ids, options in read_yaml(file).items() for name in str(ids).split()}

@@ -12,10 +12,11 @@ from typing import Any, Protocol
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.envs.board_games.positions import TWINS, Game, Position, check, load_spiel, load_zoo
 from slipstream.envs.core import snapshot
 from slipstream.errors import ConfigError
-from slipstream.rollout import Array, Step
+from slipstream.rollout import Array, Saved, Step
 
 TRIES = 100  # attempts at an opening that the opponent does not end
 LOADERS = {"openspiel:": load_spiel, "pettingzoo:": load_zoo}
@@ -71,10 +72,10 @@ class Rival(Protocol):
     def over(self, row: int, result: float) -> None:
         """Record the `result` of a finished game against an opponent."""
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """JSON values and arrays to continue from."""
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave; raises ValueError where that cannot be."""
 
 
@@ -234,7 +235,7 @@ class Boards:
         """Begin a new game in one row at its next step."""
         self.ended[row] = True
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """Moves of the games that are open, one after the other, and the random generator."""
         histories = [p.history() for p in self.positions]
         arrays = {
@@ -249,7 +250,7 @@ class Boards:
             arrays |= {f"rival.{k}": v for k, v in more.items()}
         return values, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Make the saved moves again.
 
         Raises:

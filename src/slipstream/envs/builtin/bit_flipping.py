@@ -13,6 +13,7 @@ import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.errors import ArgumentError
 
 Seen = dict[str, NDArray[np.float32]]
@@ -32,7 +33,7 @@ class BitFlipping(gym.Env[Seen, np.int64]):
     def _see(self) -> Seen:
         return {"observation": self.now.copy(), "achieved_goal": self.now.copy(), "desired_goal": self.goal.copy()}
 
-    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Seen, dict[str, Any]]:
+    def reset(self, *, seed: int | None = None, options: Json | None = None) -> tuple[Seen, dict[str, Any]]:
         """Sample bits and a goal that differs from them."""
         super().reset(seed=seed)
         self.time = 0

@@ -17,6 +17,7 @@ from gymnasium.utils import seeding
 from gymnasium.vector import AutoresetMode
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.errors import ArgumentError
 from slipstream.rollout import Array
 
@@ -89,7 +90,7 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
         self.row, self.begun, self.column, self.paddle, self.ball = np.zeros((5, num_envs), np.int64)
         self.ended = np.zeros(num_envs, bool)
 
-    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Image, dict[str, Any]]:
+    def reset(self, *, seed: int | None = None, options: Json | None = None) -> tuple[Image, dict[str, Any]]:
         """Begin an episode in every environment."""
         super().reset(seed=seed)
         if seed is not None or not self.rngs:
@@ -147,7 +148,7 @@ class Catch(gym.Env[Image, Any]):
         self.observation_space = self.one.single_observation_space
         self.action_space = self.one.single_action_space
 
-    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Image, dict[str, Any]]:
+    def reset(self, *, seed: int | None = None, options: Json | None = None) -> tuple[Image, dict[str, Any]]:
         """Begin an episode."""
         super().reset(seed=seed)
         self.one.rngs = [self.np_random]

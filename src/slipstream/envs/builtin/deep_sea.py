@@ -12,6 +12,7 @@ import gymnasium as gym
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.values import Json
 from slipstream.errors import ArgumentError
 
 COST = 0.01  # of going right all the way
@@ -31,7 +32,7 @@ class DeepSea(gym.Env[np.int64, np.int64]):
     def _see(self) -> np.int64:
         return np.int64(min(self.row, self.size - 1) * self.size + self.column)
 
-    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, dict[str, Any]]:
+    def reset(self, *, seed: int | None = None, options: Json | None = None) -> tuple[Any, dict[str, Any]]:
         """Begin at the top on the left."""
         super().reset(seed=seed)
         self.row = self.column = 0

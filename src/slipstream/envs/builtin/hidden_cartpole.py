@@ -12,6 +12,8 @@ import numpy as np
 from gymnasium.envs.classic_control.cartpole import CartPoleEnv, CartPoleVectorEnv
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
+
 SEEN = [0, 2]  # cart position, pole angle
 
 
@@ -44,7 +46,7 @@ class HiddenCartPoleVector(CartPoleVectorEnv):
         obs, *rest = super().step(action)
         return obs[:, SEEN], *rest
 
-    def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> Any:
+    def reset(self, *, seed: int | None = None, options: Json | None = None) -> Any:
         """Begin an episode in every environment."""
         obs, info = super().reset(seed=seed, options=options)
         return obs[:, SEEN], info

@@ -9,6 +9,7 @@ from typing import Any, cast
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.values import Json
 from slipstream.envs.core.infos import KeptInfo, numeric
 from slipstream.envs.core.spaces import Observations, decoded, is_picture, leaves, nested, width
 from slipstream.errors import ConfigError
@@ -73,7 +74,7 @@ class Goals:
         self.reward, self.terminated = Batched(reward), None if terminated is None else Batched(terminated)
         self.spaces = cast(spaces.Dict, encoder.space).spaces
         self.images = encoder.parts is not None and any(map(is_picture, leaves(self.spaces[REACHED])))
-        self.columns: dict[str, Any] = self.parts
+        self.columns: Json = self.parts
         if self.images:
             self.columns = {name: encoder.bytes_of(name) for name in (REACHED, WANTED)}
 

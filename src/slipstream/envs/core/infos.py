@@ -9,7 +9,8 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.envs.core.spaces import leaves, width
+from slipstream.config.values import Json
+from slipstream.envs.core.spaces import Space, leaves, width
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
@@ -63,7 +64,7 @@ class Infos:
             self.success = np.full(self.copies, np.nan, np.float32)
         self.success[rows] = value
 
-    def take(self) -> dict[str, Any]:
+    def take(self) -> Json:
         """`info` and `success` of the step, as `Step` has them; nothing is left for the next."""
         if not self.sums:
             return {}
@@ -132,12 +133,12 @@ def asks(env: Any) -> Callable[[], Any] | None:
     return found if callable(found) else None
 
 
-def masked(space: spaces.Space[Any], head: Head) -> bool:
+def masked(space: Space, head: Head) -> bool:
     """Whether observations contain an `action_mask` (RLlib's convention)."""
     return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
 
 
-def _flat(mask: Any, space: spaces.Space[Any], lead: tuple[int, ...]) -> Array:
+def _flat(mask: Any, space: Space, lead: tuple[int, ...]) -> Array:
     """A mask in the form that `space.sample(mask)` takes, or as one array, as `[*lead, choices]`."""
     if isinstance(space, spaces.Box):
         return np.ones((*lead, 0), bool)
@@ -157,11 +158,11 @@ def _flat(mask: Any, space: spaces.Space[Any], lead: tuple[int, ...]) -> Array:
     return provided.astype(bool)
 
 
-def _chosen(space: spaces.Space[Any]) -> bool:
+def _chosen(space: Space) -> bool:
     return not isinstance(space, spaces.Box)
 
 
-def whole(mask: Any, head: Head, space: spaces.Space[Any] | None = None, lead: tuple[int, ...] = ()) -> Array:
+def whole(mask: Any, head: Head, space: Space | None = None, lead: tuple[int, ...] = ()) -> Array:
     """A mask as one array `[..., outputs]`; continuous actions beside discrete ones are always allowed.
 
     With the action `space` it may have Gymnasium's form: a tuple or dictionary with a mask for each part, each with

@@ -14,6 +14,7 @@ import cloudpickle
 import gymnasium as gym
 from gymnasium.utils import EzPickle
 
+from slipstream.config.values import Json
 from slipstream.envs.multi_agent.pettingzoo_envs import many
 from slipstream.errors import ConfigError
 
@@ -59,7 +60,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         return False
 
 
-def _set_attributes(obj: Any, state: dict[str, Any]) -> None:
+def _set_attributes(obj: Any, state: Json) -> None:
     vars(obj).update({name: value for name, value in state.items() if name != BORROWED})
 
 
@@ -113,7 +114,7 @@ class Instance:
             innermost(made).render_mode = mode
         return made
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __getstate__(self) -> Json:
         return vars(self) if self.borrowed else {**vars(self), "env": None}
 
     def __str__(self) -> str:

@@ -9,11 +9,12 @@ from typing import Any
 import numpy as np
 from gymnasium.vector import AutoresetMode
 
+from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
 from slipstream.envs.core.spaces import Actions, actions, observations
 from slipstream.envs.core.sync_vector import close
 from slipstream.errors import RunFailed
-from slipstream.rollout import Array, Step
+from slipstream.rollout import Array, Saved, Step
 
 
 class Native:
@@ -134,7 +135,7 @@ class Native:
         """Reset all environments at the next step: a vectorized environment cannot reset just one."""
         self.afresh = True
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """State of the environment, if its attributes are plain."""
         try:
             values, arrays = snapshot.capture(self.env)
@@ -144,7 +145,7 @@ class Native:
         arrays["ended"] = self.ended.copy()
         return values, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from `save`."""
         arrays = dict(arrays)
         self.ended, self.afresh = arrays.pop("ended").astype(bool), values["afresh"]

@@ -21,6 +21,7 @@ import gymnasium as gym
 from gymnasium.envs.registration import EnvSpec
 
 from slipstream.config import arguments
+from slipstream.config.values import Json
 
 FILE = "environments.json"
 GYMNASIUM = ("gymnasium.",)
@@ -78,7 +79,7 @@ def register(specs: dict[str, EnvSpec]) -> None:
 
 def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
     """Leave registrations in a run's directory, as far as they can be written: classes by where they are."""
-    found: dict[str, Any] = {}
+    found: Json = {}
     for name, spec in specs.items():
         values = {f.name: getattr(spec, f.name) for f in dataclasses.fields(spec) if f.init}
         told = {}
@@ -93,7 +94,7 @@ def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
         (directory / FILE).write_text(json.dumps(found, indent=1), encoding="utf-8")
 
 
-def _plain(values: dict[str, Any]) -> dict[str, Any]:
+def _plain(values: Json) -> Json:
     return {**values, "additional_wrappers": [dataclasses.asdict(w) for w in values["additional_wrappers"]]}
 
 

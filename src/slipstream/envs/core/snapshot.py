@@ -13,6 +13,7 @@ import gymnasium as gym
 import numpy as np
 from gymnasium.envs.registration import EnvSpec
 
+from slipstream.config.values import Json
 from slipstream.rollout import Array
 
 Arrays = dict[str, Array]
@@ -23,13 +24,13 @@ class Unsupported(Exception):
     """The environment holds something whose state cannot be read."""
 
 
-def capture(env: Any) -> tuple[dict[str, Any], Arrays]:
+def capture(env: Any) -> tuple[Json, Arrays]:
     """(JSON values, arrays) of every layer of a wrapped environment.
 
     Raises:
         Unsupported: names the attribute that cannot be read.
     """
-    values: dict[str, Any] = {}
+    values: Json = {}
     arrays: Arrays = {}
     for depth, layer in enumerate(_layers(env)):
         for name, value in vars(layer).items():
@@ -38,7 +39,7 @@ def capture(env: Any) -> tuple[dict[str, Any], Arrays]:
     return values, arrays
 
 
-def restore(env: Any, values: dict[str, Any], arrays: Arrays) -> None:
+def restore(env: Any, values: Json, arrays: Arrays) -> None:
     """Put what `capture` gave into a freshly made environment."""
     layers = list(_layers(env))
     for key, value in values.items():
@@ -89,7 +90,7 @@ def _back(value: Any, arrays: Arrays) -> Any:
     return items if kind == "list" else tuple(items)
 
 
-def generator_state(rng: np.random.Generator) -> dict[str, Any]:
+def generator_state(rng: np.random.Generator) -> Json:
     """State of a PCG64 generator as JSON values.
 
     Raises:
@@ -101,7 +102,7 @@ def generator_state(rng: np.random.Generator) -> dict[str, Any]:
     return dict(state)
 
 
-def generator_from(state: dict[str, Any]) -> np.random.Generator:
+def generator_from(state: Json) -> np.random.Generator:
     """The generator that `generator_state` described."""
     bits = np.random.PCG64()
     bits.state = cast(Any, state)

@@ -19,6 +19,7 @@ from slipstream.nets.images import Parts, image_like, small_layout
 from slipstream.rollout import Array
 
 WORDS = 64  # numbers that a text becomes
+Space = spaces.Space[Any]
 Encoding = Callable[[Any, tuple[int, ...]], Array]  # of a value, or of a batch with that leading shape
 Affine = tuple[Array, Array]  # offset and scale
 UNBOUNDED = 1e15  # a bound of this size or more stands for "none", as `np.finfo(np.float32).max` does
@@ -39,7 +40,7 @@ class Observations:
     The floats of a Box are (x - `offset`) * `scale`, computed in float64; both are empty where they change nothing.
     """
 
-    space: spaces.Space[Any]
+    space: Space
     shape: tuple[int, ...]
     dtype: np.dtype[Any]
     parts: Parts | None = None
@@ -113,7 +114,7 @@ class Observations:
         return encoded if self.parts is None else encoded[..., : 4 * self.parts.numbers].view(np.float32)
 
 
-def observations(space: spaces.Space[Any], parts: bool = False) -> Observations:
+def observations(space: Space, parts: bool = False) -> Observations:
     """The encoding of an observation space; `parts`: images among others stay images.
 
     Raises:
@@ -129,13 +130,13 @@ def observations(space: spaces.Space[Any], parts: bool = False) -> Observations:
     return Observations(space, (width(space),), np.dtype(np.float32))
 
 
-def is_picture(space: spaces.Space[Any]) -> bool:
+def is_picture(space: Space) -> bool:
     """Whether a part of an observation is an image large enough for a CNN."""
     shape = space.shape or ()
     return is_image(space) and (image_like(shape) or small_layout(shape) is not None)
 
 
-def is_text(space: spaces.Space[Any]) -> bool:
+def is_text(space: Space) -> bool:
     """Whether a space is of words (MiniGrid's missions are no `Text`, but strings)."""
     return isinstance(space, spaces.Text) or (space.dtype is not None and space.dtype.kind == "U")
 
@@ -150,7 +151,7 @@ def words(text: str) -> Array:
     return found
 
 
-def is_image(space: spaces.Space[Any]) -> bool:
+def is_image(space: Space) -> bool:
     """Whether a space is of bytes that the network scales to [0, 1]."""
     return (
         isinstance(space, spaces.Box)
@@ -159,7 +160,7 @@ def is_image(space: spaces.Space[Any]) -> bool:
     )
 
 
-def _supported(space: spaces.Space[Any], what: str) -> None:
+def _supported(space: Space, what: str) -> None:
     if isinstance(space, spaces.Dict | spaces.Tuple):
         parts = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
         for part in parts:
@@ -171,7 +172,7 @@ def _supported(space: spaces.Space[Any], what: str) -> None:
         )
 
 
-def width(space: spaces.Space[Any]) -> int:
+def width(space: Space) -> int:
     """Numbers that a structured observation is encoded as."""
     if isinstance(space, spaces.Dict):
         return sum(width(s) for s in space.spaces.values())
@@ -186,7 +187,7 @@ def width(space: spaces.Space[Any]) -> int:
     return math.prod(space.shape or (1,))
 
 
-def paths(space: spaces.Space[Any]) -> Iterator[tuple[tuple[Any, ...], spaces.Space[Any]]]:
+def paths(space: Space) -> Iterator[tuple[tuple[Any, ...], Space]]:
     """The parts of a space that have no parts, each with the keys that lead to its value, in order."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         for key, part in space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces):
@@ -195,7 +196,7 @@ def paths(space: spaces.Space[Any]) -> Iterator[tuple[tuple[Any, ...], spaces.Sp
         yield (), space
 
 
-def _encoding(space: spaces.Space[Any], affine: Affine | None) -> Encoding:
+def _encoding(space: Space, affine: Affine | None) -> Encoding:
     """The encoder of a leaf space, chosen once rather than at every step."""
     if isinstance(space, spaces.Discrete):
         return _OneHot(np.array([space.start]), np.array([space.n]))
@@ -267,7 +268,7 @@ def _scaled_bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> 
     return np.asarray(value, np.float32) / np.float32(255)
 
 
-def decoded(space: spaces.Space[Any], encoded: Array) -> Iterator[Array]:
+def decoded(space: Space, encoded: Array) -> Iterator[Array]:
     """The parts of observations `[N, width]` of floats as the environment gave them, in the order of the space."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         at = 0
@@ -301,7 +302,7 @@ class Actions:
     Dict and Tuple: `decode` gives the numbers of all parts side by side, which `unpack` puts into place.
     """
 
-    space: spaces.Space[Any]
+    space: Space
     head: Head
     parts: tuple[Actions, ...] = ()  # of Dict and Tuple: those of their leaves, in order
 
@@ -377,7 +378,7 @@ class Actions:
         return nested(self.space, iter(values))
 
 
-def nested(space: spaces.Space[Any], values: Iterator[Any]) -> Any:
+def nested(space: Space, values: Iterator[Any]) -> Any:
     """The values of the parts of a space as the dictionaries and tuples that it has."""
     if isinstance(space, spaces.Dict):
         return {name: nested(part, values) for name, part in space.spaces.items()}
@@ -386,7 +387,7 @@ def nested(space: spaces.Space[Any], values: Iterator[Any]) -> Any:
     return next(values)
 
 
-def leaves(space: spaces.Space[Any]) -> list[spaces.Space[Any]]:
+def leaves(space: Space) -> list[Space]:
     """The parts of a space that have no parts, in order."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         parts = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
@@ -394,7 +395,7 @@ def leaves(space: spaces.Space[Any]) -> list[spaces.Space[Any]]:
     return [space]
 
 
-def actions(space: spaces.Space[Any]) -> Actions:
+def actions(space: Space) -> Actions:
     """The encoding of an action space.
 
     Raises:

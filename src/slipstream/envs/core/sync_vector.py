@@ -13,10 +13,11 @@ from typing import Any, Protocol
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.envs.core import infos, open_envs, snapshot
 from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.rollout import Array, Step
+from slipstream.rollout import Array, Saved, Step
 
 HISTORY = 200_000  # steps of an episode that can be executed again on resume
 OLD_API = (
@@ -104,7 +105,7 @@ def mend(rows: Kept, b: int, error: Exception) -> None:
         mend(rows, b, e)
 
 
-def opened(rows: Kept) -> tuple[dict[str, Any], dict[str, Array]] | None:
+def opened(rows: Kept) -> Saved | None:
     """Seeds and actions of the open episodes; None if one is too long to execute again."""
     if any(len(h) >= HISTORY for h in rows.histories):
         return None
@@ -113,7 +114,7 @@ def opened(rows: Kept) -> tuple[dict[str, Any], dict[str, Array]] | None:
     return {"seeds": list(rows.seeds), "rngs": [snapshot.generator_state(r) for r in rows.rngs]}, arrays
 
 
-def reopen(rows: Kept, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
     """Execute again what `opened` gave.
 
     Raises:
@@ -270,11 +271,11 @@ class Copies:
         """Begin a new episode in one environment at its next step."""
         self.ended[row] = True
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """Seeds and actions of the open episodes; None if one is too long to execute again."""
         return opened(self)
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Execute the open episodes again.
 
         Raises:

@@ -14,13 +14,14 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.values import Json
 from slipstream.envs.core import infos
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import Space, actions, observations
 from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, mend, opened, reopen
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.rollout import Array, Step
+from slipstream.rollout import Array, Saved, Step
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
 UNKNOWN = float("nan")  # the environment reported no success flag
@@ -362,11 +363,11 @@ class Agents:
         """Begin a new episode in the copy of a row at its next step."""
         self.ended[row // self.agents] = True
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """Seeds and actions of the open episodes; None if one is too long to execute again."""
         return opened(self)
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Execute the open episodes again.
 
         Raises:
@@ -380,7 +381,7 @@ class Agents:
             close(env)
 
 
-def _observed(space: spaces.Space[Any]) -> spaces.Space[Any]:
+def _observed(space: Space) -> Space:
     """What is seen of an observation that brings its mask along."""
     with_mask = isinstance(space, spaces.Dict) and {*space.spaces} == {"observation", "action_mask"}
     return space["observation"] if with_mask else space  # type: ignore[index]

@@ -14,13 +14,14 @@ from typing import Any
 import numpy as np
 from gymnasium.utils import seeding
 
+from slipstream.config.values import Json
 from slipstream.envs.core import snapshot
 from slipstream.envs.multi_agent import pettingzoo_envs, rows
 from slipstream.envs.multi_agent.rows import Agents, Seen
-from slipstream.rollout import Array, Step
+from slipstream.rollout import Array, Saved, Step
 
 NAME = "pettingzoo:mpe/simple_spread_v4"
-OPTIONS: dict[str, Any] = {"N": 3, "local_ratio": 0.5, "max_cycles": 25}  # with any other the package itself is stepped
+OPTIONS: Json = {"N": 3, "local_ratio": 0.5, "max_cycles": 25}  # with any other the package itself is stepped
 PUSH = np.array([[0.0, -5.0, 5.0, 0.0, 0.0], [0.0, 0.0, 0.0, -5.0, 5.0]])  # by each action, in x and in y
 DT, KEPT, MARGIN, STIFFNESS, TOUCH = 0.1, 1 - 0.25, 1e-3, 1e2, 0.15 + 0.15  # World's, and two of an agent's sizes
 
@@ -94,7 +95,7 @@ class Spread(Agents):
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, seen: Seen,
-        options: dict[str, Any],
+        options: Json,
     ) -> None:  # fmt: skip
         super().__init__(build, copies, seeds, failures, seen, made=1)
         self.cycles = options["max_cycles"]
@@ -142,13 +143,13 @@ class Spread(Agents):
             over=tuple(over),
         )
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """All there is to know of the open episodes."""
         arrays = {name: getattr(self, name).copy() for name in ("totals", "ages", "ended", "present")}
         arrays |= {"place": self.world.place.copy(), "speed": self.world.speed.copy()}
         return {"seeds": list(self.seeds), "rngs": [snapshot.generator_state(r) for r in self.rngs]}, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from `save`."""
         if "place" not in arrays:
             raise ValueError("the episodes were saved by the package's own environment")

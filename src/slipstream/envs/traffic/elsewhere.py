@@ -13,9 +13,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from slipstream.config.values import Json
 from slipstream.envs.multi_agent.rows import Agents, Episode
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.rollout import Array, Step
+from slipstream.rollout import Array, Saved, Step
 
 LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success")  # what callers look at between steps
 FORM = (
@@ -67,11 +68,11 @@ class Elsewhere(Agents):
         """The episode as it stands."""
         return self.ask("standing", c)  # type: ignore[no-any-return]
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """Seed and actions of the open episode."""
         return self.ask("save")  # type: ignore[no-any-return]
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Make the open episode again."""
         self.ask("restore", values, arrays)
 

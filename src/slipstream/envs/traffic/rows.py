@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import ctypes
 import sys
-from typing import Any, Protocol
+from typing import Protocol
 
 import numpy as np
 
 from slipstream.envs.multi_agent.rows import UNKNOWN, Agents, Episode, Seen
 from slipstream.envs.traffic.simulation import Simulation
 from slipstream.errors import ConfigError
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Saved
 
 NAMED = 32  # signals whose returns are metrics of their own
 TIDY = 64  # steps after which freed memory goes back to the system
@@ -93,6 +93,6 @@ class Traffic(Agents):
             return (whole,)
         return whole, *((float(t), int(self.ages[c, i]), i + 1, UNKNOWN) for i, t in enumerate(self.totals[c]))
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]] | None:
+    def save(self) -> Saved | None:
         """Seed and actions of the open episode, while it is short; then a new one begins instead."""
         return super().save() if len(self.histories[0]) <= AGAIN else None

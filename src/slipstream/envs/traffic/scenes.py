@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, nearest
 
 PREFIX = "sumo:"
@@ -42,7 +43,7 @@ class Scene:
 
     files: tuple[str, ...]
     agents: str = "vehicles"
-    options: dict[str, Any] = field(default_factory=dict)
+    options: Json = field(default_factory=dict)
 
 
 def owns(env: Any) -> bool:
@@ -84,7 +85,7 @@ def find(env: str) -> None:
         raise ConfigError(f"env: there is no file {name}")
 
 
-def load(env: str, kwargs: dict[str, Any]) -> tuple[Scene, dict[str, Any]]:
+def load(env: str, kwargs: dict[str, Any]) -> tuple[Scene, Json]:
     """The scene of a name, ready to be simulated, and those of `kwargs` that are no options of its own.
 
     Raises:
@@ -191,7 +192,7 @@ def _cache() -> Path:
     return place
 
 
-def _built(name: str, options: dict[str, Any], write: Callable[[Path], None]) -> tuple[str, ...]:
+def _built(name: str, options: Json, write: Callable[[Path], None]) -> tuple[str, ...]:
     """The files of a scene, written by `write(directory)` if they are not there yet; as a whole or not at all."""
     mark = hashlib.sha256(repr((VERSION, sorted(options.items()))).encode()).hexdigest()[:12]
     place = _cache() / f"{name}-{mark}"

@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs.core.spaces import Space
 from slipstream.envs.traffic import scenes
 from slipstream.envs.traffic.scenes import Scene
 from slipstream.errors import ConfigError, unknown
@@ -132,8 +133,8 @@ class Simulation:
         self.time = 0.0
         self.possible_agents: Sequence[str] = ()
         self.agents: Sequence[str] = ()
-        self.observed: spaces.Space[Any] = spaces.Box(0, 1, (1,), np.float32)
-        self.acted: spaces.Space[Any] = spaces.Discrete(2)
+        self.observed: Space = spaces.Box(0, 1, (1,), np.float32)
+        self.acted: Space = spaces.Discrete(2)
         self.drawing: Any = None
         Simulation.holder = weakref.ref(self)
 
@@ -142,11 +143,11 @@ class Simulation:
         """Whether this process has its simulation already."""
         return cls.holder is not None and cls.holder() is not None
 
-    def observation_space(self, agent: str) -> spaces.Space[Any]:
+    def observation_space(self, agent: str) -> Space:
         """What an agent observes."""
         return self.observed
 
-    def action_space(self, agent: str) -> spaces.Space[Any]:
+    def action_space(self, agent: str) -> Space:
         """What an agent does."""
         return self.acted
 

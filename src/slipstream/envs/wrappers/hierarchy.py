@@ -13,9 +13,10 @@ import gymnasium as gym
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.config.values import Json
 from slipstream.envs.core.goals import REACHED, WANTED
 from slipstream.envs.core.infos import SUCCESS, paid
-from slipstream.envs.core.spaces import observations
+from slipstream.envs.core.spaces import Space, observations
 from slipstream.envs.gym import EnvFactory
 from slipstream.envs.multi_agent.rows import Agents, Episode, Seen
 from slipstream.errors import ConfigError
@@ -61,12 +62,12 @@ class TwoLevels:
         """The environment that a factory made."""
         return self.env
 
-    def observation_space(self, agent: str) -> spaces.Space[Any]:
+    def observation_space(self, agent: str) -> Space:
         """A level's observation: everything, or its own state and the offset to the subgoal."""
         size = self.all.shape[0] if agent == UPPER else self.own.shape[0] + self.width
         return spaces.Box(-np.inf, np.inf, (size,), np.float32)
 
-    def action_space(self, agent: str) -> spaces.Space[Any]:
+    def action_space(self, agent: str) -> Space:
         """Where to go from here, or what the environment takes."""
         return spaces.Box(-1, 1, (self.width,), np.float32) if agent == UPPER else self.env.action_space
 
@@ -77,7 +78,7 @@ class TwoLevels:
         own = self.own.encode({name: value for name, value in obs.items() if name != WANTED})
         return {UPPER: self.all.encode(obs), LOWER: np.concatenate([own, way])}
 
-    def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, Any]:
+    def reset(self, seed: int | None = None, options: Json | None = None) -> tuple[Any, Any]:
         """Begin an episode, at first with the subgoal to stay."""
         obs, info = self.env.reset(seed=seed, options=options)
         self.agents = list(self.possible_agents)
@@ -92,7 +93,7 @@ class TwoLevels:
         """Set a subgoal, from where the agent was when that was chosen."""
         self.goal = self.place + self.reach * np.asarray(action, np.float32)
 
-    def step(self, actions: dict[str, Any]) -> tuple[Any, Any, Any, Any, Any]:
+    def step(self, actions: Json) -> tuple[Any, Any, Any, Any, Any]:
         """One step of the environment. A subgoal holds from the next on: the low level has seen the one before."""
         obs, reward, terminated, truncated, info = self.env.step(actions[LOWER])
         before = np.linalg.norm(self.goal - self.place)

@@ -16,13 +16,14 @@ import numpy as np
 
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role
+from slipstream.config.values import Json
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import MOMENTS, STEPS, ReplayBuffer
 from slipstream.experience.replay_buffer.flags import BEGINS, VALID
 from slipstream.experience.replay_buffer.sequences import gather
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.exploration.interface import Exploration
-from slipstream.rollout import Array, Batch, Drawn, Rollout, Source
+from slipstream.rollout import Array, Batch, Drawn, Rollout, Saved, Source
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word, as_memoryview
 from slipstream.store.messages import sending
@@ -317,7 +318,7 @@ class ReplayBatches:
         there = first >= self.memory.oldest(self.heads[actor], 2 * self.run.algo.rollout_steps)
         self.sampler.update(cells[there], error[there])
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """The state for a resume; without the replay buffer if that exceeds `replay.save_mib`."""
         if not self.counts:  # the first has it
             return {"memory": False}, {}
@@ -333,7 +334,7 @@ class ReplayBatches:
             return {"memory": False}, {}
         return {"memory": True, "rows": self.memory.rows}, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from `save`, once the parent has refilled the replay buffer.
 
         If the ring buffers' length changed, the sampler treats all transitions as new.
@@ -346,7 +347,7 @@ class ReplayBatches:
                 for actor, head in enumerate(self.heads.tolist()):
                     transform.inserted(actor, 0, head)
             if "places.0" in arrays:
-                drawn: dict[str, Any] = {k[6:]: v for k, v in arrays.items() if k.startswith("drawn.")}
+                drawn: Json = {k[6:]: v for k, v in arrays.items() if k.startswith("drawn.")}
                 self.drawn = Batch(**drawn)
                 self.places, self.used = tuple(arrays[f"places.{i}"] for i in range(3)), 0
             if "judged.0" in arrays:

@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
 from slipstream.experience.replay_buffer.redistribute import redistribute
 from slipstream.rollout import Array, Batch, Rollout, Shapes, Source, aligned, stacked
@@ -282,7 +283,7 @@ class ReplayBuffer:
         return True
 
 
-def apart(store: Store, described: dict[str, Any]) -> Store:
+def apart(store: Store, described: Json) -> Store:
     """The same store with a replay buffer of its own, as empty, of the form `described`."""
     other = copy(store)
     row, _ = form(described)
@@ -291,23 +292,23 @@ def apart(store: Store, described: dict[str, Any]) -> Store:
     return other
 
 
-def refill(store: Store, described: dict[str, Any], saved: dict[str, Array]) -> bool:
+def refill(store: Store, described: Json, saved: dict[str, Array]) -> bool:
     """Put what a learner saved (`ReplayBatches.save`) into memory of the form `described`; False if it does not fit."""
     arrays = {k[7:]: v for k, v in saved.items() if k.startswith("memory.")}
     return bool(arrays) and open_replay(store, described).fill(arrays)
 
 
-def open_replay(store: Store, described: dict[str, Any]) -> ReplayBuffer:
+def open_replay(store: Store, described: Json) -> ReplayBuffer:
     """The memory of a store, of the form that `describe` gave."""
     return ReplayBuffer(store, *form(described))
 
 
-def form(described: dict[str, Any]) -> tuple[Shapes, int]:
+def form(described: Json) -> tuple[Shapes, int]:
     """Rows and frames in an observation of what `describe` gave."""
     row = {name: (tuple(shape), np.dtype(dtype)) for name, (shape, dtype) in described["row"].items()}
     return row, described["stack"]
 
 
-def describe(row: Shapes, stack: int) -> dict[str, Any]:
+def describe(row: Shapes, stack: int) -> Json:
     """The form of the memory as JSON holds it."""
     return {"stack": stack, "row": {name: [list(shape), str(dtype)] for name, (shape, dtype) in row.items()}}

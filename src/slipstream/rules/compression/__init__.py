@@ -9,13 +9,14 @@ All take finite gradients and send finite values; an element that is 0 arrives a
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.registry import parse_compression
-from slipstream.rollout import Array
+from slipstream.config.values import Json
+from slipstream.rollout import Array, Saved
 
 
 class Compressor(Protocol):
@@ -35,11 +36,11 @@ class Compressor(Protocol):
         """Fill `out` `[n]` with what `encode` sent for a gradient of n elements; uses no state."""
         ...
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """JSON values and arrays from which `restore` continues bit for bit; copies."""
         ...
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` of a compressor of the same spec and size returned."""
         ...
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Saved
 
 Bytes = NDArray[np.uint8]
 Floats = NDArray[np.float32]
@@ -21,11 +20,11 @@ MAX = np.finfo(np.float32).max
 class Stateless:
     """A compressor that keeps nothing from one gradient to the next."""
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """Nothing."""
         return {}, {}
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Nothing to do."""
 
 

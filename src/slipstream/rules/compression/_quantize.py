@@ -20,12 +20,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Literal
+from typing import Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.rollout import Array
+from slipstream.config.values import Json
+from slipstream.rollout import Array, Saved
 from slipstream.rules.compression._bits import BLOCK, MAX, Bytes, Floats, pack, packed, unpack
 
 POOL = BLOCK + BLOCK // 4
@@ -135,10 +136,10 @@ class Quantizer:
         if step.max(initial=0) > MAX / (self.levels + 1):
             np.clip(out, -MAX, MAX, out=out)
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """The state of the generator."""
         return {"generator": self.generator.state}, {}
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue with the same random bits."""
         self.generator.state = values["generator"]

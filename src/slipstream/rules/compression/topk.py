@@ -21,13 +21,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 import numpy as np
 
 from slipstream.config.registry import parse_compression
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, unknown
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Saved
 from slipstream.rules import compression
 from slipstream.rules.compression import _positions as positions
 from slipstream.rules.compression._bits import MAX, Bytes, Floats
@@ -108,11 +108,11 @@ class TopK:
         out[:] = 0
         out[where] = value
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """Residual, velocity, and the state of what sends the values (which has no arrays)."""
         return self.values.save()[0], {"residual": self.residual.copy(), "velocity": self.velocity.copy()}
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue."""
         self.residual[:], self.velocity[:] = arrays["residual"], arrays["velocity"]
         self.values.restore(values, {})
@@ -124,7 +124,7 @@ def parse(argument: str, options: list[str]) -> partial[TopK]:
     Raises:
         ConfigError: names what is wrong and what is allowed.
     """
-    found: dict[str, Any] = {"ratio": number("topk ratio", argument, 0, 1, "above 0 and at most 1")}
+    found: Json = {"ratio": number("topk ratio", argument, 0, 1, "above 0 and at most 1")}
     if found["ratio"] == 0:
         raise ConfigError("compress: topk ratio '0' is not above 0 and at most 1, as 'topk:0.01'")
     for option in options:

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from slipstream.config.checks import unused
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import program
@@ -49,9 +50,7 @@ from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, 
 from slipstream.training.assembly.updates import make_compressor, weight_decay
 
 
-def layout(
-    run: Run, objects: UserObjects, directory: Path | None = None
-) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
+def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], Json]:
     """What the store must hold, the first weights, and a description of the parts.
 
     `directory` is the run's, where it keeps its demonstrations.
@@ -63,7 +62,7 @@ def layout(
 
 def _layout(
     run: Run, objects: UserObjects, env: Environment, directory: Path | None
-) -> tuple[Layout, NDArray[np.float32], dict[str, Any]]:
+) -> tuple[Layout, NDArray[np.float32], Json]:
     check_opponents(run, env)
     make_rollout_her(run, env)
     policy = make_network(run, objects, env)
@@ -80,7 +79,7 @@ def _layout(
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
     single = getattr(env, "envs", None) if registry.family_of(objects.env or run.env).wraps else None
-    parts: dict[str, Any] = {
+    parts: Json = {
         "environment": described.to_dict(),
         "fingerprint": fingerprint(single[0], callable(objects.env)) if single else None,
         "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
@@ -192,7 +191,7 @@ def show_first(policy: Network, env: Environment) -> None:
         remember_background(one, torch.from_numpy(np.ascontiguousarray(seen)))
 
 
-def first_moments(run: Run, parts: dict[str, Any], directory: Path | None = None) -> NDArray[np.float64]:
+def first_moments(run: Run, parts: Json, directory: Path | None = None) -> NDArray[np.float64]:
     """The statistics that a run begins with, after `layout` has described its parts."""
     sizes = tuple(parts["moment_sizes"])
     return (

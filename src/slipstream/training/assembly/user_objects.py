@@ -13,7 +13,7 @@ from typing import Any
 
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import KWARGS
+from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.core import instances, registrations
 from slipstream.errors import ConfigError
@@ -55,16 +55,16 @@ def user_objects_of(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, 
 
 def separated(run: Run, objects: UserObjects) -> Run:
     """The run with large and unstorable arguments of its environment moved to `objects`."""
-    moved: dict[str, Any] = {name: arguments.separate(getattr(run, name), objects.arguments, name) for name in KWARGS}
+    moved: Json = {name: arguments.separate(getattr(run, name), objects.arguments, name) for name in KWARGS}
     return replace(run, **moved)
 
 
-def places(made: UserObjects) -> dict[str, dict[str, Any]]:
+def places(made: UserObjects) -> dict[str, Json]:
     """Of the environment and the torso that were given: how to import each, and where it is defined."""
     return {name: _place(thing) for name in ("env", "torso") if (thing := getattr(made, name)) is not None}
 
 
-def _place(thing: Any) -> dict[str, Any]:
+def _place(thing: Any) -> Json:
     if isinstance(thing, Remembered):
         return thing.place
     if isinstance(thing, str):
@@ -88,7 +88,7 @@ def write_user_objects(directory: Path, made: UserObjects, run: Run | None = Non
 class Remembered:
     """A callable that a run was trained with. It is imported when it is needed, which loading a policy does not."""
 
-    def __init__(self, directory: Path, option: str, place: dict[str, Any]) -> None:
+    def __init__(self, directory: Path, option: str, place: Json) -> None:
         self.directory, self.option, self.place = directory, option, place
         self.__name__: str = place["defined"].partition(" of ")[0]
 
@@ -112,7 +112,7 @@ class Remembered:
         return self.target()(*args, **kwargs)
 
 
-def remembered(directory: Path, option: str, place: dict[str, Any]) -> Any:
+def remembered(directory: Path, option: str, place: Json) -> Any:
     """What `places` has written down, as `UserObjects` holds it."""
     return place["import"] if place.get("name") else Remembered(directory, option, place)
 

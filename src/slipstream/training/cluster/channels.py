@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.experience.replay_buffer.buffer import HEAD, STEPS, TURNS, open_replay
 from slipstream.experience.replay_buffer.flags import WAITS
 from slipstream.rollout import Array
@@ -48,7 +49,7 @@ class Channel(Protocol):
         """Whether there is something new."""
 
 
-def channel(store: Store, worker: int, memory: dict[str, Any] | None) -> Channel:
+def channel(store: Store, worker: int, memory: Json | None) -> Channel:
     """Of a worker; `memory` describes the form of the replay buffer, where there is any."""
     if store.layout.replicas:
         return Silent()
@@ -181,7 +182,7 @@ class Written:
 class Rows:
     """Rows of the replay buffer that an actor has written."""
 
-    def __init__(self, store: Store, worker: int, described: dict[str, Any]) -> None:
+    def __init__(self, store: Store, worker: int, described: Json) -> None:
         self.worker, self.memory = worker, open_replay(store, described)
         self.store, self.numbers = store, self.memory.numbers[worker]
         self.head = self.rollouts = 0  # rows and rollouts sent so far

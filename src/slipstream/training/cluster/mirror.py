@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.rollout import Array
 from slipstream.store.counters import RING, Counter
 from slipstream.store.layout import Slot, Word
@@ -96,7 +97,7 @@ def parts_of(slot: Slot) -> dict[str, Array]:
 class Source:
     """The run's end: the store that learns."""
 
-    def __init__(self, store: Store, parts: dict[str, Any]) -> None:
+    def __init__(self, store: Store, parts: Json) -> None:
         """`parts` are those of the run: with the form of the replay buffer, where there is any."""
         self.store, self.sent, self.memory = store, -1, parts.get("memory")
         self.channels: dict[int, Channel] = {}
@@ -171,7 +172,7 @@ class Source:
 class Copy:
     """The node's end: a store of the same layout, from which its workers read and into which they write."""
 
-    def __init__(self, store: Store, parts: dict[str, Any], first: Array | None = None) -> None:
+    def __init__(self, store: Store, parts: Json, first: Array | None = None) -> None:
         """`parts` are those of the run; `first` is the slot to begin with, where workers have weights of their own."""
         self.store, self.memory = store, parts.get("memory")
         self.channels: dict[int, Channel] = {}

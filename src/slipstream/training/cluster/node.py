@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.values import Json
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout
@@ -55,7 +56,7 @@ def versions() -> dict[str, str]:
 class Node:
     """One a node; Ray calls its methods one after the other."""
 
-    def __init__(self, layout: Layout, path: list[str], parts: dict[str, Any], first: Any) -> None:
+    def __init__(self, layout: Layout, path: list[str], parts: Json, first: Any) -> None:
         """`path` is where the run finds its modules; for `parts` and `first` see `Copy`."""
         sys.path[:] = [*sys.path, *(p for p in path if p not in sys.path)]
         self.room = tempfile.TemporaryDirectory(prefix="slipstream-")

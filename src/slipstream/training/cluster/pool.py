@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store.parameters import Store
 from slipstream.training.cluster.connection import cores
@@ -32,7 +33,7 @@ class Relay(threading.Thread):
     def __init__(self, node: str, room: Path, gpus: int = 0) -> None:
         super().__init__(name=f"slipstream-node-{node[:8]}", daemon=True)
         self.node, self.room, self.gpus = node, room, gpus
-        self.parts: dict[str, Any] = {}  # of the run
+        self.parts: Json = {}  # of the run
         self.tasks: queue.Queue[tuple[str, tuple[Any, ...]]] = queue.Queue()
         self.workers: set[int] = set()  # that are there, or on their way
         self.ended: list[Ended] = []
@@ -127,7 +128,7 @@ class ClusterPool(ProcessPool):
         super().__init__(directory, launcher)
         self.gpus, there = gpus, cores(gpus)
         self.workers, self.places = workers, spread(workers, there)
-        self.parts: dict[str, Any] = {}  # of the run, which knows them once it is laid out
+        self.parts: Json = {}  # of the run, which knows them once it is laid out
         self.relays = {node: Relay(node, self.room, gpus) for node in there if node}
         for relay in self.relays.values():
             relay.start()

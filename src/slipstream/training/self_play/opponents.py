@@ -15,6 +15,7 @@ import numpy as np
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs.board_games.positions import Position
 from slipstream.envs.board_games.programs import program
 from slipstream.envs.board_games.rows import Boards
@@ -23,7 +24,7 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
 from slipstream.training.assembly.network import by_value, make_network
 from slipstream.training.assembly.normalization import make_normalizer
@@ -149,7 +150,7 @@ class Opponents:
         member.games += 1
         member.score += (score_of(result) - member.score) / min(member.games + 1, WINDOW)  # + 1: the 1/2 it began with
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+    def save(self) -> Saved:
         """Who plays where, the scores, and the random generator."""
         values = {
             "rng": generator_state(self.rng), "known": self.known, "names": [m.name for m in self.members],
@@ -160,7 +161,7 @@ class Opponents:
             "scores": np.array([m.score for m in self.members]), "games": np.array([m.games for m in self.members]),
         }  # fmt: skip
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave.
 
         Raises:

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.run import Run
+from slipstream.rollout import Array
 from slipstream.store import checkpoint
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
@@ -86,7 +87,7 @@ class Pool:
         self.store.read(snapshot)
         rating = self.rating() if self.newest >= 0 else 0.0
         values = {"steps": snapshot.steps, "version": snapshot.version, "rating": rating}
-        arrays: dict[str, Any] = {"weights": snapshot.weights, "moments": snapshot.moments}
+        arrays: dict[str, Array] = {"weights": snapshot.weights, "moments": snapshot.moments}
         try:
             checkpoint.write_part(self.room / f"{number:012d}{SUFFIX}", values, arrays)
         except OSError as e:  # a full disk: workers wait until there is room, as they do for the record

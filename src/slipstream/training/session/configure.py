@@ -18,7 +18,7 @@ from slipstream.config.machine import usable_cores
 from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
 from slipstream.config.registry import spec_of, spelled_out
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import flat, nested
+from slipstream.config.values import Json, flat, nested
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
@@ -45,7 +45,7 @@ class Configuration:
     random_returns: tuple[float, ...] = ()
 
 
-def exists_once(options: dict[str, Any]) -> bool:
+def exists_once(options: Json) -> bool:
     """Whether options say that the environment can be open only once."""
     if options.get("exclusive") is not None:
         return options["exclusive"] is True
@@ -128,11 +128,9 @@ def uses_preset(name: str, algorithm: Any) -> bool:
     return has_preset(name, algorithm if isinstance(algorithm, str) else None) and not registry.is_python(name)
 
 
-def _constraints(
-    run: Run, objects: UserObjects, options: dict[str, Any], asked: dict[str, Any]
-) -> tuple[dict[str, Any], list[str]]:
+def _constraints(run: Run, objects: UserObjects, options: Json, asked: Json) -> tuple[Json, list[str]]:
     """The options that follow from an environment that exists once, or cannot be sent to another process."""
-    found: dict[str, Any] = {"exclusive": exists_once(options)}
+    found: Json = {"exclusive": exists_once(options)}
     reasons = []
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         why = objects.env.why_borrowed or "it is an object, with workers=1 and copies=1"
@@ -162,9 +160,7 @@ def _unsendable(objects: UserObjects) -> str:
     return ""
 
 
-def _derived(
-    first: Run, facts: Facts, asked: dict[str, Any], objects: UserObjects, reasons: list[str]
-) -> Configuration:
+def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reasons: list[str]) -> Configuration:
     """The user's options over the first derived configuration that they fit."""
     warnings = [f"{text}; see `slipstream check`" for text in facts.warnings]
     if facts.conflict and not {"workers", "copies", "population", "cluster"} & set(asked):

@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from slipstream.config.machine import free_memory
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
 from slipstream.store import checkpoint
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
@@ -22,7 +22,7 @@ WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (meas
 
 def prepare(
     run: Run, objects: UserObjects, directory: Path, pool: ProcessPool | ThreadPool, asked: Callable[[], str | None]
-) -> tuple[dict[str, Any], dict[str, Any]]:
+) -> tuple[Json, Json]:
     """What `describe` found, and the first weights.
 
     Args:

@@ -7,7 +7,6 @@ import json
 import math
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from slipstream.config.files import write_file
 from slipstream.config.run import UserObjects
@@ -28,7 +27,7 @@ class Result:
     seconds: float
     steps_per_second: float
     interrupted: str | None
-    summary: dict[str, Any]
+    summary: Json
     given: UserObjects = dataclasses.field(default_factory=UserObjects, repr=False, compare=False)
     """The run's Python objects, so that `slipstream.evaluate` need not be given them again."""
 

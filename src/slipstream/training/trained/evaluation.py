@@ -16,6 +16,7 @@ import numpy as np
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import one_thread
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.envs.multi_agent.rows import Agents
@@ -59,7 +60,7 @@ class Evaluation:
     agents: dict[str, float]
     success_rate: float | None = None
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         return asdict(self)
 

@@ -7,17 +7,17 @@ from collections.abc import Callable
 from pathlib import Path
 from threading import current_thread, main_thread
 from time import perf_counter
-from typing import Any
 
 import numpy as np
 
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector, together
 from slipstream.experience.inference_client import Asking, Mailbox
 from slipstream.exploration.action_noise import ActionNoise
-from slipstream.rollout import Rollout
+from slipstream.rollout import Array, Rollout, Saved
 from slipstream.store.counters import RING, Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
@@ -119,15 +119,15 @@ class Actor:
             row[Counter.EPISODE_HEAD] = head + 1
             row[Counter.EPISODES] += 1
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+    def save(self) -> Saved:
         """What it would continue from, as (JSON values, arrays)."""
-        values: dict[str, Any] = {"rng": generator_state(self.rng), "env": None}
+        values: Json = {"rng": generator_state(self.rng), "env": None}
         if len(self.collectors) > 1:  # environments stepped by turns cannot give their state
             return values, {}
         values["env"], arrays = self.collectors[0].save()
         return values, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave.
 
         Raises:

@@ -9,7 +9,8 @@ from typing import Any
 import numpy as np
 import torch
 
-from slipstream.rollout import Array, Drawn, Rollout
+from slipstream.config.values import Json
+from slipstream.rollout import Array, Drawn, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.training.assembly.environment import Described
@@ -159,10 +160,10 @@ class Gradients:
             self.left = 1  # the rest of this rollout is left
         return True
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+    def save(self) -> Saved:
         """What `restore` continues from, as (JSON values, arrays)."""
-        values: dict[str, Any] = {}
-        arrays: dict[str, Any] = {}
+        values: Json = {}
+        arrays: dict[str, Array] = {}
         if self.left:
             values["left"], values["samples"] = self.left, self.steps
             arrays |= {f"data.{k}": v for k, v in self.data.items()} | {
@@ -173,7 +174,7 @@ class Gradients:
             arrays |= {f"compressor.{k}": v for k, v in kept.items()}
         return values, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave."""
         self.left, self.steps = values.get("left", 0), values.get("samples", 0)
         if self.left:

@@ -9,16 +9,16 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from time import perf_counter
-from typing import Any
 
 import torch
 
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs.core import instances
 from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.experience.rollout_queue import RolloutQueue
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -72,7 +72,7 @@ class Learner:
             contribution.taken = source.taken
         return contribution
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+    def save(self) -> Saved:
         """Everything it would continue from, as (JSON values, arrays)."""
         values, arrays = self.gradients.save()
         values |= {"rng": generator_state(self.source.rng), "env": None}
@@ -81,7 +81,7 @@ class Learner:
             arrays |= kept
         return values, arrays
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave."""
         self.source.rng = generator_from(values["rng"])
         self.gradients.restore(values, arrays)

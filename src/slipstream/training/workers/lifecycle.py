@@ -8,6 +8,8 @@ from pathlib import Path
 from time import perf_counter, sleep
 from typing import Any, Protocol
 
+from slipstream.config.values import Json
+from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -25,10 +27,10 @@ class Member(Protocol):
 
     context: WorkerContext
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+    def save(self) -> Saved:
         """Everything it would continue from, as (JSON values, arrays)."""
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave; raises ValueError where that is impossible."""
 
     def close(self) -> None:
@@ -98,14 +100,14 @@ def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path |
     return fresh
 
 
-def state_of(member: Member) -> tuple[dict[str, Any], dict[str, Any]]:
+def state_of(member: Member) -> Saved:
     """Everything a worker would continue from, and which it is."""
     values, arrays = member.save()
     c = member.context
     return {"index": c.index, "incarnation": c.incarnation, "rollouts": c.rollouts, **values}, arrays
 
 
-def restore(member: Member, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+def restore(member: Member, values: Json, arrays: dict[str, Array]) -> None:
     """Continue from what `state_of` gave.
 
     Raises:

@@ -11,7 +11,8 @@ from pathlib import Path
 from time import perf_counter
 from typing import Any
 
-from slipstream.rollout import Rollout
+from slipstream.config.values import Json
+from slipstream.rollout import Array, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -50,12 +51,12 @@ class Worker:
         self.gradients.begin(rollout, finite, self.actor.rng)
         return self.gradients.next(rollout, finite, mark), rollout
 
-    def save(self) -> tuple[dict[str, Any], dict[str, Any]]:
+    def save(self) -> Saved:
         """Everything it would continue from, as (JSON values, arrays)."""
         (values, arrays), (more, kept) = self.actor.save(), self.gradients.save()
         return values | more, arrays | kept
 
-    def restore(self, values: dict[str, Any], arrays: dict[str, Any]) -> None:
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from what `save` gave.
 
         Raises:
