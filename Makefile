@@ -51,10 +51,10 @@ test: lint browser
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
 	$(PYTEST) -m "quiet and not slow"
 
-docs: $(VENV)/.core  # the manual as a site, in build/site
+docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows it with its search
 	@$(call install,-e '.[docs]')
 	$(BIN)/python docs/build.py
-	$(BIN)/mkdocs build
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
 evidence: $(VENV)/.dev  # learning and compiling, which take longer
 	$(PYTEST) -m "slow or not slow" benchmarks/learning

@@ -12,6 +12,7 @@ theme:
   name: material
   font: false  # the site loads nothing from elsewhere
   features: [navigation.sections, content.code.copy, search.highlight]
+extra_css: [site.css]
 markdown_extensions: [tables, pymdownx.highlight, pymdownx.superfences, {toc: {permalink: true}}]
 nav:
   - index.md

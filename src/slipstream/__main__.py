@@ -7,17 +7,16 @@ import os
 import signal
 import sys
 from contextlib import suppress
-from typing import Any
 
 from slipstream.commands.json_output import keep_apart
 
 
-def _leave(number: int, frame: Any) -> None:
+def _leave(number: int, frame: object) -> None:
     """Exit quietly on Ctrl-C during the imports."""
     os._exit(128 + number)
 
 
-def _interrupt(number: int, frame: Any) -> None:
+def _interrupt(number: int, frame: object) -> None:
     """Ctrl-C and SIGTERM alike unwind the command; training has its own handler."""
     raise KeyboardInterrupt(signal.Signals(number).name)
 

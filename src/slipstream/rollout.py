@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, Protocol
 from zlib import crc32
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import DTypeLike, NDArray
 
 Array = NDArray[Any]
 Saved = tuple[dict[str, Any], dict[str, Array]]  # a state for a checkpoint: JSON values and arrays
@@ -203,7 +203,7 @@ class Form(Protocol):
 
 
 def shapes(
-    env: Form, steps: int, copies: int, state: int, stack: int, dtype: Any, behaviour: bool, again: bool = False
+    env: Form, steps: int, copies: int, state: int, stack: int, dtype: DTypeLike, behaviour: bool, again: bool = False
 ) -> Shapes:
     """Shape and type of every array of a rollout; a mask and log-probabilities where they can come up."""
     T, B, f = steps, copies, np.dtype(np.float32)

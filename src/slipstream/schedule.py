@@ -7,7 +7,7 @@ where it was.
 from __future__ import annotations
 
 import math
-from typing import Any, Literal
+from typing import Literal
 
 Shape = Literal["constant", "linear", "cosine"]
 
@@ -29,7 +29,7 @@ def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
     return initial * 0.5 * (1.0 + math.cos(math.pi * (1.0 - left)))
 
 
-def learning_rate(hyper: Any, steps: int, horizon: int) -> float:
+def learning_rate(hyper: object, steps: int, horizon: int) -> float:
     """Learning rate of an update made at `steps` global environment steps, by the hyperparameters `learning_rate` and,
     where an algorithm has them, `learning_rate_schedule` and `schedule_steps`."""
     options = vars(hyper)

@@ -7,7 +7,7 @@ A3C's n-step actor-critic loss.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
@@ -133,7 +133,7 @@ def loss(
     }
 
 
-def apart(rollout: Rollout, log_prob: Any) -> float:
+def apart(rollout: Rollout, log_prob: object) -> float:
     """Divergence of the behaviour from the target policy, estimated from the actions taken (k3 of Schulman 2020)."""
     assert rollout.log_prob is not None
     change = (log_prob - rollout.log_prob)[rollout.valid].clip(-20, 20)

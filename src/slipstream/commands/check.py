@@ -90,7 +90,7 @@ class EnvCheck:
         ).strip()
 
 
-def check_env(env: Any, *, preset: bool = True, options: Run | None = None, **settings: Any) -> EnvCheck:
+def check_env(env: object, *, preset: bool = True, options: Run | None = None, **settings: object) -> EnvCheck:
     """Check an environment without training it; it is made and stepped in this process.
 
     Args:

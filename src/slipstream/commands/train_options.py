@@ -208,7 +208,7 @@ def option_names(arguments: list[str]) -> list[str]:
     return [name for name in found if name not in (*OF_THE_COMMAND, "help")]
 
 
-def named(arguments: list[str], parsed: Any) -> Json:
+def named(arguments: list[str], parsed: object) -> Json:
     """These options with their values."""
     return {name: functools.reduce(getattr, name.split("."), parsed) for name in option_names(arguments)}
 

@@ -145,7 +145,7 @@ def _column(column: Any, arrays: Arrays | None, pandas: Any) -> Json:
     return {"values": _array(column.to_numpy(object, na_value=None), arrays), "dtype": str(dtype)}
 
 
-def decode(data: Any, arrays: Arrays | None = None) -> Any:
+def decode(data: object, arrays: Arrays | None = None) -> Any:
     """The value that `encode` was given; anything that is no plain data stays as it is.
 
     Raises:
@@ -220,7 +220,7 @@ def stored_form(kwargs: dict[str, Any]) -> Json:
     return {name: encode(_inline(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
 
 
-def _inline(name: str, value: Any) -> Any:
+def _inline(name: str, value: object) -> Any:
     """The value itself where it is small and can be written, else its `External`."""
     with suppress(Unstorable, RecursionError):
         plain = encode(value)
@@ -256,7 +256,7 @@ def joined(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
     return {name: outside[v.key] if isinstance(v, External) else v for name, v in kwargs.items()}
 
 
-def _packed(value: Any) -> bytes:
+def _packed(value: object) -> bytes:
     """An .npz file of a value; equal values give equal bytes."""
     arrays: Arrays = {}
     arrays["value"] = np.frombuffer(json.dumps(encode(value, arrays)).encode(), np.uint8)

@@ -24,7 +24,7 @@ class Contract:
     name: str
 
     @classmethod
-    def of(cls, module: Any, name: str, where: str) -> Self:
+    def of(cls, module: object, name: str, where: str) -> Self:
         """The contract as `module` fulfils it; `where` names it in messages.
 
         Raises:
@@ -127,7 +127,7 @@ class Algorithm(Contract):
         if self.critics is not None and not self.REPLAY:
             raise ConfigError(f"{where}: `critics` needs `REPLAY = True`: they learn from the replay buffer")
 
-    def check(self, hyper: Any) -> None:
+    def check(self, hyper: object) -> None:
         """Raise ConfigError for hyperparameters out of range, if the algorithm has a `check`."""
         own = getattr(hyper, "check", None)
         if own is not None:

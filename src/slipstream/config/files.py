@@ -42,7 +42,7 @@ def run_from_dict(values: Json, base: Run | None = None) -> Run:
 def run_to_dict(run: Run) -> Json:
     """Plain nested values, as YAML and JSON hold them."""
 
-    def plain(value: Any) -> Any:
+    def plain(value: object) -> Any:
         if isinstance(value, dict):
             return {k: plain(v) for k, v in value.items()}
         return [plain(v) for v in value] if isinstance(value, list | tuple) else value
@@ -100,7 +100,7 @@ def read_config(path: str | Path) -> Json:
     return without_aliases(values)
 
 
-def check_format(number: Any, where: str | Path) -> None:
+def check_format(number: object, where: str | Path) -> None:
     """Reject what a newer version has written.
 
     Raises:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from slipstream.errors import ConfigError
 
 
 def check_ranges(
-    options: Any,
+    options: object,
     where: str,
     *,
     at_least_one: Iterable[str] = (),

@@ -41,7 +41,7 @@ class Range:
         """Whether the range is logarithmic."""
         return self.low > 0 and self.high >= WIDE * self.low
 
-    def with_value(self, value: Any) -> Range:
+    def with_value(self, value: object) -> Range:
         """The range widened to include a value; on a logarithmic scale 0 counts as the lower end."""
         if not isinstance(value, int | float) or (self.log and value <= 0):
             return self
@@ -80,11 +80,11 @@ class Choice:
 
     values: tuple[Any, ...]
 
-    def with_value(self, value: Any) -> Choice:
+    def with_value(self, value: object) -> Choice:
         """The choices with a value added."""
         return self if value in self.values else Choice((*self.values, value))
 
-    def nearest(self, value: Any) -> Any:
+    def nearest(self, value: object) -> Any:
         """The nearest choice, as Optuna stores it."""
         return json.dumps(value if value in self.values else self.values[0])
 
@@ -92,7 +92,7 @@ class Choice:
         """Sample a value."""
         return self.values[int(rng.integers(len(self.values)))]
 
-    def perturbed(self, value: Any, rng: Generator) -> Any:
+    def perturbed(self, value: object, rng: Generator) -> Any:
         """The same or an adjacent choice, or occasionally any."""
         if rng.random() < ANEW or value not in self.values:
             return self.draw(rng)
@@ -153,7 +153,7 @@ def changeable(run: Run) -> dict[str, Range | Choice]:
     return found
 
 
-def parsed(name: str, value: Any) -> Range | Choice:
+def parsed(name: str, value: object) -> Range | Choice:
     """A range as Python, YAML and people write it.
 
     Raises:

@@ -65,7 +65,7 @@ ONLY_NATIVE = ("episodic_life", "threads")
 ONLY_WRAPPERS = ("mode", "difficulty", "render_mode")
 
 
-def owns(env: Any) -> bool:
+def owns(env: object) -> bool:
     """Whether an environment is given by an id that is made here."""
     return isinstance(env, str) and IDS.fullmatch(env) is not None
 

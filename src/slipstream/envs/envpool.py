@@ -18,7 +18,7 @@ PREFIX = "envpool:"
 SET_HERE = ("num_envs", "batch_size", "seed", "env_seed")
 
 
-def owns(env: Any) -> bool:
+def owns(env: object) -> bool:
     """Whether an environment is given by an id that is made here."""
     return isinstance(env, str) and env.startswith(PREFIX)
 
@@ -55,7 +55,7 @@ class Pool:
         self.env = importlib.import_module("envpool").make(self.name, seed=seed, **self.kwargs)
         return self.env.reset()  # type: ignore[no-any-return]
 
-    def step(self, action: Any) -> tuple[Any, ...]:
+    def step(self, action: object) -> tuple[Any, ...]:
         """Step every environment."""
         return self.env.step(action)  # type: ignore[no-any-return]
 

@@ -40,7 +40,7 @@ class Distinct:
         self.indexed = takes_index(factory)
         self.__name__: str = getattr(factory, "__name__", None) or str(factory)
 
-    def __call__(self, **kwargs: Any) -> Any:
+    def __call__(self, **kwargs: object) -> Any:
         """One environment.
 
         Raises:
@@ -58,7 +58,7 @@ class Distinct:
                 OPEN[id(instances.innermost(made))] = instances.innermost(made)
         return made
 
-    def _copy(self, env: Any) -> Any:
+    def _copy(self, env: object) -> Any:
         try:
             return instances.copy_of(instances.snapshot(env))
         except Exception as e:
@@ -133,7 +133,7 @@ class Named:
         problem = f"has no {name!r}" if name else "is a file; add the name of a class or function in it"
         raise ConfigError(f"env: {shown or self.place} {problem}." + (f" Did you mean {hints}?" if hints else ""))
 
-    def __call__(self, **kwargs: Any) -> Any:
+    def __call__(self, **kwargs: object) -> Any:
         """One environment."""
         found = self.target()
         return instances.Instance(found)(**kwargs) if instances.is_instance(found) else found(**kwargs)

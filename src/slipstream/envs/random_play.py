@@ -97,7 +97,7 @@ def random_actions(head: distributions.Head, rows: int, rng: np.random.Generator
     return rng.uniform(-1, 1, (rows, *head.action_shape)).astype(np.float32)
 
 
-def _time_limit(env: Any) -> int | None:
+def _time_limit(env: object) -> int | None:
     one = env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None)
     limits = [getattr(layer, "__dict__", {}).get("_max_episode_steps") for layer in layers(one)]
     limits.append(getattr(getattr(one, "spec", None), "max_episode_steps", None))

@@ -106,7 +106,7 @@ def is_python(env: str | Factory) -> bool:
     return family_of(env).name == "python"
 
 
-def name_of(factory: Any) -> str:
+def name_of(factory: object) -> str:
     """What a run calls an environment that is given in Python."""
     if isinstance(factory, Named):
         return factory.text
@@ -140,7 +140,7 @@ def _no_time_limit(r: Request) -> ConfigError:
 # -- Gymnasium ids, and classes and functions --------------------------------------------------------
 
 
-def _owns_python(env: Any) -> bool:
+def _owns_python(env: object) -> bool:
     if not isinstance(env, str) or factories.is_file(env):
         return True
     place, _, name = env.rpartition(":")

@@ -74,6 +74,6 @@ class DeviceCopy:
         self.home_gradient.copy_(self.gradient)
 
 
-def _fetch(module: nn.Module, provided: Any, output: tuple[tuple[Tensor, Tensor], Tensor]) -> Any:
+def _fetch(module: nn.Module, provided: object, output: tuple[tuple[Tensor, Tensor], Tensor]) -> Any:
     (params, value), state = output
     return (params.cpu(), value.cpu()), state.cpu()

@@ -145,7 +145,7 @@ class Policy(nn.Module):
             return torso(flat)
         return torch.cat([torso(part) for part in torch.split(flat, PART)])
 
-    def networks(self, obs: Any) -> list[Any]:
+    def networks(self, obs: object) -> list[Any]:
         """Columns of `obs [T, B, ...]` by the network they are for: there is one."""
         return [slice(None)]
 

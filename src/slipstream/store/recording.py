@@ -54,7 +54,7 @@ class Kind(IntEnum):
     TAKEN = 3  # a rollout of an actor: in the batch that the next entry of another kind was made of
 
 
-def source_of(e: Any) -> Source:
+def source_of(e: np.void) -> Source:
     """The rollout that an entry of kind TAKEN tells of."""
     return Source(*(int(e[n]) for n in ("worker", "incarnation", "rollout", "pulled", "fingerprint", "checksum")))
 
@@ -147,7 +147,7 @@ def read(path: str | Path, count: int | None = None) -> NDArray[np.void]:
     return np.frombuffer(raw, ENTRY, whole if count is None else count, HEADER)
 
 
-def plain(value: Any) -> Any:
+def plain(value: object) -> Any:
     """Values as strict JSON has them: numbers that are not finite are texts."""
     if isinstance(value, dict):
         return {k: plain(v) for k, v in value.items()}

@@ -12,7 +12,6 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 from time import perf_counter
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -75,7 +74,7 @@ class Ring:
 class Spans:
     """Books the time of one worker."""
 
-    def __init__(self, row: Any) -> None:
+    def __init__(self, row: memoryview[float] | NDArray[np.float64]) -> None:
         """`row`: its counters, seconds among them."""
         self.row = row
         self.ring: Ring | None = None

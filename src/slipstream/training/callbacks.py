@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import run_from_dict
@@ -105,7 +105,7 @@ class Progress:
         """Write a checkpoint soon."""
         self.context.save_soon = True
 
-    def change(self, **settings: Any) -> None:
+    def change(self, **settings: object) -> None:
         """Continue with other options, such as `algo={"learning_rate": 1e-4}`, from a checkpoint and with new workers.
 
         This takes about as long as the start of a run. It is recorded, so deterministic replay still works.

@@ -25,20 +25,20 @@ if TYPE_CHECKING:
 
 
 def start(
-    env: Any = None,
+    env: object = None,
     *,
     preset: bool = True,
     run: str | os.PathLike[str] | None = None,
     torso: Callable[..., Any] | None = None,
     show: str = "auto",
     options: Run | None = None,
-    callbacks: Any = None,
-    hooks: Any = None,
+    callbacks: object = None,
+    hooks: object = None,
     on_update: Callback | None = None,
     on_episode: Callback | None = None,
     on_evaluation: Callback | None = None,
     on_checkpoint: Callback | None = None,
-    **settings: Any,
+    **settings: object,
 ) -> LiveRun:
     """Train a policy in the background; the arguments are those of `train`.
 

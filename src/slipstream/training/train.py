@@ -27,7 +27,7 @@ from slipstream.watch import notify as notifying
 
 
 def train(
-    env: Any = None,
+    env: object = None,
     *,
     preset: bool = True,
     run: str | os.PathLike[str] | None = None,
@@ -36,13 +36,13 @@ def train(
     options: Run | None = None,
     launcher: Launcher | None = None,
     notify: str = "",
-    callbacks: Any = None,
-    hooks: Any = None,
+    callbacks: object = None,
+    hooks: object = None,
     on_update: Callback | None = None,
     on_episode: Callback | None = None,
     on_evaluation: Callback | None = None,
     on_checkpoint: Callback | None = None,
-    **settings: Any,
+    **settings: object,
 ) -> Result:
     """Train a policy.
 
@@ -111,7 +111,7 @@ def finish(pending: Pending, notify: str = "") -> Result:
 
 
 def begin(
-    env: Any,
+    env: object,
     run: str | os.PathLike[str] | None,
     torso: Callable[..., Any] | None,
     settings: dict[str, Any],

@@ -11,7 +11,6 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from slipstream.config.values import Json
 
@@ -23,7 +22,7 @@ class Log:
         self.path, self.worker = directory / "log.jsonl", worker
         self.fd = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
 
-    def __call__(self, level: str, message: str, **fields: Any) -> None:
+    def __call__(self, level: str, message: str, **fields: object) -> None:
         """Write one line. `level`: info, warning or error."""
         line = {"time": round(time.time(), 3), "clock": round(time.monotonic(), 6), "worker": self.worker}
         text = json.dumps({**line, "level": level, "message": message, **fields}, default=str)

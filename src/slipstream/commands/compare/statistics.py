@@ -114,7 +114,7 @@ class Statistic:
     open_high: bool = False
 
 
-def iqm(x: Any, axis: int = -1) -> Any:
+def iqm(x: object, axis: int = -1) -> Any:
     """Interquartile mean along an axis: the mean without the lowest and the highest quarter."""
     from scipy import stats
 

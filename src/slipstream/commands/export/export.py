@@ -59,7 +59,7 @@ class Export:
 
 def export(
     run: str | os.PathLike[str], format: str = "onnx", *, out: str | os.PathLike[str] | None = None,
-    tolerance: float = TOLERANCE, env: Any = None, torso: Callable[..., Any] | None = None,
+    tolerance: float = TOLERANCE, env: object = None, torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Export:  # fmt: skip
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.

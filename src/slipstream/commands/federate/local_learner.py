@@ -179,5 +179,5 @@ def _parts(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> Iterator[tup
         at += size
 
 
-def _quiet(level: str, text: str, **more: Any) -> None:
+def _quiet(level: str, text: str, **more: object) -> None:
     """Suppress logging: a device reports an error by failing its round."""

@@ -74,7 +74,7 @@ def from_flower(config: Json) -> tuple[Run, Federation]:
     return run_from_dict(options, base).as_new(), made
 
 
-def yaml_value(name: str, text: Any, kind: type) -> Any:
+def yaml_value(name: str, text: object, kind: type) -> Any:
     """A mapping or list that was written as YAML; an empty one for no text.
 
     Raises:

@@ -46,7 +46,7 @@ def federate(
     env: str | Callable[..., Any], *, clients: int = 8, rounds: int = 20, local_steps: int = 5_000,
     fraction: float = 1.0, proximal: float = 0.0, client_env_kwargs: list[dict[str, Any]] | None = None,
     evaluate: int = 20, timeout: float = 3600.0, run: str | os.PathLike[str] | None = None, options: Run | None = None,
-    say: Callable[[str], None] = print, preset: bool = True, **settings: Any,
+    say: Callable[[str], None] = print, preset: bool = True, **settings: object,
 ) -> Federated:  # fmt: skip
     """Train one policy on many simulated devices by federated learning.
 
@@ -99,7 +99,7 @@ def federate(
     server, found = ServerApp(), {}
 
     @server.main()  # type: ignore[untyped-decorator]
-    def main(grid: Any, context: Any) -> None:
+    def main(grid: object, context: object) -> None:
         try:
             found.update(Rounds(made, objects, asked, directory, say).play(grid))
         except SlipstreamError as e:

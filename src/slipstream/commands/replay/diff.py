@@ -134,7 +134,7 @@ def _named(quantity: str, one: Any, two: Any, a: Any, b: Any, parameters: tuple[
     return Event(quantity, updates, *_key(one), plain(a), plain(b), parameters)
 
 
-def _turn(e: Any) -> str:
+def _turn(e: np.void) -> str:
     what = "taken up" if e["kind"] == Kind.TAKEN else "learned from"
     return f"worker {e['worker']}, its rollout {e['rollout']} {what}, from tick {e['pulled']}"
 
@@ -165,5 +165,5 @@ def _cause(one: Entries, two: Entries, same: int) -> Event | None:
     return None
 
 
-def _key(e: Any) -> tuple[int, int, int]:
+def _key(e: np.void) -> tuple[int, int, int]:
     return int(e["worker"]), int(e["incarnation"]), int(e["rollout"])

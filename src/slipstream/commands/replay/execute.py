@@ -98,7 +98,7 @@ class Differs(RunFailed):
     `event` holds the same as values: worker, update, quantity, what was recorded and what is now.
     """
 
-    def __init__(self, text: str, **event: Any) -> None:
+    def __init__(self, text: str, **event: object) -> None:
         super().__init__(text)
         self.event = event
 
@@ -115,7 +115,7 @@ class Aim:
 def replay(
     run: str | os.PathLike[str], *, until_update: int | None = None, begin: str | os.PathLike[str] | None = None,
     worker: int | None = None, debug: bool = False, dump: str | os.PathLike[str] | None = None,
-    env: Any = None, torso: Callable[..., Any] | None = None, env_kwargs: dict[str, Any] | None = None,
+    env: object = None, torso: Callable[..., Any] | None = None, env_kwargs: dict[str, Any] | None = None,
 ) -> Replay:  # fmt: skip
     """Re-execute a recorded run deterministically, and verify it.
 
@@ -417,7 +417,7 @@ class _Replayer:
             begin -= 1
         return [source_of(e) for e in self.entries[begin:i]]
 
-    def _same_rollout(self, e: Any, s: Source) -> None:
+    def _same_rollout(self, e: np.void, s: Source) -> None:
         """Whether an actor's rollout is the recorded one."""
         for name, was, now in (
             ("number", int(e["rollout"]), s.rollout),
@@ -433,7 +433,7 @@ class _Replayer:
                     ENVIRONMENT,
                 )
 
-    def _same(self, e: Any, c: Contribution) -> None:
+    def _same(self, e: np.void, c: Contribution) -> None:
         """Whether a contribution is the recorded one."""
         where = f"of {_who(e)}, computed from tick {c.tick} for update {int(e['version'])}"
         for name, was, now, cause in (
@@ -449,7 +449,7 @@ class _Replayer:
                 raise self._differs(name, e, was, now=now, where=where, cause=cause, ratio=ratio)
 
     def _differs(
-        self, name: str, e: Any, was: Any, now: Any, where: str, cause: str, ratio: str = "", **more: Any
+        self, name: str, e: np.void, was: Any, now: Any, where: str, cause: str, ratio: str = "", **more: Any
     ) -> Differs:
         """The error for the first difference, with a command to inspect it."""
         worker, update = int(e["worker"]), int(e["version"])
@@ -500,7 +500,7 @@ class _Replayer:
             f"cannot have {what} for its contribution {i}, which made tick {e['tick']} and update {e['version']}"
         )
 
-    def _check(self, e: Any, slot: Slot, offered: list[Contribution]) -> None:
+    def _check(self, e: np.void, slot: Slot, offered: list[Contribution]) -> None:
         who = " and ".join(str(c.worker) for c in offered)
         for name, was, now in [
             ("tick", int(e["tick"]), self.store.tick + 1),
@@ -550,5 +550,5 @@ class _Replayer:
         self.verified = self.store.current.version
 
 
-def _who(e: Any) -> str:
+def _who(e: np.void) -> str:
     return f"worker {int(e['worker'])} (start {int(e['incarnation'])}), its rollout {int(e['rollout'])}"

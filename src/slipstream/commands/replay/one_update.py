@@ -50,7 +50,7 @@ def find(entries: NDArray[np.void], worker: int, update: int | None) -> int:
 class Look:
     """Wraps one call of a worker; see `workers.Look`."""
 
-    def __init__(self, entry: Any, debug: bool = False) -> None:
+    def __init__(self, entry: np.void, debug: bool = False) -> None:
         """`entry` is the record's; `debug`: stop in the loss, or where numbers that are not finite are found."""
         self.entry, self.debug = entry, debug
         self.worker: Any = None  # or actor, or learner
@@ -69,12 +69,12 @@ class Look:
             actor.finite = partial(self._stop, actor.finite)  # type: ignore[method-assign]
         return call()  # nothing is done with this worker afterwards
 
-    def _loss(self, function: Callable[..., Any], *arguments: Any) -> Any:
+    def _loss(self, function: Callable[..., Any], *arguments: object) -> Any:
         found = self._stop(function, *arguments)
         self.terms = found if isinstance(found, dict) else found[1]  # with autograd the loss itself comes first
         return found
 
-    def _stop(self, function: Callable[..., Any], *arguments: Any) -> Any:
+    def _stop(self, function: Callable[..., Any], *arguments: object) -> Any:
         found = pdb.Pdb().runcall(function, *arguments) if self.debug else function(*arguments)
         if found is None:  # `runcall` returns None when the user quits the debugger
             raise BdbQuit

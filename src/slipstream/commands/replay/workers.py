@@ -57,7 +57,7 @@ class Workers:
         self.pulled: set[int] = set()  # learners that have their weights, and wait for rollouts made with newer ones
         self.said = ""  # the last message of a worker: what was not finite, and where
 
-    def _log(self, level: str, text: str, **more: Any) -> None:
+    def _log(self, level: str, text: str, **more: object) -> None:
         self.said = text.partition("; gradient dropped")[0]  # drop the path of the saved copy, which is temporary here
 
     def make(self, index: int, incarnation: int) -> Any:
@@ -126,7 +126,7 @@ class Workers:
 
     # -- joined workers ----------------------------------------------------------------------------
 
-    def compute(self, e: Any, poll: Look | None = None) -> Contribution:
+    def compute(self, e: np.void, poll: Look | None = None) -> Contribution:
         """What the worker of entry `e` computed from the version that is current now."""
         worker = self.worker(int(e["worker"]), int(e["incarnation"]), int(e["rollout"]))
         if self.store.layout.replicas:
@@ -171,13 +171,13 @@ class Workers:
             actor.context.count(rollout, actor.policy.snapshot.tick)
             actor.screen(collector)
 
-    def pull(self, e: Any) -> None:
+    def pull(self, e: np.void) -> None:
         """Have the learner of entry `e` take the version that is current now, to learn later."""
         learner = self.worker(int(e["worker"]), int(e["incarnation"]), int(e["rollout"]))
         self.store.read(learner.policy.snapshot)
         self.pulled.add(int(e["worker"]))
 
-    def learn(self, e: Any, sources: list[Source], drawn: bool, poll: Look | None = None) -> Contribution:
+    def learn(self, e: np.void, sources: list[Source], drawn: bool, poll: Look | None = None) -> Contribution:
         """What the learner of entry `e` computed from the version it pulled and the rollouts `sources`.
 
         A learner that has not pulled uses the current version. `drawn`: it sampled a batch, rather than only counting

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from html import escape as e
 from pathlib import Path
-from typing import Any
 
 from slipstream.commands.compare.one_run import read_json
 from slipstream.config.values import Json
@@ -51,5 +50,5 @@ def family(directory: Path) -> str:
     )
 
 
-def _short(value: Any) -> str:
+def _short(value: object) -> str:
     return f"{value:.3g}" if isinstance(value, float) else "none" if value is None else str(value)

@@ -12,7 +12,6 @@ import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report import charts
@@ -285,7 +284,7 @@ def _video(left: RunFiles) -> str:
     return f'<video controls muted playsinline aria-label="{what}" src="{data}"></video>'
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     return json.dumps(value) if isinstance(value, dict | list | tuple | bool) or value is None else str(value)
 
 

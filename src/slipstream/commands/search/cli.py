@@ -10,7 +10,6 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 import tyro
 
@@ -176,5 +175,5 @@ def _workers(base: Run, workers: int) -> Run:
     return base if base.has_learner and base.workers else dataclasses.replace(base, workers=workers)
 
 
-def _terminated(*_: Any) -> None:
+def _terminated(*_: object) -> None:
     raise KeyboardInterrupt("SIGTERM")

@@ -220,6 +220,6 @@ class Search:
             raise ConfigError(f"search: all of the first {len(errors)} trials failed; the last: {errors[-1]}")
 
 
-def shorter(value: Any) -> str:
+def shorter(value: object) -> str:
     """A value in a table."""
     return f"{value:.3g}" if isinstance(value, float) else str(value)

@@ -71,7 +71,7 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
     )
 
 
-def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: float, env: Any = None) -> Trial:
+def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: float, env: object = None) -> Trial:
     """Train with the options of `run` for some seconds in a directory that is removed.
 
     Args:
@@ -140,7 +140,7 @@ def middle(trials: list[Trial]) -> Trial:
 def tune(
     train: Callable[..., Any], run: Run, *, workers: Iterable[int], copies: Iterable[int] = COPIES,
     seconds: float = 2.0, repeats: int = 1, critical_batch: float | None = None,
-    said: Callable[[Trial], None] = lambda _: None, env: Any = None,
+    said: Callable[[Trial], None] = lambda _: None, env: object = None,
 ) -> list[Trial]:  # fmt: skip
     """Try every combination of workers and parallel environments; `said` receives each result.
 

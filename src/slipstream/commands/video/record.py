@@ -58,7 +58,7 @@ class Video:
 def record_video(
     run: str | os.PathLike[str], episodes: int = 3, *, out: str | os.PathLike[str] | None = None,
     fps: float | None = None, deterministic: bool = True, seed: int | None = None, max_steps: int = 100_000,
-    live: bool = False, env: Any = None, torso: Callable[..., Any] | None = None,
+    live: bool = False, env: object = None, torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Video:  # fmt: skip
     """Record a video of a run's latest policy.

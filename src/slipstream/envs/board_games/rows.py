@@ -25,7 +25,7 @@ ZOO = {f"pettingzoo:{name}" for name in TWINS}  # PettingZoo's other environment
 __all__ = ["Boards", "Game", "Position", "load", "make", "owns"]
 
 
-def owns(env: Any) -> bool:
+def owns(env: object) -> bool:
     """Whether an environment is a board game, by its name."""
     return isinstance(env, str) and (env.startswith("openspiel:") or env in ZOO)
 

@@ -43,7 +43,7 @@ class BitFlipping(gym.Env[Seen, np.int64]):
             self.goal[other] = 1 - self.goal[other]
         return self._see(), {}
 
-    def step(self, action: Any) -> tuple[Seen, float, bool, bool, dict[str, Any]]:
+    def step(self, action: object) -> tuple[Seen, float, bool, bool, dict[str, Any]]:
         """Flip a bit."""
         self.now[action] = 1 - self.now[action]
         self.time += 1
@@ -51,11 +51,11 @@ class BitFlipping(gym.Env[Seen, np.int64]):
         reward = float(self.compute_reward(self.now, self.goal, {}))
         return self._see(), reward, reached, self.time >= self.bits, {"is_success": reached}
 
-    def compute_reward(self, achieved_goal: Any, desired_goal: Any, info: Any) -> Any:
+    def compute_reward(self, achieved_goal: object, desired_goal: object, info: object) -> Any:
         """0 where the goal is reached, else -1; for one or many."""
         return -np.any(achieved_goal != desired_goal, axis=-1).astype(np.float32)
 
-    def compute_terminated(self, achieved_goal: Any, desired_goal: Any, info: Any) -> Any:
+    def compute_terminated(self, achieved_goal: object, desired_goal: object, info: object) -> Any:
         """Whether the goal is reached; for one or many."""
         return np.all(achieved_goal == desired_goal, axis=-1)
 

@@ -154,7 +154,7 @@ class Catch(gym.Env[Image, Any]):
         self.one.rngs = [self.np_random]
         return self.one.reset()[0][0], {}
 
-    def step(self, action: Any) -> tuple[Image, float, bool, bool, dict[str, Any]]:
+    def step(self, action: object) -> tuple[Image, float, bool, bool, dict[str, Any]]:
         """Move left (0), not (1) or right (2)."""
         obs, reward, terminated, truncated, info = self.one.step(np.array([action]))
         return obs[0], float(reward[0]), bool(terminated[0]), bool(truncated[0]), info
@@ -165,7 +165,7 @@ class Catch(gym.Env[Image, Any]):
         return images and images[0]
 
 
-def _register(name: str, **kwargs: Any) -> None:
+def _register(name: str, **kwargs: object) -> None:
     if name not in gym.registry:
         gym.register(
             name,

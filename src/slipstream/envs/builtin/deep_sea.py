@@ -38,7 +38,7 @@ class DeepSea(gym.Env[np.int64, np.int64]):
         self.row = self.column = 0
         return self._see(), {}
 
-    def step(self, action: Any) -> tuple[Any, float, bool, bool, dict[str, Any]]:
+    def step(self, action: object) -> tuple[Any, float, bool, bool, dict[str, Any]]:
         """Sink to the left or right; the last row ends the episode."""
         right, reward, found = bool(action == self.right[self.row, self.column]), 0.0, False
         if right:

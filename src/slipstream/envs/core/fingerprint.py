@@ -15,7 +15,7 @@ from slipstream.config import arguments
 LIBRARIES = ("gymnasium.", "pettingzoo.", "slipstream.", "builtins", "typing", "abc")  # only their names count
 
 
-def layers(env: Any) -> Iterator[Any]:
+def layers(env: object) -> Iterator[Any]:
     """An environment's wrappers from the outside in, then the environment itself."""
     while env is not None:
         yield env
@@ -23,7 +23,7 @@ def layers(env: Any) -> Iterator[Any]:
         env = next((inner[name] for name in ("env", "aec_env") if hasattr(inner.get(name), "step")), None)
 
 
-def fingerprint(env: Any, settings: bool) -> str:
+def fingerprint(env: object, settings: bool) -> str:
     """`PYTHON:CHECKSUM` of the methods and constants of an environment's classes; comments do not count.
 
     With `settings`, also of the attributes that are named as parameters of their constructors.
@@ -45,7 +45,7 @@ def differ(before: str | None, now: str | None) -> bool:
     return bool(before and now and before != now and before.partition(":")[0] == now.partition(":")[0])
 
 
-def _member(name: str, value: Any) -> Any:
+def _member(name: str, value: object) -> Any:
     if inspect.isfunction(value):
         used = {n: value.__globals__.get(n) for n in value.__code__.co_names if n.isupper()}
         return name, _code(value.__code__, value.__doc__), _plain(value.__defaults__), [*map(_plain, used.values())]
@@ -57,7 +57,7 @@ def _code(code: CodeType, doc: str | None = None) -> Any:
     return code.co_code, code.co_names, [*constants]
 
 
-def _plain(value: Any) -> Any:
+def _plain(value: object) -> Any:
     """Immutable plain data as itself; what may be state, or a path of this machine, as nothing."""
     if isinstance(value, frozenset):
         return sorted(map(repr, value))
@@ -66,7 +66,7 @@ def _plain(value: Any) -> Any:
     return value if isinstance(value, int | float | str) else None
 
 
-def _settings(layer: Any) -> list[Any]:
+def _settings(layer: object) -> list[Any]:
     found = []
     with suppress(ValueError, TypeError):  # no signature
         for name in inspect.signature(type(layer).__init__).parameters:

@@ -28,7 +28,7 @@ class Batched:
     def __init__(self, function: GoalFunction) -> None:
         self.function, self.vectorized, self.checks = function, True, CHECKED_CALLS
 
-    def __call__(self, n: int, *batch: Any) -> Array:
+    def __call__(self, n: int, *batch: object) -> Array:
         """The `n` results; raises what the function raises for a single step."""
         if self.vectorized:
             with suppress(Exception):  # whatever it makes of arrays with one dimension more
@@ -38,10 +38,10 @@ class Batched:
             self.vectorized = False
         return self._singly(n, batch)
 
-    def _singly(self, n: int, batch: Any) -> Array:
+    def _singly(self, n: int, batch: object) -> Array:
         return np.array([np.asarray(self.function(*_row(batch, i))).item() for i in range(n)], np.float32)
 
-    def _agrees(self, found: Array, batch: Any) -> bool:
+    def _agrees(self, found: Array, batch: object) -> bool:
         """Compare the batched result with single calls: a wrong one can have the right shape."""
         if not self.checks or len(found) < 2:
             return True
@@ -149,7 +149,7 @@ def places(encoder: Observations) -> dict[str, slice]:
     return found
 
 
-def has_goals(env: Any) -> bool:
+def has_goals(env: object) -> bool:
     """Whether the observations of a batch of environments, or of a description, have both goals."""
     space = getattr(getattr(env, "encoder", None), "space", None)
     return isinstance(space, spaces.Dict) and {REACHED, WANTED} <= set(space.spaces)
@@ -169,7 +169,7 @@ def goals_of(env: Any) -> Goals | None:
     return goals_in(env.encoder, copies[0], env.kept_info) if copies and has_goals(env) else None
 
 
-def outermost(env: Any, name: str) -> GoalFunction | None:
+def outermost(env: object, name: str) -> GoalFunction | None:
     """The method of the outermost wrapper that has it, or of the environment itself."""
     while env is not None:
         if callable(found := getattr(env, name, None)):
@@ -178,7 +178,7 @@ def outermost(env: Any, name: str) -> GoalFunction | None:
     return None
 
 
-def goals_in(encoder: Observations, env: Any, kept: KeptInfo | None = None) -> Goals:
+def goals_in(encoder: Observations, env: object, kept: KeptInfo | None = None) -> Goals:
     """The goals in observations encoded so, with the rewards of one environment.
 
     Raises:
@@ -222,7 +222,7 @@ class _Watched(dict[str, Any]):
         self.read.add(key)
         return super().__getitem__(key)
 
-    def get(self, key: str, default: Any = None) -> Any:
+    def get(self, key: str, default: object = None) -> Any:
         return self[key] if key in self else default  # noqa: SIM401
 
     def __contains__(self, key: object) -> bool:

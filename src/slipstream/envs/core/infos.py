@@ -59,7 +59,7 @@ class Infos:
             known[0] += value
             known[1] += count
 
-    def _succeeded(self, rows: Array, value: Any) -> None:
+    def _succeeded(self, rows: Array, value: object) -> None:
         if self.success is None:
             self.success = np.full(self.copies, np.nan, np.float32)
         self.success[rows] = value
@@ -74,7 +74,7 @@ class Infos:
         return found
 
 
-def numeric(value: Any) -> bool:
+def numeric(value: object) -> bool:
     """Whether a value is a number or an array of numbers."""
     try:
         return np.asarray(value).dtype.kind in "biuf"
@@ -106,7 +106,7 @@ class KeptInfo:
             yield at, {key: rows[at, self.places[key]].reshape(len(at), *self.shapes[key]) for key in there}
 
 
-def paid(reward: Any) -> float:
+def paid(reward: object) -> float:
     """A reward as a float; an array of one element is accepted.
 
     Raises:
@@ -138,7 +138,7 @@ def masked(space: Space, head: Head) -> bool:
     return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
 
 
-def _flat(mask: Any, space: Space, lead: tuple[int, ...]) -> Array:
+def _flat(mask: object, space: Space, lead: tuple[int, ...]) -> Array:
     """A mask in the form that `space.sample(mask)` takes, or as one array, as `[*lead, choices]`."""
     if isinstance(space, spaces.Box):
         return np.ones((*lead, 0), bool)
@@ -162,7 +162,7 @@ def _chosen(space: Space) -> bool:
     return not isinstance(space, spaces.Box)
 
 
-def whole(mask: Any, head: Head, space: Space | None = None, lead: tuple[int, ...] = ()) -> Array:
+def whole(mask: object, head: Head, space: Space | None = None, lead: tuple[int, ...] = ()) -> Array:
     """A mask as one array `[..., outputs]`; continuous actions beside discrete ones are always allowed.
 
     With the action `space` it may have Gymnasium's form: a tuple or dictionary with a mask for each part, each with

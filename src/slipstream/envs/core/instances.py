@@ -21,12 +21,12 @@ from slipstream.errors import ConfigError
 BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
 
 
-def is_instance(thing: Any) -> bool:
+def is_instance(thing: object) -> bool:
     """Whether something is an environment, and not a class or function that makes one."""
     return not inspect.isclass(thing) and (hasattr(thing, "step") and hasattr(thing, "reset"))
 
 
-def innermost(env: Any) -> Any:
+def innermost(env: object) -> Any:
     """An environment without its wrappers."""
     return getattr(env, "unwrapped", env)
 
@@ -41,7 +41,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         super().__init__(file)
         self.hollow, self.states = hollow, states
 
-    def reducer_override(self, obj: Any) -> Any:
+    def reducer_override(self, obj: object) -> Any:
         if not (isinstance(obj, EzPickle) or (self.hollow and isinstance(obj, gym.Env))):
             return super().reducer_override(obj)
         if id(obj) not in self.states:
@@ -53,7 +53,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         construct = partial(type(obj), *vars(obj)["_ezpickle_args"], **vars(obj)["_ezpickle_kwargs"])
         return construct, (), state, None, None, _set_attributes
 
-    def _copies(self, value: Any) -> bool:
+    def _copies(self, value: object) -> bool:
         with suppress(Exception):
             _Pickler(io.BytesIO(), self.hollow, self.states).dump(value)
             return True
@@ -64,7 +64,7 @@ def _set_attributes(obj: Any, state: Json) -> None:
     vars(obj).update({name: value for name, value in state.items() if name != BORROWED})
 
 
-def snapshot(env: Any, hollow: bool = False) -> bytes:
+def snapshot(env: object, hollow: bool = False) -> bytes:
     """An environment as bytes that travel between the processes of a run; raises whatever pickle raises."""
     data = io.BytesIO()
     _Pickler(data, hollow, {}).dump(env)
@@ -81,7 +81,7 @@ def copy_of(data: bytes) -> Any:
 class Instance:
     """A factory of environments from one object. The object itself is stepped only where it is `borrowed`."""
 
-    def __init__(self, env: Any, borrow: bool = False) -> None:
+    def __init__(self, env: object, borrow: bool = False) -> None:
         """Raises ConfigError where it is a vectorized environment."""
         refuse_vectorized(env)
         spec = getattr(env, "spec", None) if not many(env) else None
@@ -98,7 +98,7 @@ class Instance:
         """Whether there is only the object itself."""
         return not self.data
 
-    def __call__(self, **kwargs: Any) -> Any:
+    def __call__(self, **kwargs: object) -> Any:
         """A copy, or the object. Raises ConfigError for arguments other than `render_mode`."""
         mode = kwargs.pop("render_mode", None)
         if kwargs:
@@ -121,7 +121,7 @@ class Instance:
         return self.__name__
 
 
-def refuse_vectorized(env: Any) -> None:
+def refuse_vectorized(env: object) -> None:
     """Raise ConfigError where an environment is a batch of them, Gymnasium's or Stable-Baselines3's."""
     if isinstance(env, gym.vector.VectorEnv) or hasattr(type(env), "step_async"):
         raise ConfigError(

@@ -88,7 +88,7 @@ class Native:
         return _mask(info, rows, self.decoder, before)
 
     def _resetting(
-        self, obs: Any, ended: Array, info: dict[str, Any], mask: Array | None
+        self, obs: object, ended: Array, info: dict[str, Any], mask: Array | None
     ) -> tuple[Any, tuple[Array, Array], Array | None]:
         """Final observations of rows that ended, and observations and masks that begin the next episodes."""
         rows = np.flatnonzero(ended)

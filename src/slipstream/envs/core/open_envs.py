@@ -22,7 +22,7 @@ def for_row(build: Callable[[], Any], row: int) -> Any:
         ROW.reset(token)
 
 
-def release(env: Any) -> bool:
+def release(env: object) -> bool:
     """Note that an environment is out of use; returns whether it is ours to close."""
     inner = instances.innermost(env)
     OPEN.pop(id(inner), None)

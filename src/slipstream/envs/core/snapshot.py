@@ -24,7 +24,7 @@ class Unsupported(Exception):
     """The environment holds something whose state cannot be read."""
 
 
-def capture(env: Any) -> tuple[Json, Arrays]:
+def capture(env: object) -> tuple[Json, Arrays]:
     """(JSON values, arrays) of every layer of a wrapped environment.
 
     Raises:
@@ -39,7 +39,7 @@ def capture(env: Any) -> tuple[Json, Arrays]:
     return values, arrays
 
 
-def restore(env: Any, values: Json, arrays: Arrays) -> None:
+def restore(env: object, values: Json, arrays: Arrays) -> None:
     """Put what `capture` gave into a freshly made environment."""
     layers = list(_layers(env))
     for key, value in values.items():
@@ -47,14 +47,14 @@ def restore(env: Any, values: Json, arrays: Arrays) -> None:
         setattr(layers[int(depth)], name, _back(value, arrays))
 
 
-def _layers(env: Any) -> list[Any]:
+def _layers(env: object) -> list[Any]:
     found = [env]
     while isinstance(found[-1], gym.vector.VectorWrapper):
         found.append(found[-1].env)
     return found
 
 
-def _plain(value: Any, where: str, arrays: Arrays) -> Any:
+def _plain(value: object, where: str, arrays: Arrays) -> Any:
     if value is None or isinstance(value, bool | int | float | str):
         return value
     if isinstance(value, np.ndarray) and value.dtype != object:
@@ -74,7 +74,7 @@ def _plain(value: Any, where: str, arrays: Arrays) -> Any:
     raise Unsupported(f"{where} is a {type(value).__name__}")
 
 
-def _back(value: Any, arrays: Arrays) -> Any:
+def _back(value: object, arrays: Arrays) -> Any:
     if not isinstance(value, dict):
         return value
     (kind, inner), *_ = value.items()

@@ -104,7 +104,7 @@ class Observations:
                 number += size
         return found
 
-    def bytes_of(self, key: Any) -> Array:
+    def bytes_of(self, key: object) -> Array:
         """Indices of the bytes of one entry of a Dict whose images stay apart: its floats, then its images."""
         own = sorted((image, place.start, place.stop) for path, _, place, image in self._places if path[0] == key)
         return np.concatenate([np.arange(a, b) if image else np.arange(4 * a, 4 * b) for image, a, b in own])
@@ -217,7 +217,7 @@ class _OneHot:
         self.component = np.repeat(np.arange(len(sizes)), sizes)
         self.values = np.concatenate([int(first) + np.arange(n) for first, n in zip(start, sizes, strict=True)])
 
-    def __call__(self, value: Any, lead: tuple[int, ...]) -> Array:
+    def __call__(self, value: object, lead: tuple[int, ...]) -> Array:
         chosen = np.asarray(value).reshape(*lead, self.count)
         hot: Array = chosen[..., self.component] == self.values
         if np.count_nonzero(hot) != chosen.size:
@@ -225,11 +225,11 @@ class _OneHot:
         return hot
 
 
-def _short(value: Any) -> str:
+def _short(value: object) -> str:
     return np.array2string(np.asarray(value), threshold=12, max_line_width=200)
 
 
-def _words_of(value: Any, lead: tuple[int, ...]) -> Array:
+def _words_of(value: object, lead: tuple[int, ...]) -> Array:
     return np.stack([words(str(text)) for text in np.asarray(value).ravel()]).reshape(*lead, WORDS)
 
 
@@ -243,7 +243,7 @@ def _shaped(found: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Arra
     return found.reshape(lead + shape)
 
 
-def _numbers(shape: tuple[int, ...], affine: Affine | None, value: Any, lead: tuple[int, ...]) -> Array:
+def _numbers(shape: tuple[int, ...], affine: Affine | None, value: object, lead: tuple[int, ...]) -> Array:
     if value is None:  # NumPy would make NaN of it
         raise ValueError("it is None")
     if affine is None:
@@ -251,7 +251,7 @@ def _numbers(shape: tuple[int, ...], affine: Affine | None, value: Any, lead: tu
     return np.asarray((_shaped(np.asarray(value, np.float64), shape, lead) - affine[0]) * affine[1], np.float32)
 
 
-def _bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:
+def _bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Array:
     provided = np.asarray(value)
     if provided.dtype != np.uint8 and provided.size:
         low, high = float(provided.min()), float(provided.max())
@@ -263,7 +263,7 @@ def _bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:
     return _shaped(np.asarray(provided, np.uint8), shape, lead)
 
 
-def _scaled_bytes(shape: tuple[int, ...], value: Any, lead: tuple[int, ...]) -> Array:
+def _scaled_bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Array:
     _bytes(shape, value, lead)
     return np.asarray(value, np.float32) / np.float32(255)
 

@@ -246,7 +246,7 @@ class Copies:
             **said,
         )
 
-    def _step(self, b: int, action: Any) -> tuple[float, bool, bool]:
+    def _step(self, b: int, action: object) -> tuple[float, bool, bool]:
         if len(self.histories[b]) < HISTORY:
             self.histories[b].append(action)
         result = self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)

@@ -68,7 +68,7 @@ def parallel(made: Any, name: str) -> Any:
     return made
 
 
-def many(made: Any) -> bool:
+def many(made: object) -> bool:
     """Whether what a callable has made follows one of PettingZoo's interfaces."""
     return callable(getattr(made, "observation_space", None)) and callable(getattr(made, "action_space", None))
 

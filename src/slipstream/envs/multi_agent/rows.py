@@ -36,7 +36,7 @@ class Seen:
     central: bool = False
 
 
-def owns(env: Any) -> bool:
+def owns(env: object) -> bool:
     """Whether an environment is one of PettingZoo's, by its name (board games of two are taken by boards.py)."""
     return isinstance(env, str) and env.startswith(pettingzoo_envs.PREFIX)
 
@@ -167,7 +167,7 @@ class Agents:
                 name = "agent_id" if seen.agent_id else "net.critic: central"
                 raise ConfigError(f"{name}: needs vector observations; {self.names[i]!r} observes images {ours.shape}")
 
-    def _differ(self, what: str, i: int, ours: Any, j: int, theirs: Any) -> ConfigError:
+    def _differ(self, what: str, i: int, ours: object, j: int, theirs: object) -> ConfigError:
         return ConfigError(
             f"policies: agents that share a network must {what} the same, but for {self.names[j]!r} it is {theirs} and "
             f"for {self.names[i]!r} {ours}; give --policies per-kind, per-agent or NAME=PATTERN,..."
@@ -200,7 +200,7 @@ class Agents:
         if self._over(c):
             raise RunFailed(f"copy {c}: an episode began without any agent")
 
-    def _row(self, agent: Any) -> int:
+    def _row(self, agent: object) -> int:
         if agent not in self.place:
             raise ConfigError(f"env: agent {agent!r} is not among possible_agents {self.ids}")
         return self.place[agent]
@@ -210,7 +210,7 @@ class Agents:
         self.obs[c, self.view.offsets[i] : self.view.offsets[i + 1]] = 0
         self.mask[c, i], self.present[c, i], self.waits[c, i] = self.fixed[i], False, False
 
-    def _see(self, c: int, i: int, obs: Any, info: dict[str, Any], acts: bool = True) -> None:
+    def _see(self, c: int, i: int, obs: object, info: dict[str, Any], acts: bool = True) -> None:
         """Take over what agent `i` observes; if it `acts` next, it is present and its mask must allow something."""
         allowed = info.get("action_mask")
         if isinstance(obs, dict) and "action_mask" in obs:
@@ -397,7 +397,7 @@ def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[.
         return maker, False
     several = pettingzoo_envs.many(made[0])
 
-    def make(**again: Any) -> Any:
+    def make(**again: object) -> Any:
         return made.pop() if made else maker(**again)
 
     make.__name__ = make.__qualname__ = getattr(maker, "__name__", "env")

@@ -48,7 +48,7 @@ class Drawing:
             for links in [sumo.trafficlight.getControlledLinks(light)]
         ]
 
-    def _paint(self, picture: Array, places: Array, colours: Any, side: int) -> None:
+    def _paint(self, picture: Array, places: Array, colours: object, side: int) -> None:
         """Squares of `side` pixels around places in metres."""
         x, y = ((places - self.low) * self.scale + MARGIN).astype(int).T
         y = len(picture) - 1 - y

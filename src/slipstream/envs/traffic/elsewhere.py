@@ -28,7 +28,7 @@ FORM = (
 class Elsewhere(Agents):
     """A proxy for the traffic environment in a subprocess, which ends with this object or this process."""
 
-    def __init__(self, *made_of: Any) -> None:
+    def __init__(self, *made_of: object) -> None:
         """`made_of`: the arguments of `traffic.make`."""
         self.process = subprocess.Popen(
             [sys.executable, "-m", "slipstream.envs.traffic"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
@@ -37,7 +37,7 @@ class Elsewhere(Agents):
         self.envs = [self]
         self.ask("make", *made_of)
 
-    def ask(self, name: str, *arguments: Any) -> Any:
+    def ask(self, name: str, *arguments: object) -> Any:
         """Have a method called there; what it returns or raises."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None

@@ -46,7 +46,7 @@ class Scene:
     options: Json = field(default_factory=dict)
 
 
-def owns(env: Any) -> bool:
+def owns(env: object) -> bool:
     """Whether an environment is one of SUMO's, by its name."""
     return isinstance(env, str) and env.startswith(PREFIX)
 
@@ -109,7 +109,7 @@ def load(env: str, kwargs: dict[str, Any]) -> tuple[Scene, Json]:
     return Scene(tuple(files)), rest
 
 
-def number(name: str, value: Any, least: float, most: float) -> float:
+def number(name: str, value: object, least: float, most: float) -> float:
     """A value of `env_kwargs`, if it is a number within bounds.
 
     Raises:

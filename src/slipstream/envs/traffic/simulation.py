@@ -100,7 +100,7 @@ def options(scene: Scene, provided: dict[str, Any]) -> Options:
     return made if made.reward else replace(made, reward={"delay" if made.agents == "vehicles" else "waiting": 1.0})
 
 
-def _weights(value: Any) -> dict[str, float]:
+def _weights(value: object) -> dict[str, float]:
     """`speed`, or `{speed: 1, gentle: 0.1}`."""
     weights = {value: 1.0} if isinstance(value, str) else value
     if not isinstance(weights, dict) or not weights:

@@ -16,7 +16,7 @@ ASKED = "terminate_when_unhealthy"
 class Falls(gym.Wrapper[Any, Any, Any, Any]):
     """Ends the episode of an ant that is not healthy."""
 
-    def step(self, action: Any) -> tuple[Any, Any, bool, bool, dict[str, Any]]:
+    def step(self, action: object) -> tuple[Any, Any, bool, bool, dict[str, Any]]:
         """As the environment, which says where the goal is reached."""
         obs, reward, terminated, truncated, info = self.env.step(action)
         ant: Any = self.env.unwrapped

@@ -89,7 +89,7 @@ class TwoLevels:
         self.age, self.goal = 0, np.asarray(obs[REACHED], np.float32).reshape(-1)
         return self.see(obs)
 
-    def aim(self, action: Any) -> None:
+    def aim(self, action: object) -> None:
         """Set a subgoal, from where the agent was when that was chosen."""
         self.goal = self.place + self.reach * np.asarray(action, np.float32)
 
@@ -131,7 +131,7 @@ class TwoLevels:
         self.env.close()
 
 
-def _renderer(env: Any) -> Any:
+def _renderer(env: object) -> Any:
     """What draws an environment of MuJoCo's, or the one that it holds, as a maze does its walker; else None."""
     each = (getattr(holder, "mujoco_renderer", None) for holder in (env, *vars(env).values()))
     return next((found for found in each if found is not None), None)

@@ -16,7 +16,7 @@ def read_at_once() -> None:
     if getattr(one_by_one, "at_once", False):
         return
 
-    def robot_get_obs(model: Any, data: Any, joint_names: Sequence[str]) -> tuple[Array, Array]:
+    def robot_get_obs(model: object, data: object, joint_names: Sequence[str]) -> tuple[Array, Array]:
         found = positions_and_velocities(model, data, joint_names)
         return one_by_one(model, data, joint_names) if found is None else found
 

@@ -16,7 +16,7 @@ class Shortened:
     def __init__(self, env: str | Callable[..., Any], steps: int) -> None:
         self.make, self.steps = env if callable(env) else EnvFactory(env), steps
 
-    def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
+    def __call__(self, **kwargs: object) -> gym.Env[Any, Any]:
         """One copy."""
         made: gym.Env[Any, Any] = gym.wrappers.TimeLimit(self.make(**kwargs), self.steps)
         return made

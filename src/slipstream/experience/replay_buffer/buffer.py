@@ -191,7 +191,7 @@ class ReplayBuffer:
         newest = heads[actor] - 1
         return actor, newest - (newest - place) % self.rows, column
 
-    def cell(self, actor: Any, row: Any, column: Any) -> Any:
+    def cell(self, actor: Array | int, row: Array | int, column: Array | int) -> Any:
         """Number of a cell."""
         return (actor * self.rows + row % self.rows) * self.columns + column
 

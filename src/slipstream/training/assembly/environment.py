@@ -17,7 +17,7 @@ from slipstream.config.seeding import Role, seeds
 from slipstream.envs import registry
 from slipstream.envs.core import instances, registrations
 from slipstream.envs.core.infos import KeptInfo
-from slipstream.envs.core.spaces import bounded, leaves
+from slipstream.envs.core.spaces import Space, bounded, leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.envs.multi_agent.policy_mapping import joined
@@ -133,7 +133,7 @@ def critics_of(run: Run) -> Critics | None:
     return None if made is None else made(run.algo)
 
 
-def check_bounds(run: Run, head: Head, space: Any) -> None:
+def check_bounds(run: Run, head: Head, space: Space) -> None:
     """Reject actions that a policy cannot keep within bounds.
 
     Raises:

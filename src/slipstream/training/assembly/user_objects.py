@@ -108,7 +108,7 @@ class Remembered:
             f"give it as {self.option}= in Python{flag}"
         )
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+    def __call__(self, *args: object, **kwargs: object) -> Any:
         return self.target()(*args, **kwargs)
 
 
@@ -118,7 +118,7 @@ def remembered(directory: Path, option: str, place: Json) -> Any:
 
 
 def stored_user_objects(
-    run: str | os.PathLike[str], env: Any = None, torso: EnvFactory | None = None, once: bool = False
+    run: str | os.PathLike[str], env: object = None, torso: EnvFactory | None = None, once: bool = False
 ) -> UserObjects:
     """What a run was given when it was trained.
 

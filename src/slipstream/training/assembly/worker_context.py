@@ -90,6 +90,6 @@ class WorkerContext:
             raise RunFailed(f"{int(row[Counter.NONFINITE_IN_A_ROW])} gradients in a row were not finite. {said}")
 
 
-def arrays_of(rollout: Any) -> dict[str, Any]:
+def arrays_of(rollout: object) -> dict[str, Any]:
     """The arrays of a rollout or batch, by name."""
     return {k: v for k, v in vars(rollout).items() if isinstance(v, np.ndarray)}

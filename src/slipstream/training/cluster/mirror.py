@@ -182,7 +182,7 @@ class Copy:
             put(store, first)
             self.replicas = Replicas(store, parts["moment_sizes"], range(store.layout.replicas))
 
-    def join(self, worker: int, row: Array, state: Any, own: Changes | None) -> None:
+    def join(self, worker: int, row: Array, state: object, own: Changes | None) -> None:
         """A worker begins here that may have been elsewhere before."""
         if self.replicas:
             self.replicas.adopt(worker, own)

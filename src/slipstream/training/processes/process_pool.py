@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from slipstream.errors import RunFailed
 from slipstream.training.processes.launcher import Launcher, acquire, leave_error
@@ -34,7 +33,7 @@ class ProcessPool:
         self.jobs: dict[int, tuple[int, Launcher]] = {}  # job -> (worker index, launcher)
         self.next = 0
 
-    def start(self, index: int, function: Callable[..., None], *args: Any) -> None:
+    def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """Start `function(*args)` as worker `index`."""
         import cloudpickle
 
@@ -130,7 +129,7 @@ class ThreadPool:
         self.jobs: dict[int, threading.Thread] = {}
         self.codes: dict[int, int] = {}
 
-    def start(self, index: int, function: Callable[..., None], *args: Any) -> None:
+    def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """Start `function(*args)` as worker `index`."""
 
         def body() -> None:

@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
 
+from slipstream.config.options import Limits
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -44,7 +44,7 @@ class Supervisor:
     """Keeps the workers of a run alive, a bounded number of times."""
 
     def __init__(
-        self, workers: int, pool: ProcessPool | ThreadPool, store: Store, log: Log, limits: Any,
+        self, workers: int, pool: ProcessPool | ThreadPool, store: Store, log: Log, limits: Limits,
         start: Callable[[int, int], None], hubs: tuple[str, ...] = (),
     ) -> None:  # fmt: skip
         """`start(index, incarnation)` starts a worker through the pool.

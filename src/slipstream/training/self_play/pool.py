@@ -7,9 +7,9 @@ that they know are a function of the steps they have pulled.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
@@ -58,7 +58,7 @@ class Tally:
 class Pool:
     """The parent's side: writes members, and rates the policy by the games that workers report."""
 
-    def __init__(self, run: Run, directory: Path, store: Store, log: Any) -> None:
+    def __init__(self, run: Run, directory: Path, store: Store, log: Callable[..., None]) -> None:
         """A resumed run forgets the members after its checkpoint: it will make them again."""
         self.room, self.store, self.log, self.every = directory / "pool", store, log, interval(run)
         self.room.mkdir(exist_ok=True)

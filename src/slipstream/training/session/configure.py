@@ -123,7 +123,7 @@ def configure(
     return _derived(first, replace(facts, most_copies=limit), asked | constrained, objects, reasons)
 
 
-def uses_preset(name: str, algorithm: Any) -> bool:
+def uses_preset(name: str, algorithm: object) -> bool:
     """Whether a preset says how to train this environment with this algorithm; otherwise that is derived."""
     return has_preset(name, algorithm if isinstance(algorithm, str) else None) and not registry.is_python(name)
 

@@ -6,7 +6,6 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
 
 
 @contextmanager
@@ -21,7 +20,7 @@ def stop_signals(again: Callable[[list[str]], None] | None = None) -> Iterator[l
         yield came
         return
 
-    def handler(number: int, frame: Any) -> None:
+    def handler(number: int, frame: object) -> None:
         came.append(signal.Signals(number).name)
         if again is not None and len(came) > 1:
             again(came)

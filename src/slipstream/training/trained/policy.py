@@ -72,9 +72,9 @@ class Policy:
 
     def act(
         self,
-        obs: Any,
+        obs: object,
         deterministic: bool = True,
-        action_mask: Any = None,
+        action_mask: object = None,
         batched: bool | None = None,
     ) -> Any:
         """Actions for the environment.
@@ -181,7 +181,7 @@ def load(
     run: str | os.PathLike[str],
     which: str = "",
     *,
-    env: Any = None,
+    env: object = None,
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Policy:

@@ -97,7 +97,7 @@ class Backward:
         return self.networks[0]
 
     def differentiate(
-        self, batch: Any, steps: int, auxiliary: Callable[[], dict[str, float]] = dict
+        self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]] = dict
     ) -> dict[str, float]:
         """Add the gradient of the loss to the policy's gradients, which are zero; returns the terms of the loss.
 
@@ -110,7 +110,7 @@ class Backward:
             twin.fetch()
         return terms
 
-    def _learn(self, g: int, batch: Any, steps: int) -> dict[str, float]:
+    def _learn(self, g: int, batch: object, steps: int) -> dict[str, float]:
         """The same for one of the networks that learn by themselves."""
         run, algorithm = self.run, self.algorithm
         if self.derivatives[g] and algorithm.differentiate is not None:

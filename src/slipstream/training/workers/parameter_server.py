@@ -5,9 +5,9 @@ All its state is in the store: it may be killed at any moment and started again.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,7 +30,12 @@ class Server:
     """Averages `quorum` gradients into each update, in the order in which it saw them arrive."""
 
     def __init__(
-        self, store: Store, optimizer: SharedOptimizer, rate: Any, decompress: Any, transport: ServerEnd
+        self,
+        store: Store,
+        optimizer: SharedOptimizer,
+        rate: Callable[[int], float],
+        decompress: Callable[..., None] | None,
+        transport: ServerEnd,
     ) -> None:
         self.store, self.optimizer, self.rate, self.decompress = store, optimizer, rate, decompress
         self.transport, self.options = transport, optimizer.options

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 from numpy.typing import NDArray
 
@@ -17,7 +15,7 @@ class Sampler:
 
     blind = True
 
-    def __init__(self, cells: int, options: Any) -> None:
+    def __init__(self, cells: int, options: object) -> None:
         self.valid = np.zeros(cells, bool)
         self.size = 0  # cells that hold a transition
         self.filled = 0  # none from here on has been named
