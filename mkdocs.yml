@@ -12,6 +12,7 @@ theme:
   name: material
   font: false  # the site loads nothing from elsewhere
   features: [navigation.sections, content.code.copy, search.highlight]
+plugins: [{search: {pipeline: [trimmer]}}]  # no stop words: "HER" is one
 extra_css: [site.css]
 markdown_extensions: [tables, pymdownx.highlight, pymdownx.superfences, {toc: {permalink: true}}]
 nav:

@@ -79,7 +79,7 @@ def test_a_space_is_stored_as_strict_json_in_its_order() -> None:
 
 
 def test_the_names_of_image_torsos_are_known_without_torch() -> None:
-    assert set(images.TORSOS) == set(torsos.PICTURES)
+    assert set(images.TORSOS) == set(torsos.CNNS)
 
 
 @pytest.mark.parametrize(

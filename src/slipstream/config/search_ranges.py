@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from numpy.random import Generator
 
 FORM = "a range such as 1e-5..1e-2, or a list of values"
-ANEW = 0.05  # the probability that a perturbation resamples the value
+RESAMPLE = 0.05  # the probability that a perturbation resamples the value
 WIDE = 10  # high / low from which a range is logarithmic
 
 
@@ -59,7 +59,7 @@ class Range:
 
     def perturbed(self, value: Any, rng: Generator) -> Any:
         """The value changed by 20 %, or occasionally resampled."""
-        if rng.random() < ANEW:
+        if rng.random() < RESAMPLE:
             return self.draw(rng)
         return self._kept(value * (1.2 if rng.random() < 0.5 else 0.8))
 
@@ -94,7 +94,7 @@ class Choice:
 
     def perturbed(self, value: object, rng: Generator) -> Any:
         """The same or an adjacent choice, or occasionally any."""
-        if rng.random() < ANEW or value not in self.values:
+        if rng.random() < RESAMPLE or value not in self.values:
             return self.draw(rng)
         at = self.values.index(value) + int(rng.integers(-1, 2))
         return self.values[min(max(at, 0), len(self.values) - 1)]

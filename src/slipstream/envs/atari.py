@@ -263,8 +263,8 @@ class Atari(Native):
     def _replaced(self, frame: Array, lives: Array) -> tuple[Array, Array, Array, Array]:
         """Frames, lives, starts and valid with the rows in `again` reset, whatever their step gave."""
         rows, self.again = self.again, np.zeros(self.copies, bool)
-        anew, info = self.env.reset(options={"reset_mask": rows})
-        frame[rows], lives[rows] = anew[rows], info["lives"][rows]
+        restarted, info = self.env.reset(options={"reset_mask": rows})
+        frame[rows], lives[rows] = restarted[rows], info["lives"][rows]
         return frame, lives, self.ended | rows, ~(self.ended | rows)
 
     def _stacked(self, frame: Array, starts: Array) -> Array:

@@ -13,7 +13,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs.core.fingerprint import layers
-from slipstream.envs.core.spaces import is_image, is_picture, paths, width
+from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
@@ -107,7 +107,7 @@ def _time_limit(env: object) -> int | None:
 def _features(described: Description) -> list[Feature]:
     found, at = [], 0
     for path, leaf in paths(described.observation_space) if described.team is None else ():
-        if described.images_apart and is_picture(leaf):
+        if described.images_apart and fits_cnn(leaf):
             continue
         place, at = slice(at, at + width(leaf)), at + width(leaf)
         if isinstance(leaf, spaces.Box) and not is_image(leaf):

@@ -194,7 +194,7 @@ def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: 
     rows.close()
     by_gymnasium = mode == "human" and "rgb_array" in modes and family_of(r.env).name == "gymnasium"
     if not (mode in modes or by_gymnasium):
-        what = "pictures" if mode == "rgb_array" else "a window"
+        what = "images" if mode == "rgb_array" else "a window"
         raise ConfigError(f"env: {r.name} does not render {what} ({mode!r}); its render_modes are {modes}")
     remedy = f"env: let the maker of {r.name!r} take render_mode, or give one that makes it with render_mode={mode!r}"
     if isinstance(r.env, instances.Instance) and r.env.borrowed:

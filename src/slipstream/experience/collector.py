@@ -193,12 +193,12 @@ class Collector:
         r.reward[:] = self.raw_reward
         if self.params is not None and r.log_prob is not None:
             r.log_prob[:] = distributions.log_prob(self.env.head, self.params, r.action, r.mask)
-        paid = self.raw_reward
+        earned = self.raw_reward
         if self.reward_clip:  # clipped for learning only; reported returns are raw
-            paid = np.clip(paid, -1, 1)
-            r.reward[:] = paid
+            earned = np.clip(earned, -1, 1)
+            r.reward[:] = earned
         # The reward scale is estimated from the clipped rewards.
-        statistics = self.normalizer.gather(self.raw, paid, r.valid, ended, self.discounted)
+        statistics = self.normalizer.gather(self.raw, earned, r.valid, ended, self.discounted)
         if self.normalizer.invariant and not self.as_given:
             self._include(r, statistics)
         if self.as_given:

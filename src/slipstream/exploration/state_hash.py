@@ -13,7 +13,7 @@ import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.envs.core.spaces import Observations, is_picture, leaves, width
+from slipstream.envs.core.spaces import Observations, fits_cnn, leaves, width
 from slipstream.nets.images import image_like
 from slipstream.rollout import Array
 
@@ -109,7 +109,7 @@ def is_discrete(space: spaces.Space[Any]) -> bool:
 
 def exact(space: spaces.Space[Any]) -> bool:
     """Whether each value is its own state: discrete spaces, texts and small grid images."""
-    return not isinstance(space, spaces.Box) or (is_picture(space) and not image_like(space.shape or ()))
+    return not isinstance(space, spaces.Box) or (fits_cnn(space) and not image_like(space.shape or ()))
 
 
 def any_box(space: spaces.Space[Any]) -> bool:

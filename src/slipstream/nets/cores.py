@@ -81,8 +81,8 @@ class LSTM(nn.Module):
             read = rows < end[chosen]
             place[rows[read], np.broadcast_to(column[chosen], rows.shape)[read]] = at[read]
             index = np.minimum(rows, T - 1) * B + column[chosen]
-            anew = torch.from_numpy(zero[chosen]).to(x.device).unsqueeze(-1)
-            opening = torch.where(anew, torch.zeros(()), state[torch.from_numpy(column[chosen])])
+            restarted = torch.from_numpy(zero[chosen]).to(x.device).unsqueeze(-1)
+            opening = torch.where(restarted, torch.zeros(()), state[torch.from_numpy(column[chosen])])
             out, _ = self._run(flat[torch.from_numpy(index.reshape(-1))].view(longest, wide, -1), opening)
             outputs.append(out.reshape(longest * wide, -1))
             taken += longest * wide

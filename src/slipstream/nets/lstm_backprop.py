@@ -49,9 +49,9 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
     gates = np.ascontiguousarray(gates.reshape(4 * H, T, B).swapaxes(0, 1))
     seen = Seen(rows, gates, *(np.empty((T, H, B), np.float32) for _ in range(3)))
     outputs = np.empty((T, H, B), np.float32)
-    anew: Array = starts.numpy()
+    restarted: Array = starts.numpy()
     h, c = np.split(state.numpy().T, 2)
-    begins = np.any(anew, 1).tolist()
+    begins = np.any(restarted, 1).tolist()
     # a sigmoid of x is (1 + tanh(x / 2)) / 2
     half = np.repeat(np.array([0.5, 0.5, 1, 0.5], np.float32), H * B).reshape(4 * H, B)
     rest = 1 - half
@@ -59,7 +59,7 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
         before, cell, gate = seen.hidden[t], seen.cell[t], gates[t]
         before[:], cell[:] = h, c
         if begins[t]:
-            before[:, anew[t]] = cell[:, anew[t]] = 0
+            before[:, restarted[t]] = cell[:, restarted[t]] = 0
         gate += w_rec @ before
         gate *= half
         np.tanh(gate, out=gate)

@@ -21,7 +21,7 @@ from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, image_like
 from slipstream.nets.novelty import Members, Novelty
-from slipstream.nets.torsos import MLP, NAMES, OURS, PICTURES, Joined, keep_background
+from slipstream.nets.torsos import CNNS, MLP, NAMES, OURS, Joined, keep_background
 
 ALIGN = 16  # float32 elements: each parameter starts on a cache line, whatever came before it
 PART = 256  # images per forward pass without gradients; more would not fit the cache
@@ -211,8 +211,8 @@ def make_torso(
         name = net.torso if net.torso != "auto" else "nature" if image_like(shape) else "mlp"
         if name == "mlp":
             return MLP(shape, net.hidden, net.activation)
-        if name in PICTURES:
-            torso: Any = PICTURES[name](shape)
+        if name in CNNS:
+            torso: Any = CNNS[name](shape)
             _prepare_images(torso, shape, net)
             return torso
         path, _, attribute = net.torso.replace(":", ".").rpartition(".")

@@ -193,11 +193,11 @@ IMAGES: dict[str, Callable[[tuple[int, ...]], nn.Module]] = {
     # Espeholt et al. 2018, fig. 3, right
     "impala": Residual,
 }
-PICTURES: dict[str, Callable[[tuple[int, ...]], nn.Module]] = {
+CNNS: dict[str, Callable[[tuple[int, ...]], nn.Module]] = {
     **IMAGES, "small": Small, "codes": partial(Small, codes=True), "board": Board,
 }  # fmt: skip
-__all__ = ["IMAGES", "MLP", "NAMES", "OURS", "PICTURES", "Convolutions", "Joined", "Residual", "image_like"]
-NAMES = ("auto", "mlp", *PICTURES)
+__all__ = ["CNNS", "IMAGES", "MLP", "NAMES", "OURS", "Convolutions", "Joined", "Residual", "image_like"]
+NAMES = ("auto", "mlp", *CNNS)
 
 
 class Joined(nn.Module):
@@ -209,11 +209,11 @@ class Joined(nn.Module):
     standardized = False  # rows are floats, and images are no whole numbers
 
     def __init__(self, parts: Parts, name: str, hidden: tuple[int, ...], activation: str) -> None:
-        """`name`: the convolutions, of `PICTURES`."""
+        """`name`: the convolutions, of `CNNS`."""
         super().__init__()
         self.parts = parts
         names = [usual(shape) if name == "auto" else name for shape in parts.pictures]
-        self.pictures = nn.ModuleList(PICTURES[n](shape) for n, shape in zip(names, parts.pictures, strict=True))
+        self.pictures = nn.ModuleList(CNNS[n](shape) for n, shape in zip(names, parts.pictures, strict=True))
         self.numbers = MLP((parts.numbers,), hidden, activation) if parts.numbers else None
         each: list[Any] = [*self.pictures, *([self.numbers] if self.numbers is not None else [])]
         self.out_features = sum(torso.out_features for torso in each)

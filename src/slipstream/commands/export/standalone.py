@@ -19,8 +19,8 @@ from slipstream.envs.core.spaces import (
     Space,
     bounded,
     decoded,
+    fits_cnn,
     is_image,
-    is_picture,
     leaves,
     width,
 )
@@ -59,8 +59,8 @@ def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor
     """
     if apart:
         each = [(leaf, next(parts)) for leaf in leaves(space)]
-        numbers = [encode(leaf, iter([x])) for leaf, x in each if not is_picture(leaf)]
-        return torch.cat([*numbers, *(x.flatten(1).float() for leaf, x in each if is_picture(leaf))], -1)
+        numbers = [encode(leaf, iter([x])) for leaf, x in each if not fits_cnn(leaf)]
+        return torch.cat([*numbers, *(x.flatten(1).float() for leaf, x in each if fits_cnn(leaf))], -1)
     if isinstance(space, spaces.Dict | spaces.Tuple):
         inner: Any = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
         return torch.cat([encode(s, parts) for s in inner], -1)
@@ -81,7 +81,7 @@ def apart(encoder: Observations, encoded: Array) -> Iterator[Array]:
     numbers, first, at = encoder.numbers(encoded), 0, 4 * encoder.parts.numbers
     for leaf in leaves(encoder.space):
         size = width(leaf)
-        if is_picture(leaf):
+        if fits_cnn(leaf):
             yield encoded[:, at : at + size].reshape(-1, *(leaf.shape or ()))
             at += size
         else:
@@ -93,7 +93,7 @@ def affines(encoder: Observations) -> list[Affine | None]:
     """The run's `observation_offset` and `observation_scale` of each input; None where they change nothing."""
     found, at = [], 0
     for leaf in leaves(encoder.space):
-        size = 0 if encoder.parts is not None and is_picture(leaf) else width(leaf)
+        size = 0 if encoder.parts is not None and fits_cnn(leaf) else width(leaf)
         found.append(encoder.affine(slice(at, at + size), leaf.shape or ()) if isinstance(leaf, spaces.Box) else None)
         at += size
     return found

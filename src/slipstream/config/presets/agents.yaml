@@ -1,4 +1,4 @@
-# Many agents (`pettingzoo:FAMILY/NAME`). See classic.yaml for the form; steps are those of agents, all together.
+# Multi-agent environments (`pettingzoo:FAMILY/NAME`). See classic.yaml for the form; steps count all agents.
 pettingzoo:mpe/simple_spread_v4:
   algorithm: ppo
   update: sync

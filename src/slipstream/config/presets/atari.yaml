@@ -3,12 +3,12 @@ ALE/*-v5 *NoFrameskip-v4:
   algorithm: ppo
   copies: 16
   total_steps: 10_000_000
-  precision: auto  # a third faster where the processor computes bfloat16
+  precision: auto  # a third faster where the CPU supports bfloat16
   net:
     core_size: 256
   ppo:  # found by runs on Pong alone
     update: lock
-    workers: 2  # with more, what one has played is older by the time it is learned from
+    workers: 2  # more workers add staleness
     copies: 8
     net: &small
       torso: nips
@@ -22,7 +22,7 @@ ALE/*-v5 *NoFrameskip-v4:
       gae_lambda: 0.95
       learning_rate: 2.5e-4
       clip_range: 0.1
-      entropy: 0.003  # with 0.01 play stays more random than is good for the score
+      entropy: 0.003  # with 0.01 play stays too random
       entropy_schedule: linear
   appo:
     workers: 1  # three passes over each step take its learner longer than an actor takes for the next

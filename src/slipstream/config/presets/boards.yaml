@@ -1,4 +1,4 @@
-# Board games of two, by self-play (`openspiel:NAME`, `pettingzoo:classic/NAME`). See classic.yaml for the form.
+# Two-player board games, by self-play (`openspiel:NAME`, `pettingzoo:classic/NAME`). See classic.yaml for the form.
 openspiel:tic_tac_toe pettingzoo:classic/tictactoe_v3:
   algorithm: dqn
   workers: 1
@@ -53,7 +53,7 @@ openspiel:connect_four pettingzoo:classic/connect_four_v3:
   copies: 64
   total_steps: 4_000_000
   net:
-    torso: mlp  # auto would take the board for a small picture
+    torso: mlp  # auto would take the board for a small image
     hidden: [256, 256]
     activation: relu
   ppo:

@@ -232,7 +232,7 @@ MountainCarContinuous-v0:
   copies: 8
   total_steps: 200_000
   target_return: 90.0
-  explore: counts  # doing nothing is worth more than all that chance tries until it has met the flag
+  explore: counts  # idling beats random exploration until the flag has been found
   normalize_observations: true
   normalize_rewards: true
   algo:

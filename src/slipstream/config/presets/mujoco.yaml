@@ -45,7 +45,7 @@ HalfCheetah-v5:
     algo: {random_steps: 10_000}
   sac:
     <<: *values
-    algo: {random_steps: 10_000, gamma: 0.98, tau: 0.02, learning_rate: 1.0e-3}  # a gait needs no far sight
+    algo: {random_steps: 10_000, gamma: 0.98, tau: 0.02, learning_rate: 1.0e-3}  # a gait needs only a short horizon
   td3:
     <<: *values
     algo: {random_steps: 10_000, action_cost: 0.1}  # else actions may stick to their bounds

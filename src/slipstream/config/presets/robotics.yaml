@@ -1,4 +1,4 @@
-# Robot arms with goals (extras robotics and panda). See classic.yaml for the form.
+# Goal-conditioned robot arms (extras robotics and panda). See classic.yaml for the form.
 
 # Settings of rl-baselines3-zoo.
 FetchReach-v* PandaReach-v*:
@@ -51,8 +51,8 @@ FetchPush-v*:
     algo: {gamma: 0.95, tau: 0.05, learning_rate: 1.0e-3, lowest_reward: -1.0, highest_reward: 0.0}
   tqc: *arm
 
-# A deterministic policy with one critic, a third of the actions drawn at random, and values that keep to what rewards of
-# -1 and 0 can come to (Andrychowicz et al. 2017): it learns to push in a few hundred thousand steps, on two cores.
+# A deterministic policy with one critic, a third of the actions random, and Q-targets clipped to the returns of
+# rewards in [-1, 0] (Andrychowicz et al. 2017): it learns to push in a few hundred thousand steps, on two cores.
 Fetch* Panda*:
   algorithm: td3
   workers: 1
@@ -76,7 +76,7 @@ Fetch* Panda*:
   sac: *arm
   tqc: *arm
 
-# Two levels: gamma is the discount of a turn of the upper one. An episode ends at the goal. The learning rate falls to 0,
+# Hierarchical: gamma is the discount of a high-level step. An episode ends at the goal. The learning rate falls to 0,
 # else many a policy gets stuck at a wall once it acts without noise.
 PointMaze*:
   algorithm: td3
@@ -96,14 +96,14 @@ AntMaze*Dense*:
   total_steps: 1_000_000
   td3: &dense
     copies: 8
-    reward_scale: 0.1  # who stays at the goal is paid at each step
+    reward_scale: 0.1  # the goal is rewarded at every step
     net: *small
     replay: *seldom
     algo: {gamma: 0.97, learning_rate: 1.0e-3, random_share: 0.3}
   sac: *dense
   tqc: *dense
 
-# Two levels. An ant that lies on its back stays there, so that ends the episode; strong actions throw it there.
+# Hierarchical. An ant that lies on its back stays there, so that ends the episode; strong actions throw it there.
 AntMaze*-v3 AntMaze*-v4:
   algorithm: td3
   total_steps: 800_000

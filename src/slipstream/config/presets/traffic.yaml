@@ -1,6 +1,6 @@
 # Traffic simulated by SUMO: one simulation in each process. See classic.yaml for the form; steps are those of agents.
 sumo:grid *.net.xml *.net.xml.gz *.sumocfg:
-  algorithm: appo  # the simulation goes on while another core learns
+  algorithm: appo  # the simulation continues while another core learns
   copies: 1
   total_steps: 10_000_000
   normalize_rewards: true
@@ -41,7 +41,7 @@ sumo:ring:
   normalize_observations: true
   normalize_rewards: true
   net:
-    log_std: -2.5  # the more is left to chance, the further the mean action lies beyond an even flow
+    log_std: -2.5  # the more noise, the further the mean action lies beyond an even flow
   algo:
     rollout_steps: 120  # a whole episode: what a vehicle does shows in the others' speed minutes later
     epochs: 5

@@ -11,7 +11,7 @@ from gymnasium import spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.core.infos import KeptInfo, numeric
-from slipstream.envs.core.spaces import Observations, decoded, is_picture, leaves, nested, width
+from slipstream.envs.core.spaces import Observations, decoded, fits_cnn, leaves, nested, width
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -73,7 +73,7 @@ class Goals:
         self.encoder, self.parts, self.kept = encoder, places(encoder), kept
         self.reward, self.terminated = Batched(reward), None if terminated is None else Batched(terminated)
         self.spaces = cast(spaces.Dict, encoder.space).spaces
-        self.images = encoder.parts is not None and any(map(is_picture, leaves(self.spaces[REACHED])))
+        self.images = encoder.parts is not None and any(map(fits_cnn, leaves(self.spaces[REACHED])))
         self.columns: Json = self.parts
         if self.images:
             self.columns = {name: encoder.bytes_of(name) for name in (REACHED, WANTED)}
@@ -96,7 +96,7 @@ class Goals:
     def _as_observed(self, name: str, goals: Array) -> Any:
         """Goals `[N, *]` as the environment gives them: a Discrete one as its number, an image as an image."""
         space, each = self.spaces[name], leaves(self.spaces[name])
-        apart = [self.images and is_picture(leaf) for leaf in each]
+        apart = [self.images and fits_cnn(leaf) for leaf in each]
         byte = 4 * sum(width(leaf) for leaf, image in zip(each, apart, strict=True) if not image)
         numbers = np.ascontiguousarray(goals[:, :byte]).view(np.float32) if self.images else goals
         number, values = 0, []
@@ -143,7 +143,7 @@ def places(encoder: Observations) -> dict[str, slice]:
     """Where each part of a Dict is in its encoded observations, images left out."""
     found, at, space = {}, 0, cast(spaces.Dict, encoder.space)
     for name, part in space.spaces.items():
-        size = sum(width(leaf) for leaf in leaves(part) if encoder.parts is None or not is_picture(leaf))
+        size = sum(width(leaf) for leaf in leaves(part) if encoder.parts is None or not fits_cnn(leaf))
         found[name] = slice(at, at + size)
         at += size
     return found

@@ -106,7 +106,7 @@ class KeptInfo:
             yield at, {key: rows[at, self.places[key]].reshape(len(at), *self.shapes[key]) for key in there}
 
 
-def paid(reward: object) -> float:
+def as_reward(reward: object) -> float:
     """A reward as a float; an array of one element is accepted.
 
     Raises:

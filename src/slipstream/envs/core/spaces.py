@@ -95,7 +95,7 @@ class Observations:
         number, byte = 0, 0 if self.parts is None else 4 * self.parts.numbers
         for path, part in paths(self.space):
             size = width(part)
-            if self.parts is not None and is_picture(part):
+            if self.parts is not None and fits_cnn(part):
                 found.append((path, partial(_bytes, part.shape or ()), slice(byte, byte + size), True))
                 byte += size
             else:
@@ -123,14 +123,14 @@ def observations(space: Space, parts: bool = False) -> Observations:
     _supported(space, "observation")
     if isinstance(space, spaces.Box):
         return Observations(space, space.shape or (1,), np.dtype(np.uint8 if is_image(space) else np.float32))
-    pictures = [leaf.shape or () for leaf in leaves(space) if is_picture(leaf)]
+    pictures = [leaf.shape or () for leaf in leaves(space) if fits_cnn(leaf)]
     if parts and pictures:
         made = Parts(width(space) - sum(math.prod(shape) for shape in pictures), tuple(pictures))
         return Observations(space, (made.size,), np.dtype(np.uint8), made)
     return Observations(space, (width(space),), np.dtype(np.float32))
 
 
-def is_picture(space: Space) -> bool:
+def fits_cnn(space: Space) -> bool:
     """Whether a part of an observation is an image large enough for a CNN."""
     shape = space.shape or ()
     return is_image(space) and (image_like(shape) or small_layout(shape) is not None)

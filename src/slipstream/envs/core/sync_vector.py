@@ -97,7 +97,7 @@ def mend(rows: Kept, b: int, error: Exception) -> None:
     if isinstance(error, RunFailed) or rows.restarts > rows.max_restarts:
         raise RunFailed(f"environment failed {rows.restarts} times; last in {where}:\n{trace}") from error
     close(rows.envs[b])
-    rows.failures.append(f"{where}, copy made anew: {trace}")
+    rows.failures.append(f"{where}, environment recreated: {trace}")
     try:
         rows.envs[b] = open_envs.for_row(rows.build, b)
         rows._begin(b)
@@ -254,13 +254,13 @@ class Copies:
             returned = f"{len(result)} values" if isinstance(result, tuple | list) else type(result).__name__
             raise ConfigError(f"env: {OLD_API.format(f'step returned {returned}')}")
         obs, reward, terminated, truncated, info = result
-        paid = infos.paid(reward)
+        earned = infos.as_reward(reward)
         self._see(b, obs, info, bool(terminated or truncated), bool(terminated))
         if self.kept_info is not None:
             self.kept_info.put(b, info)
         if info:
             self.infos.add(b, info)
-        return paid, bool(terminated), bool(truncated)
+        return earned, bool(terminated), bool(truncated)
 
     def close(self) -> None:
         """Release what the environments hold."""

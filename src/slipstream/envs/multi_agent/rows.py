@@ -253,7 +253,7 @@ class Agents:
         for i, agent in enumerate(self.ids):
             gone, late = bool(terminated.get(agent, False)), bool(truncated.get(agent, False))
             if there_before[i]:
-                reward[i], cut[i] = infos.paid(got.get(agent, 0.0)), late
+                reward[i], cut[i] = infos.as_reward(got.get(agent, 0.0)), late
                 over[i] = gone or (agent not in there and not late)  # an agent that is no longer listed has terminated
                 if agent in obs:
                     self._see(c, i, obs[agent], info.get(agent, {}), not (over[i] or late))

@@ -15,7 +15,7 @@ from gymnasium import spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.core.goals import REACHED, WANTED
-from slipstream.envs.core.infos import SUCCESS, paid
+from slipstream.envs.core.infos import SUCCESS, as_reward
 from slipstream.envs.core.spaces import Space, observations
 from slipstream.envs.gym import EnvFactory
 from slipstream.envs.multi_agent.rows import Agents, Episode, Seen
@@ -111,7 +111,7 @@ class TwoLevels:
             self.agents = []
         left = {"waits": self.age % self.every != 0}
         said = {**info, "subgoal_distance": float(np.linalg.norm(self.goal - place))}
-        return seen, {UPPER: paid(reward), LOWER: nearer}, over, cut, {UPPER: left, LOWER: said}
+        return seen, {UPPER: as_reward(reward), LOWER: nearer}, over, cut, {UPPER: left, LOWER: said}
 
     def render(self) -> Any:
         """As the environment does, with the subgoal as a ball where MuJoCo draws places in a plane or a room."""

@@ -80,13 +80,13 @@ class LevelsHindsight(Hindsight):
         n, counted = len(row), steps <= then
         places = self._reached(*(np.broadcast_to(a, steps.shape)[counted] for a in (actor, steps, column)))
         wanted = np.broadcast_to(goals, (self.every, *goals.shape))[counted]
-        paid, ended = np.zeros(steps.shape, np.float32), np.zeros(steps.shape, bool)
-        paid[counted] = self.goals.rewards(places, wanted)
+        earned, ended = np.zeros(steps.shape, np.float32), np.zeros(steps.shape, bool)
+        earned[counted] = self.goals.rewards(places, wanted)
         if (over := self._ends(places, wanted)) is not None:
             ended[counted] = over
-            paid[1:][np.logical_or.accumulate(ended, 0)[:-1]] = 0  # the episode would have been over
+            earned[1:][np.logical_or.accumulate(ended, 0)[:-1]] = 0  # the episode would have been over
             batch.discount[mine] = np.where(ended.any(0) | otherwise, 0, self.gamma)
-        batch.reward[mine] = self.scale * paid.sum(0)
+        batch.reward[mine] = self.scale * earned.sum(0)
         way = (self._reached(actor, then, column) - self._reached(actor, row, column)) / self.reach
         other = rng.random(n) >= CHOSEN
         batch.action[mine[other], : way.shape[1]] = np.clip(way, -1, 1)[other]
@@ -102,11 +102,11 @@ class LevelsHindsight(Hindsight):
         others = batch.obs[mine, self.place] + self.reach * batch.obs[rng.permutation(mine), self.way]
         goal[swapped] = others[swapped]
         moved = (batch.next_obs[mine, self.place] - batch.obs[mine, self.place]) / self.reach
-        paid = -_nearer(batch.obs[mine, self.way], moved)
+        earned = -_nearer(batch.obs[mine, self.way], moved)
         for seen in batch.seen:
             seen[mine, self.way] = (goal - seen[mine, self.place]) / self.reach
-        paid += _nearer(batch.obs[mine, self.way], moved)
-        batch.reward[mine] += self.scale * paid  # other rewards, such as for a fall, remain
+        earned += _nearer(batch.obs[mine, self.way], moved)
+        batch.reward[mine] += self.scale * earned  # other rewards, such as for a fall, remain
 
 
 def _nearer(way: Array, moved: Array) -> Array:

@@ -37,10 +37,10 @@ def gather(
     joined = np.ones_like(known)
     joined[1:] = known[:-1] | waits[:-1] | starts[1:]
     known &= np.logical_and.accumulate(joined)
-    paid, terminated = memory.flat["reward"][at], (flags & TERMINATED) > 0
+    earned, terminated = memory.flat["reward"][at], (flags & TERMINATED) > 0
     lands = np.broadcast_to(np.arange(1, len(at) + 1)[:, None], at.shape)
     if waits.any():
-        paid, lands, terminated, over = by_turns(paid, lands, terminated, over, waits)
+        earned, lands, terminated, over = by_turns(earned, lands, terminated, over, waits)
     onward = np.where(flags & FLIP, -gamma, gamma) * ~terminated
     valid = alive = known[first : first + L]
     reward, discount = np.zeros(alive.shape, np.float32), np.ones(alive.shape, np.float32)
@@ -48,7 +48,7 @@ def gather(
     for _ in range(steps):
         now = then, columns
         alive = alive & known[now]
-        reward += np.where(alive, discount * paid[now], 0).astype(np.float32)
+        reward += np.where(alive, discount * earned[now], 0).astype(np.float32)
         discount = np.where(alive, discount * onward[now], discount).astype(np.float32)
         then = np.where(alive, lands[now], then)
         alive = alive & ~over[now]
