@@ -70,7 +70,7 @@ def test_the_preset_is_never_pruned(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     work.carry_out(3, 2, 0)
     assert said["0000"] == ["", "", ""]
     assert said["0001"] == ["", "", ""]
-    assert "hopeless" in said["0002"][0]
+    assert "pruned" in said["0002"][0]
 
 
 def instant(directory: Path, trained: Any = None) -> Search:

@@ -208,7 +208,7 @@ def test_dropout_is_on_for_gradients_only_and_replays() -> None:
     ("call", "message"),
     [
         ({"learning_rate": 0.1}, "'algo.learning_rate'"),
-        ({"n_envs": 2}, "'copies'"),
+        ({"n_workers": 2}, "'workers'"),
         ({"env": "highway-fast-v0"}, "module:highway-fast-v0"),
         ({"env": f"{FILE}:Coridor"}, "Did you mean .*:Corridor"),
         ({"env": FILE}, "add the name of a class"),

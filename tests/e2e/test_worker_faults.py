@@ -299,6 +299,6 @@ def test_not_finite_for_ever(tmp_path: Path) -> None:
     assert run.error.exit_code == 1
     text = str(run.error)
     assert "6 gradients in a row" in text
-    for word in ("worker ", "reward", "environment copy 0", "update 0"):
+    for word in ("worker ", "reward", "environment 0", "update 0"):
         assert word in text
     assert len(list((run.directory / "bad").iterdir())) >= 5

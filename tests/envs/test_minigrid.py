@@ -96,7 +96,7 @@ def test_convolutions_for_small_images() -> None:
     shown = [codes(torch.full((1, 9, 9, 3), n, dtype=torch.uint8)) for n in range(4)]
     assert all(float((a - b).abs().max()) > 1e-3 for a, b in pairwise(shown))
     assert [usual(s) for s in ((7, 7, 3), (84, 84, 4), (8,))] == ["small", "nature", "mlp"]
-    with pytest.raises(ConfigError, match="pictures of 5 to 35 pixels"):
+    with pytest.raises(ConfigError, match="images of 5 to 35 pixels"):
         Small((84, 84, 3))
 
 

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import store_tools as tools
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
@@ -415,6 +415,7 @@ def test_a_buffer_of_another_layout_is_rejected(memory):
     seed=st.integers(0, 2**31), before=st.integers(1, 4), after=st.integers(1, 5), stack=st.sampled_from([1, 4]),
     rollouts=st.integers(0, 60), room=st.sampled_from([60, 120, 200]),
 )  # fmt: skip
+@example(seed=42992, before=2, after=2, stack=4, rollouts=22, room=120)  # a ring buffer that has just wrapped
 @settings(max_examples=60)
 def test_the_buffer_is_redistributed_to_other_actors(memory, seed, before, after, stack, rollouts, room):
     """A run is resumed with other workers, or with room for more or less: what they get are whole transitions.
@@ -434,7 +435,9 @@ def test_the_buffer_is_redistributed_to_other_actors(memory, seed, before, after
         """Cells of transitions that are there."""
         cells = np.arange(m.cells)
         actor, row, _ = m.place(cells, m.heads)
-        return cells[(row >= 0) & (row < m.heads[actor]) & ((m.flat["flags"] & VALID) > 0)]
+        head = m.heads[actor]
+        first = np.where(head >= m.rows, head - m.rows + stack, 0)  # older ones have lost a frame, and are not sampled
+        return cells[(row >= first) & (row < head) & ((m.flat["flags"] & VALID) > 0)]
 
     had, has = whole(one), whole(two)
     actor, row, _ = one.place(had, heads)

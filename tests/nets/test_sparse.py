@@ -144,5 +144,5 @@ def test_new_runs_of_relus_have_sparse_layers() -> None:
 def test_without_the_module_products_are_dense_and_that_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sparse_backprop, "MISSING", "no AVX2")
     assert learning({}) == (False, ["no sparse matrix multiplication, which only costs time: no AVX2"])
-    (check,) = [c for c in doctor.examine() if c["name"] == "sparse matrix multiplication"]
+    (check,) = [c for c in doctor.examine() if c["name"] == "sparse products"]
     assert (check["ok"], check["needed"], check["text"][-7:]) == (False, False, "no AVX2")

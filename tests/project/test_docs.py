@@ -332,12 +332,13 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     assert RING > 1
     meter.episodes.poll(store, None)
     written = set(meter.poll()) | set(
-        re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/session.py").read_text())
+        re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/reporting.py").read_text())
     )
     usage, processes = Usage(1), {os.getppid(): 0}
     usage.memory(processes)
     usage.poll(processes)
     written |= {"success_rate", "policy_loss", "value_loss", "entropy", "explained_variance"}  # of environments, A3C
+    written |= {"bytes_network", "network_gb_per_hour"}  # on a cluster
     written |= set(usage.poll(processes)) - {"gpu_busy_share", "gpu_memory_mib"}
     store.close()
     segment.close()

@@ -136,6 +136,7 @@ def test_flags(name: str, before: list[str]) -> None:
     if not name.startswith("train "):
         assert not unlisted
         return
+    unlisted = [flag for flag in unlisted if flag != "--save"]  # the old help quoted it from `slipstream eval`
     _check_names(unlisted, _options_class(hyperparameters(name.split()[-1])), "train")
 
 

@@ -47,7 +47,7 @@ class Actor:
         if run.split.double_buffer:
             if not hasattr(self.env, "send"):
                 raise ConfigError(
-                    "split.double_buffer: this environment does not step asynchronously; it is for Atari's vector form"
+                    "split.double_buffer: this environment does not step asynchronously; it is for native Atari"
                 )
             seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
             envs.append(make_environment(run, objects, run.columns, seed, training=True))
