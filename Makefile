@@ -75,7 +75,7 @@ LOWEST_PYTEST := OMP_NUM_THREADS=1 $(LOWEST)/bin/python -m pytest -n 2 --dist wo
 test-lowest:
 	rm -rf $(LOWEST) && $(PYTHON) -m venv $(LOWEST) && $(LOWEST)/bin/pip install -q --disable-pip-version-check uv
 	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS)]'
-	$(LOWEST_INSTALL) pytest pytest-timeout pytest-xdist hypothesis
+	$(LOWEST_INSTALL) pytest pytest-timeout pytest-xdist hypothesis 'opencv-python-headless<4.12'
 	$(LOWEST_PYTEST) $$(grep -v '^#' tests/lowest.txt)
 	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS),robotics,federated]'
 	$(LOWEST_PYTEST) -m "slow or not slow" tests/commands/test_federated.py tests/envs/test_robot_arms.py

@@ -357,7 +357,7 @@ def test_rejected(
 
 def test_environment_that_does_not_render(tmp_path: Path) -> None:
     run = tiny(tmp_path / "r", Dark)
-    with pytest.raises(ss.ConfigError, match=r"Dark does not render pictures .*\['ansi'\]"):
+    with pytest.raises(ss.ConfigError, match=r"Dark does not render images .*\['ansi'\]"):
         ss.record_video(run, env=Dark)
     assert not (run / "videos").exists()
 

@@ -22,7 +22,7 @@ from slipstream.exploration.counts import Counts
 from slipstream.nets.images import small_layout
 from slipstream.nets.torsos import Small, usual
 
-ROOMS = ("DoorKey-8x8-v0", "KeyCorridorS3R3-v0", "FourRooms-v0", "MultiRoom-N4-S5-v1", "Dynamic-Obstacles-6x6-v0")
+ROOMS = ("DoorKey-8x8-v0", "KeyCorridorS3R3-v0", "FourRooms-v0", "MultiRoom-N2-S4-v0", "Dynamic-Obstacles-6x6-v0")
 
 
 @pytest.mark.parametrize("name", ROOMS)

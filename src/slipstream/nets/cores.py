@@ -52,7 +52,13 @@ class LSTM(nn.Module):
 
     def _run(self, x: Tensor, state: Tensor) -> tuple[Tensor, Tensor]:
         h, c = (part.unsqueeze(0).contiguous() for part in state.chunk(2, -1))
-        out, (h, c) = self.cell(x, (h, c))
+        try:
+            out, (h, c) = self.cell(x, (h, c))
+        except RuntimeError as e:
+            if "primitive descriptor" not in str(e):
+                raise
+            with torch.autocast("cpu", enabled=False):  # torch 2.4 has no bfloat16 LSTM on a CPU that lacks bfloat16
+                out, (h, c) = self.cell(x.float(), (h.float(), c.float()))
         return out, torch.cat([h[0], c[0]], -1)
 
     def _episodes(self, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:

@@ -44,10 +44,10 @@ class Input:
 
 def observed(space: Space, name: str = "observation") -> list[Input]:
     """The arrays that make up an observation: one, or one for each part of a Dict or Tuple, in the space's order."""
-    if isinstance(space, spaces.Dict | spaces.Tuple):
+    if isinstance(space, (spaces.Dict, spaces.Tuple)):  # tuples: torch 2.4 cannot export a union of types
         parts: Any = space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces)
         return [found for key, part in parts for found in observed(part, f"{name}.{key}")]
-    if isinstance(space, spaces.Discrete | spaces.MultiDiscrete):
+    if isinstance(space, (spaces.Discrete, spaces.MultiDiscrete)):
         return [Input(name, space.shape or (), "int64")]
     return [Input(name, space.shape or (), "uint8" if is_image(space) else "float32")]
 
@@ -61,7 +61,7 @@ def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor
         each = [(leaf, next(parts)) for leaf in leaves(space)]
         numbers = [encode(leaf, iter([x])) for leaf, x in each if not fits_cnn(leaf)]
         return torch.cat([*numbers, *(x.flatten(1).float() for leaf, x in each if fits_cnn(leaf))], -1)
-    if isinstance(space, spaces.Dict | spaces.Tuple):
+    if isinstance(space, (spaces.Dict, spaces.Tuple)):
         inner: Any = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
         return torch.cat([encode(s, parts) for s in inner], -1)
     x = next(parts)

@@ -24,6 +24,8 @@ def _visible(space: Any) -> Any:
 class HiddenCartPole(gym.ObservationWrapper[NDArray[np.float32], Any, NDArray[np.float32]]):
     """CartPole without the two velocities."""
 
+    metadata = CartPoleEnv.metadata  # Gymnasium 1.1 reads it from the class
+
     def __init__(self, render_mode: str | None = None) -> None:
         super().__init__(CartPoleEnv(render_mode=render_mode))
         self.observation_space = _visible(self.env.observation_space)
