@@ -12,6 +12,7 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 import pytest
+import torch
 from gymnasium import spaces
 from helpers import open_store
 
@@ -112,6 +113,10 @@ def test_exported_policies_do_what_the_original_does(case: str, tmp_path: Path) 
     env, maker, settings, formats = CASES[case]
     run = run_of(tmp_path / "run", env, maker, **settings)
     for kind in formats:
+        if (case, kind) == ("parts", "torch.export") and torch.__version__ < "2.5":
+            with pytest.raises(ss.ConfigError, match=r"of torch 2\.4.*torchscript or torch 2\.9 and later"):
+                ss.export(run, kind, env=maker)
+            continue
         made = ss.export(run, kind, env=maker)
         assert made.difference <= 1e-5
         assert made.observations >= 1000

@@ -206,7 +206,7 @@ def test_acting_stays_float32(core: str) -> None:
     assert not torch.equal(params[0], torch.from_numpy(before[0]))
     with torch.no_grad():  # what a learner only evaluates is what it would differentiate
         (same, _), _ = policy(*given, carry=False)
-    assert torch.equal(same, params)
+    torch.testing.assert_close(same, params, rtol=0, atol=1e-6)  # bfloat16 and float32 are 1e-3 apart
 
 
 # -- compiled ------------------------------------------------------------------------------------------

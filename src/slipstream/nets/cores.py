@@ -7,6 +7,7 @@ parallel. `starts` is always on the CPU.
 
 from __future__ import annotations
 
+import functools
 import math
 from itertools import pairwise
 
@@ -17,6 +18,17 @@ from torch import Tensor, nn
 from slipstream.nets import lstm_backprop
 
 LARGE = 128  # units from which on NumPy is the faster to learn with, wherever episodes begin (benchmarks/micro/lstm.py)
+
+
+@functools.cache
+def _has_bfloat16_lstm() -> bool:
+    """Whether an LSTM can be trained under CPU autocast: not in torch 2.4 on a CPU without bfloat16."""
+    with torch.random.fork_rng([]), torch.enable_grad(), torch.autocast("cpu", torch.bfloat16):
+        try:
+            nn.LSTM(1, 1)(torch.zeros(1, 1, 1, dtype=torch.bfloat16), (torch.zeros(1, 1, 1),) * 2)
+        except RuntimeError:
+            return False
+    return True
 
 
 class LSTM(nn.Module):
@@ -52,13 +64,11 @@ class LSTM(nn.Module):
 
     def _run(self, x: Tensor, state: Tensor) -> tuple[Tensor, Tensor]:
         h, c = (part.unsqueeze(0).contiguous() for part in state.chunk(2, -1))
-        try:
-            out, (h, c) = self.cell(x, (h, c))
-        except RuntimeError as e:
-            if "primitive descriptor" not in str(e):
-                raise
-            with torch.autocast("cpu", enabled=False):  # torch 2.4 has no bfloat16 LSTM on a CPU that lacks bfloat16
+        if x.device.type == "cpu" and torch.is_autocast_enabled("cpu") and not _has_bfloat16_lstm():
+            with torch.autocast("cpu", enabled=False):
                 out, (h, c) = self.cell(x.float(), (h.float(), c.float()))
+        else:
+            out, (h, c) = self.cell(x, (h, c))
         return out, torch.cat([h[0], c[0]], -1)
 
     def _episodes(self, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:
