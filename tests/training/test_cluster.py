@@ -214,8 +214,9 @@ def nodes() -> Iterator[Any]:
         monkeypatch.setenv("RAY_worker_niceness", "0")  # else other tests that work meanwhile starve it
         monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
         cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 1, "include_dashboard": False})
-        cluster.add_node(num_cpus=1, num_gpus=1)  # Ray takes its word for the GPU
         try:
+            connection.connect(cluster.address)  # first: among several local nodes, Ray may attach this process to any
+            cluster.add_node(num_cpus=1, num_gpus=1)  # Ray takes its word for the GPU
             yield cluster
         finally:
             ray.shutdown()
@@ -335,6 +336,7 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
             run=tmp_path / "r", show="none", limits={"max_seconds": 100},
         )  # fmt: skip
     thread.join(1)
+    nodes.add_node(num_cpus=1, num_gpus=1)  # the fixture is shared
     summary = json.loads((tmp_path / "r" / "summary.json").read_text())
     assert summary["workers"] == 2
     assert summary["restarts"] == 1
