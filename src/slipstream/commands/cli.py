@@ -258,7 +258,7 @@ def _eval(arguments: list[str]) -> int:
     if a.json:
         put(e.to_dict())
         return 0
-    how = "most likely actions" if e.deterministic else "sampled actions"
+    how = "deterministic actions" if e.deterministic else "sampled actions"
     print(f"{e.episodes} episodes, {how}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
     print(f"return  mean {e.mean:.2f}  std {e.std:.2f}  min {e.minimum:.2f}  max {e.maximum:.2f}")
     print(f"IQM     {e.iqm:.2f}  (95 % bootstrap interval {e.iqm_low:.2f} to {e.iqm_high:.2f})")
@@ -311,7 +311,7 @@ def _watch(arguments: list[str]) -> int:
     if a.json:
         put(v.to_dict())
         return 0
-    how = "most likely actions" if v.deterministic else "sampled actions"
+    how = "deterministic actions" if v.deterministic else "sampled actions"
     print(f"{v.episodes} episodes, {how}, checkpoint {v.checkpoint} ({v.steps:,} steps)")
     for i, (total, length) in enumerate(zip(v.returns, v.lengths, strict=True)):
         print(f"episode {i + 1}  return {total:.2f}  length {length}")

@@ -256,7 +256,7 @@ def _evaluation(runs: list[RunFiles]) -> str:
             rows.append([r.name, number(x.get("steps")), number(x.get("episodes")), number(x.get("mean")),
                          number(x.get("std")), f"{number(x.get('iqm'))} ({ends})",
                          f"{number(x.get('minimum'))} to {number(x.get('maximum'))}",
-                         "most likely" if x.get("deterministic") else "sampled"])  # fmt: skip
+                         "deterministic" if x.get("deterministic") else "sampled"])  # fmt: skip
     head = ["run", "at step", "episodes", "mean", "std", "IQM (95 % interval)", "range", "actions"]
     if len(runs) == 1:  # whose name is known
         head, rows = head[1:], [row[1:] for row in rows]
