@@ -160,7 +160,7 @@ class Sender:
         self.waiting: list[Json] = []
 
     def poll(self, outcome: Outcome | None = None) -> None:
-        """Send what is new, and the `outcome` at the end. A tracker that fails is tried again; the log says so once."""
+        """Send new metrics, and the `outcome` at the end. A failing tracker is retried, with one log entry."""
         self._read()
         if time.monotonic() < self.next and outcome is None:
             return

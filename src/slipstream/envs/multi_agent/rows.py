@@ -388,7 +388,7 @@ def _observed(space: Space) -> Space:
 
 
 def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[..., Any], bool]:
-    """A factory of the same environments, and whether they are of many agents: one is made to find out, and kept."""
+    """A factory of the same environments, and whether they are multi-agent; the one created to check is reused."""
     try:
         made = [maker(**kwargs)]
     except ConfigError:

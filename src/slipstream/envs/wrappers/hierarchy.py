@@ -28,7 +28,7 @@ MARKED = (1.0, 0.85, 0.0, 1.0)  # the colour of a subgoal, RGBA
 
 
 class TwoLevels:
-    """A goal-conditioned environment as a PettingZoo parallel environment of two levels."""
+    """A goal-conditioned environment as a PettingZoo parallel environment with a high- and a low-level agent."""
 
     possible_agents = [UPPER, LOWER]  # noqa: RUF012  (as in PettingZoo)
 

@@ -15,7 +15,7 @@ from slipstream.training.assembly.exploration import make_exploration
 
 
 def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
-    """The run's normalizer of observations and rewards; each network of many agents has its own statistics."""
+    """The run's normalizer of observations and rewards; multi-agent runs keep statistics per network."""
     env = describe(source)
     if run.normalize_observations and env.dtype == np.uint8:
         what = "8-bit images" if len(env.shape) > 1 else "images and numbers, or bytes"
