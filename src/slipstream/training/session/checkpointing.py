@@ -21,12 +21,12 @@ class Checkpointing:
     def __init__(self, context: Context) -> None:
         self.context, self.store, self.supervisor = context, context.store, context.supervisor
         self.requests = 0
-        self.saved = time.monotonic()
+        self.begun = self.saved = time.monotonic()
 
     def due(self) -> bool:
         """Whether it is time for a checkpoint, or one was requested; a request counts once."""
         context, every = self.context, self.context.run.watch.checkpoint_every
-        early = max(FIRST, time.perf_counter() - context.meter.started)  # at 5, 10, 20, 40 … seconds
+        early = max(FIRST, self.saved - self.begun)  # the interval doubles: at 5, 10, 20, 40 … seconds
         requested, context.save_soon = context.save_soon, False
         timed = 0 < min(every, early) <= time.monotonic() - self.saved
         return timed or requested or checkpoint.asked(context.directory)
