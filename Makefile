@@ -15,7 +15,7 @@ UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --py
 $(BIN)/pip install -q --disable-pip-version-check $(1)
 endef
 
-$(VENV)/.core: pyproject.toml setup.py src/slipstream/nets/_sparse.c
+$(VENV)/.core: pyproject.toml setup.py $(wildcard src/slipstream/nets/kernels/c/*)
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(BIN)/python -c "import torch" 2>/dev/null || { $(call install,torch==2.13.0); }
 	@$(call install,-e .)

@@ -1,12 +1,21 @@
-"""The one compiled module; all else is in pyproject.toml. Where it cannot be built, Slipstream goes without it."""
+"""The compiled kernels; all else is in pyproject.toml. Where they cannot be built, Slipstream goes without them."""
+
+from glob import glob
 
 from setuptools import Extension, setup
 
-sparse = Extension(
-    "slipstream.nets._sparse",
-    ["src/slipstream/nets/_sparse.c"],
-    extra_compile_args=["-O3"],
+SOURCE = "src/slipstream/nets/kernels/c"
+# No option changes a result: contraction would fuse other operations on other CPUs, and the last two only let loops
+# with square roots and comparisons be vectorized.
+FLAGS = ["-O3", "-g0", "-ffp-contract=off", "-fno-math-errno", "-fno-trapping-math"]
+
+kernels = Extension(
+    "slipstream.nets.kernels._native",
+    sorted(glob(f"{SOURCE}/*.c")),
+    depends=sorted(glob(f"{SOURCE}/*.h")),
+    extra_compile_args=FLAGS,
+    libraries=["m"],
     optional=True,
     py_limited_api=True,
 )
-setup(ext_modules=[sparse], options={"bdist_wheel": {"py_limited_api": "cp311"}})
+setup(ext_modules=[kernels], options={"bdist_wheel": {"py_limited_api": "cp311"}})

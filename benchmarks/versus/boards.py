@@ -45,7 +45,7 @@ from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.torch_network import make_network
 from slipstream.training.workers.backward import Backward
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"

@@ -9,8 +9,10 @@ holds the value of the final one.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
+from hashlib import blake2b
 from typing import Any, NamedTuple, Protocol
 from zlib import crc32
 
@@ -18,6 +20,7 @@ import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
 Array = NDArray[Any]
+Forward = Callable[[Array, Array, Array], tuple[Array, Array]]  # one step: (obs, state, starts) -> (outputs, state)
 Saved = tuple[dict[str, Any], dict[str, Array]]  # a state for a checkpoint: JSON values and arrays
 Shapes = dict[str, tuple[tuple[int, ...], np.dtype[Any]]]
 
@@ -144,15 +147,16 @@ class Rollout:
         first = np.maximum.accumulate(np.where(self.starts, rows + self.stack - 1, -1))  # frame of the last start
         return np.asarray(np.maximum(rows[..., None] + np.arange(self.stack), first[..., None]))
 
-    def observations(self, out: Array | None = None) -> Array:
-        """What the policy saw, `[T+1, B, *shape]`; written to `out` if given."""
+    def observations(self, out: Array | None = None, planar: bool = False) -> Array:
+        """What the policy saw, `[T+1, B, *shape]`; `out` and `planar` are as in `stacked`."""
         if self.stack == 1:
             if out is None:
                 return self.obs
             out[:] = self.obs
             return out
         B = self.obs.shape[1]
-        return stacked(self.obs.reshape(-1, *self.obs.shape[2:]), self.frames() * B + np.arange(B)[:, None], out)
+        places = self.frames() * B + np.arange(B)[:, None]
+        return stacked(self.obs.reshape(-1, *self.obs.shape[2:]), places, out, planar)
 
 
 def fingerprint(r: Any) -> int:
@@ -168,12 +172,13 @@ def identify(r: Any, about: tuple[int, int, int, int], marked: bool) -> int:
     return mark
 
 
-def stacked(frames: Array, places: Array, out: Array | None = None) -> Array:
+def stacked(frames: Array, places: Array, out: Array | None = None, planar: bool = False) -> Array:
     """Observations `[..., stack * channels, h, w]` from `frames [N, channels, h, w]` at `places [..., stack]`.
 
-    Where `out` does not say how, they lie in memory as convolutions read them: each pixel's channels side by side.
+    They are written to `out`, if given. Otherwise they lie in memory as torch's convolutions read them, each pixel's
+    channels side by side, or `planar` as the kernels do.
     """
-    if out is None and frames.dtype == np.uint8 and frames.ndim == 4 and frames.shape[1] == 1:
+    if out is None and not planar and frames.dtype == np.uint8 and frames.ndim == 4 and frames.shape[1] == 1:
         made = np.empty((*places.shape[:-1], *frames.shape[2:], places.shape[-1]), np.uint8)
         for k in range(places.shape[-1]):
             made[..., k] = frames[places[..., k], 0]
@@ -288,6 +293,11 @@ class Batch:
         """The generator of a loss's noise; the same for this batch and version in every replay."""
         entropy, *key = self.seeds
         return np.random.Generator(np.random.PCG64(np.random.SeedSequence(entropy, spawn_key=key)))
+
+    @property
+    def key(self) -> int:
+        """Likewise the key of the kernels' random numbers."""
+        return int.from_bytes(blake2b(repr(self.seeds).encode(), digest_size=8).digest(), "little")
 
     @property
     def next_obs(self) -> Array:

@@ -22,7 +22,7 @@ from slipstream.envs.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.torch_network import make_network
 
 TTT, FOUR, DOTS = "openspiel:tic_tac_toe", "openspiel:connect_four", "openspiel:dots_and_boxes"
 ZOO = {"pettingzoo:classic/connect_four_v3": FOUR, "pettingzoo:classic/tictactoe_v3": TTT}

@@ -13,7 +13,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.config.run import UserObjects
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.torch_network import make_network
 
 pytest.importorskip("mujoco")
 ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6)}

@@ -23,7 +23,7 @@ from slipstream.nets.distributions import Head
 from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.policy import ALIGN, Policy, flatten, initialize, pieces
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.torch_network import make_network
 
 CATEGORICAL = helpers.HEADS["categorical"]
 PATHS = {"numpy": numpy_forward, "torch": torch_forward}

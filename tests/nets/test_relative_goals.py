@@ -18,8 +18,8 @@ from slipstream.nets import critics_backprop, numpy_backprop
 from slipstream.nets.acting import numpy_forward, torch_forward
 from slipstream.nets.policy import flatten
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network
 from slipstream.training.assembly.normalization import make_normalizer
+from slipstream.training.assembly.torch_network import make_network
 
 SEEN = np.array([[0.5, 0.5, 0.1], [1.0, -0.25, 0.2]], np.float32)  # reached, wanted, the rest
 AS_WAYS = np.array([[0.0, 0.5, 0.1], [-2.5, -0.25, 0.2]], np.float32)

@@ -24,7 +24,7 @@ from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.torch_network import make_network
 from slipstream.training.self_play import opponents as selfplay
 from slipstream.training.self_play.opponents import FLOOR, SHORTLIST, Opponents, prioritized
 from slipstream.training.self_play.pool import DRAWN, SCALE, WINDOW, Pool, Tally, files, score_of

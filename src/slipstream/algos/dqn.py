@@ -250,7 +250,7 @@ def differentiate(
     grad = np.minimum(np.maximum(error, -1), 1) if hyper.huber else error  # `np.clip` takes three times as long
     net.backward(*by_action(grad * batch.weight / n, batch.action, net.head.outputs, hyper.dueling))
     batch.error[:] = error
-    total = float(np.vdot(grad * (error - 0.5 * grad), batch.weight)) / n  # Huber's, or half the square
+    total = net.dot(grad * (error - 0.5 * grad), batch.weight) / n  # Huber's, or half the square
     return {
         "loss": total,
         "value_loss": total,

@@ -153,11 +153,11 @@ def differentiate(
     weight = r.valid.astype(np.float32) / max(1, r.samples)
     grad = (taken - returns) * weight
     net.backward(*by_action(grad, r.action, net.head.outputs, hyper.dueling))
-    total = 0.5 * float(np.vdot(taken - returns, grad))
+    total = 0.5 * net.dot(taken - returns, grad)
     return {
         "loss": total,
         "value_loss": total,
-        "q_value": float(np.vdot(taken, weight)),
+        "q_value": net.dot(taken, weight),
         "explained_variance": explained_variance(taken, returns, r.valid),
     }
 

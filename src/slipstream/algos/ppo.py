@@ -23,6 +23,7 @@ from slipstream.schedule import Shape, scheduled
 if TYPE_CHECKING:
     from torch import Tensor
 
+    from slipstream.nets.kernels.policy import CompiledPolicy
     from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
@@ -137,7 +138,11 @@ def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
 
 
 def divided(
-    hyper: Hyperparameters, policy: Policy, rollout: Rollout, found: dict[str, Array], rng: np.random.Generator
+    hyper: Hyperparameters,
+    policy: Policy | CompiledPolicy,
+    rollout: Rollout,
+    found: dict[str, Array],
+    rng: np.random.Generator,
 ) -> dict[str, Array]:
     """The rollout with the arrays in `found`, and the order of its minibatches."""
     r, T = rollout, len(rollout.action)

@@ -204,11 +204,16 @@ def later_value(hyper: Hyperparameters, rng: np.random.Generator, later: Any) ->
 
 def possible(hyper: Any, values: Any) -> Any:
     """Clip `values` to the range of returns that the reward bounds allow, including episodes that terminate."""
-    if hyper.gamma == 1 or (hyper.lowest_reward is None and hyper.highest_reward is None):
-        return values
-    low = None if hyper.lowest_reward is None else min(hyper.lowest_reward, 0.0) / (1 - hyper.gamma)
-    high = None if hyper.highest_reward is None else max(hyper.highest_reward, 0.0) / (1 - hyper.gamma)
-    return values.clip(low, high)
+    low, high = value_range(hyper)
+    return values if (low, high) == (-math.inf, math.inf) else values.clip(low, high)
+
+
+def value_range(hyper: Any) -> tuple[float, float]:
+    """The lowest and the highest return that the reward bounds allow."""
+    if hyper.gamma == 1:
+        return -math.inf, math.inf
+    low = -math.inf if hyper.lowest_reward is None else min(hyper.lowest_reward, 0.0) / (1 - hyper.gamma)
+    return low, math.inf if hyper.highest_reward is None else max(hyper.highest_reward, 0.0) / (1 - hyper.gamma)
 
 
 def differentiate(

@@ -15,7 +15,7 @@ from slipstream.store.shared_memory import usual_places
 
 def examine() -> list[Json]:
     """One check a line: name, ok, text, and whether training needs it."""
-    checks = [_versions(), _cores(), _bfloat16(), _sparse(), _gpu(), _memory(), _store()]
+    checks = [_versions(), _cores(), _bfloat16(), _kernels(), _gpu(), _memory(), _store()]
     for extra, package, what in (
         ("box2d", "Box2D", "LunarLander, BipedalWalker, CarRacing"),
         ("classic", "pygame", "rendering of classic control"),
@@ -83,11 +83,15 @@ def _bfloat16() -> Json:
     return {"name": "bfloat16", "ok": bool(native), "text": text, "needed": False}
 
 
-def _sparse() -> Json:
-    from slipstream.nets.sparse_backprop import MISSING
+def _kernels() -> Json:
+    from slipstream.nets.kernels import library
 
-    text = f"none, so sac, td3 and tqc are slower: {MISSING}" if MISSING else "sac, td3 and tqc skip zero activations"
-    return {"name": "sparse products", "ok": not MISSING, "text": text, "needed": False}
+    found = library.find()
+    if isinstance(found, str):
+        text = f"none, so torch and NumPy compute everything, which is slower: {found}"
+    else:
+        text = f"{found.name}; they compute MLPs, LSTMs, the plain CNNs and the optimizers"
+    return {"name": "compiled kernels", "ok": not isinstance(found, str), "text": text, "needed": False}
 
 
 def _gpu() -> Json:

@@ -8,7 +8,7 @@ import os
 import platform
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
@@ -110,31 +110,35 @@ def free_memory() -> float:
     return min(free) / 2**20
 
 
+def torch_threads(count: int) -> None:
+    """Set torch's number of threads, if this process has imported it."""
+    if "torch" in sys.modules:
+        sys.modules["torch"].set_num_threads(count)
+
+
 def single_threaded() -> None:
     """Limit this process's numerical libraries to one thread each: the workers are the parallelism."""
-    import torch
-
     for name, value in SINGLE_THREADED.items():
         os.environ.setdefault(name, value)
-    torch.set_num_threads(1)
+    torch_threads(1)
 
 
 @contextmanager
-def one_thread() -> Iterator[None]:
+def one_thread(needs_torch: bool = True) -> Iterator[None]:
     """Limit numerical libraries to one thread, and restore the user's settings afterwards.
 
     Threads synchronize at every small layer, which is six times as slow on a busy machine.
     """
-    import torch  # not at the top: the supervising process does without it
     from threadpoolctl import threadpool_limits
 
-    before = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        with threadpool_limits(1):
-            yield
-    finally:
-        torch.set_num_threads(before)
+    with ExitStack() as restore:
+        if needs_torch:
+            import torch
+
+            restore.callback(torch.set_num_threads, torch.get_num_threads())
+            torch.set_num_threads(1)
+        restore.enter_context(threadpool_limits(1))
+        yield
 
 
 def this_machine() -> dict[str, str]:

@@ -87,6 +87,11 @@ class Description:
         return 1 if self.team is None else len(self.team.ids)
 
     @property
+    def single_box(self) -> bool:
+        """Whether one agent observes a plain array."""
+        return self.team is None and isinstance(self.observation_space, spaces.Box)
+
+    @property
     def groups(self) -> tuple[Part, ...]:
         """What each network sees and does."""
         return (Part("", self.shape, 0, self.head),) if self.team is None else self.team.groups

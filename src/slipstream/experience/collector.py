@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import zip_longest
 from time import perf_counter
 from typing import Any
@@ -14,7 +15,7 @@ from slipstream.envs.description import Description, describe
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.exploration.interface import ActionSelector
 from slipstream.nets import distributions
-from slipstream.rollout import Array, Environment, Rollout, Step, aligned, shapes
+from slipstream.rollout import Array, Environment, Forward, Rollout, Step, aligned, shapes
 from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
@@ -30,8 +31,8 @@ class Collector:
         env: Environment,
         steps: int,
         *,
-        act: Callable[[Array, Array, Array], tuple[Array, Array]],
-        value: Callable[[Array, Array, Array], tuple[Array, Array]],
+        act: Forward,
+        value: Forward,
         selector: ActionSelector,
         rng: np.random.Generator,
         state_size: int,
@@ -42,8 +43,9 @@ class Collector:
         raw: bool = False,
         spans: Spans | None = None,
         numbers: NamedNumbers | None = None,
+        log_prob: Callable[[Array, Array, Array | None], Array] | None = None,
     ) -> None:
-        """`behaviour`: keep the actions' log-probabilities, for off-policy correction.
+        """`behaviour`: keep the actions' log-probabilities, for off-policy correction, by `log_prob` or in NumPy.
 
         `raw`: normalize only the policy's input, and store raw observations. `numbers`: accumulates `info` metrics.
         """
@@ -57,6 +59,7 @@ class Collector:
         self.stack = stack_of(described, normalizer.obs)
         self.params: Array | None = None  # [T, B, P], what the network said
         self.behaviour, self.as_given = behaviour, raw
+        self.log_prob = log_prob or partial(distributions.log_prob, env.head)
 
         dtype = np.float32 if normalizer.obs else env.dtype
         arrays = shapes(
@@ -192,7 +195,7 @@ class Collector:
         self._episodes(r, ended & ~self.lost)
         r.reward[:] = self.raw_reward
         if self.params is not None and r.log_prob is not None:
-            r.log_prob[:] = distributions.log_prob(self.env.head, self.params, r.action, r.mask)
+            r.log_prob[:] = self.log_prob(self.params, r.action, r.mask)
         earned = self.raw_reward
         if self.reward_clip:  # clipped for learning only; reported returns are raw
             earned = np.clip(earned, -1, 1)

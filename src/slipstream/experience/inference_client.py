@@ -12,8 +12,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.experience.rollout_queue import arrays_at, slot_bytes
-from slipstream.nets.acting import Forward
-from slipstream.rollout import Array, Form, Shapes
+from slipstream.rollout import Array, Form, Forward, Shapes
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import LINE, Snapshot, as_memoryview
 from slipstream.store.messages import Tally

@@ -7,19 +7,21 @@ observations are discrete, a state that was visited earlier in the episode earns
 
 from __future__ import annotations
 
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 import numpy as np
 
 from slipstream.exploration.interface import ActionSelector, Exploration, Sample
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, Visits
-from slipstream.nets.multi_policy import Network
-from slipstream.nets.novelty import Novelty
-from slipstream.nets.novelty_backprop import NoveltyDerivative, derivative_of
 from slipstream.returns import gae
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
+
+if TYPE_CHECKING:
+    from slipstream.nets.multi_policy import Network
+    from slipstream.nets.novelty import Novelty
+    from slipstream.nets.novelty_backprop import NoveltyDerivative
 
 GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
 SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
@@ -63,7 +65,9 @@ class RND(Exploration):
 
     def attach(self, network: Network, autograd: bool) -> None:
         """See `Exploration.attach`."""
-        novelty = cast(Novelty, network.novelty)
+        from slipstream.nets.novelty_backprop import derivative_of  # imports torch
+
+        novelty = cast("Novelty", network.novelty)
         self.networks = novelty if autograd else derivative_of(novelty) or novelty
 
     def reward(self, error: Array) -> Array:

@@ -20,9 +20,7 @@ from slipstream.nets.cores import LSTM
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy
 from slipstream.nets.torsos import MLP
-from slipstream.rollout import Array
-
-Forward = Callable[[Array, Array, Array], tuple[Array, Array]]
+from slipstream.rollout import Array, Forward
 
 
 def torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Forward, Forward]:

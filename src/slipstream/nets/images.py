@@ -5,10 +5,20 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from slipstream.errors import ConfigError
+
 SMALLEST = 36  # pixels a side below which the convolutions have nothing left
 LEAST = 5  # pixels a side below which nothing is an image
 MOST_CHANNELS = 16
 TORSOS = ("nature", "nips", "a3c", "impala", "small", "codes", "board")  # those of torsos.py that take images
+
+CONVOLUTIONS = {  # the plain CNNs: (channels, kernel size, stride) of each convolution, and the features
+    # Mnih et al. 2015, "Human-level control through deep reinforcement learning"
+    "nature": (((32, 8, 4), (64, 4, 2), (64, 3, 1)), 512),
+    # Mnih et al. 2013, "Playing Atari with deep reinforcement learning", and A3C's: half of nature's work
+    "nips": (((16, 8, 4), (32, 4, 2)), 256),
+    "a3c": (((32, 8, 4), (64, 4, 2)), 256),  # the same with twice the channels
+}
 
 
 def layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
@@ -18,6 +28,17 @@ def layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
             if channels <= MOST_CHANNELS and min(height, width) >= SMALLEST:
                 return channels, height, width, last
     return None
+
+
+def checked_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
+    """As `layout`; raises ConfigError for observations that are no images."""
+    found = layout(shape)
+    if found is None:
+        raise ConfigError(
+            f"net.torso: convolutions need images of at least {SMALLEST}x{SMALLEST} pixels and at most "
+            f"{MOST_CHANNELS} channels, observations are {shape}; use --net.torso mlp"
+        )
+    return found
 
 
 def small_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
@@ -34,6 +55,11 @@ def small_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
 def image_like(shape: tuple[int, ...]) -> bool:
     """Whether observations of this shape are images large enough for convolutions."""
     return layout(shape) is not None
+
+
+def usual(shape: tuple[int, ...]) -> str:
+    """The torso for observations of this shape, where none is named."""
+    return "nature" if image_like(shape) else "mlp" if small_layout(shape) is None else "small"
 
 
 @dataclass(frozen=True)

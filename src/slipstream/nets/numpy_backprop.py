@@ -92,6 +92,10 @@ class Derivative:
         self.log_std = None if policy.log_std is None else policy.log_std.detach().numpy()
         self.log_std_gradient = None if policy.log_std is None else cast(Any, policy.log_std.grad).numpy()
 
+    def dot(self, x: Array, y: Array) -> float:
+        """The inner product of two arrays of one size."""
+        return float(np.vdot(x, y))
+
     def forward(self, obs: Array) -> tuple[Array, Array]:
         """Distribution parameters `[..., P]` and values `[...]` of observations `[..., *shape]`."""
         params = self.parameters(obs)

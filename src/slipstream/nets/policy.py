@@ -6,7 +6,7 @@ import importlib
 import math
 from collections.abc import Callable
 from contextlib import nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -21,11 +21,10 @@ from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, image_like
 from slipstream.nets.novelty import Members, Novelty
+from slipstream.nets.pieces import GAINS, Piece, placed
 from slipstream.nets.torsos import CNNS, MLP, NAMES, OURS, Joined, keep_background
 
-ALIGN = 16  # float32 elements: each parameter starts on a cache line, whatever came before it
 PART = 256  # images per forward pass without gradients; more would not fit the cache
-GAINS = {"pi": 0.01, "spread": 0.01, "v": 1.0, "core": 1.0}  # of first weights, see `initialize`
 
 
 class Policy(nn.Module):
@@ -260,32 +259,15 @@ def initialize(policy: Policy, seed: int) -> None:
                 nn.init.orthogonal_(p, GAINS.get(part, math.sqrt(2)), generator=generator)
 
 
-@dataclass(frozen=True)
-class Piece:
-    """Where a parameter lies in the flat vector."""
-
-    name: str
-    shape: tuple[int, ...]
-    offset: int
-
-
 def pieces(policy: nn.Module) -> tuple[list[Piece], int]:
     """The place of each parameter, and the length of the flat vector."""
-    found, offset = [], 0
-    for name, p in policy.named_parameters():
-        found.append(Piece(name, tuple(p.shape), offset))
-        offset += -(-p.numel() // ALIGN) * ALIGN
-    return found, offset
+    return placed((name, tuple(p.shape)) for name, p in policy.named_parameters())
 
 
 def decaying(policy: nn.Module) -> tuple[tuple[int, int], ...]:
     """Spans of the flat vector for weight decay: the layers' weights, but none that are fixed or measure novelty."""
-    spans = []
-    for piece, p in zip(pieces(policy)[0], policy.parameters(), strict=True):
-        path = set(piece.name.split("."))
-        if p.requires_grad and p.dim() > 1 and path & {"weight", "weights"} and "novelty" not in path:
-            spans.append((piece.offset, piece.offset + p.numel()))
-    return tuple(spans)
+    each = zip(pieces(policy)[0], policy.parameters(), strict=True)
+    return tuple((piece.offset, piece.end) for piece, p in each if p.requires_grad and piece.decays)
 
 
 def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
@@ -296,6 +278,12 @@ def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32
     """
     weights, gradient = vectors(policy, torch.device("cpu"), locked)
     return weights.numpy(), gradient.numpy()
+
+
+def adopt(policy: nn.Module, weights: NDArray[np.float32]) -> None:
+    """Make every parameter a view of these flat weights."""
+    for piece, p in zip(pieces(policy)[0], policy.parameters(), strict=True):
+        p.data = torch.from_numpy(piece.of(weights))
 
 
 def vectors(policy: nn.Module, device: torch.device, locked: bool = False) -> tuple[Tensor, Tensor]:

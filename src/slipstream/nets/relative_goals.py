@@ -6,13 +6,14 @@ Rewards depend on a small difference of two large inputs, which a first layer is
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
-import torch
-from torch import Tensor
 
 from slipstream.rollout import Array
+
+if TYPE_CHECKING:
+    from torch import Tensor
 
 GAIN = 2.0  # under HER most offsets are smaller than the spread of the goals
 
@@ -26,6 +27,8 @@ class RelativeGoals:
 
     def of_tensor(self, x: Tensor) -> Tensor:
         """Inputs for observations `[N, width]`."""
+        import torch
+
         return torch.cat(self._columns(x), 1)
 
     def of_array(self, x: Array) -> Array:

@@ -1,4 +1,4 @@
-"""ReLU layers whose forward and backward passes skip zero activations, with the compiled `_sparse.c`."""
+"""ReLU layers that skip zero activations, for Q-networks outside the kernels: several agents', and stored runs'."""
 
 from __future__ import annotations
 
@@ -7,18 +7,40 @@ from torch import Tensor
 
 from slipstream.nets import blas
 from slipstream.nets.critics_backprop import Gradients, Layers
+from slipstream.nets.kernels import library
+from slipstream.nets.kernels.layers import ACTIVATIONS
 from slipstream.rollout import Array
-
-MISSING = ""  # why these layers cannot be used here
-try:
-    from slipstream.nets._sparse import product
-except ModuleNotFoundError:
-    MISSING = "their module was not built at installation (it takes x86-64, GCC or Clang, and Python's headers)"
-except ImportError as e:
-    MISSING = str(e)
 
 SAMPLE = 32  # rows sampled to estimate whether a unit is mostly active; a wrong guess costs only time
 MEAN = np.full(SAMPLE, 1 / SAMPLE, np.float32)
+
+
+def product(
+    a: Array, b: Array, out: Array, *, bias: Array | None = None, times: Array | None = None, relu: bool = False,
+    gate: Array | None = None, flip: Array | None = None,
+) -> Array:  # fmt: skip
+    """Fill `out [M, N]` with `a @ b` and return it, in a time that falls with the zeros of `a`.
+
+    Args:
+        a: `[M, K]`.
+        b: `[K, N]`.
+        out: shares no memory with the others.
+        bias: `[N]`, added to each row.
+        times: `[M]`, a factor of the bias for each row.
+        relu: then negative elements become 0.
+        gate: `[M, N]`: then the result becomes 0 where this is 0 or less.
+        flip: `[N]`; in the columns where it is not 0, the result becomes 0 where `gate` is positive instead.
+    """
+    kernels = library.loaded()
+    assert kernels is not None
+    if times is not None and bias is not None:
+        kernels.product(times[:, None], bias[None], None, False, out)
+    kernels.product(a, b, bias if times is None else None, times is not None, out)
+    if relu:
+        kernels.activate(ACTIVATIONS["relu"], out)
+    if gate is not None:
+        out *= (gate > 0) if flip is None else (gate > 0) != (flip != 0)
+    return out
 
 
 class SparseLayers(Layers):

@@ -20,7 +20,7 @@ from torch.nn import functional as F
 
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
-from slipstream.nets.images import LEAST, MOST_CHANNELS, SMALLEST, Parts, image_like, layout, small_layout
+from slipstream.nets.images import CONVOLUTIONS, LEAST, SMALLEST, Parts, checked_layout, image_like, small_layout, usual
 from slipstream.nets.relative_goals import RelativeGoals
 from slipstream.rollout import Array
 
@@ -70,7 +70,7 @@ class Convolutions(nn.Module):
     ) -> None:  # fmt: skip
         """`layers`: (channels, kernel, stride) of each convolution."""
         super().__init__()
-        before, height, width, self.last = _image(shape)
+        before, height, width, self.last = checked_layout(shape)
         made = []
         for channels, kernel, stride in layers:
             made.append(nn.Conv2d(before, channels, kernel, stride))
@@ -95,7 +95,7 @@ class Residual(nn.Module):
 
     def __init__(self, shape: tuple[int, ...], depths: tuple[int, ...] = (16, 32, 32), features: int = 256) -> None:
         super().__init__()
-        before, height, width, self.last = _image(shape)
+        before, height, width, self.last = checked_layout(shape)
         entries: list[nn.Module] = []
         blocks: list[nn.Module] = []
         for depth in depths:
@@ -184,12 +184,7 @@ class Board(nn.Module):
 
 
 IMAGES: dict[str, Callable[[tuple[int, ...]], nn.Module]] = {
-    # Mnih et al. 2015, "Human-level control through deep reinforcement learning"
-    "nature": lambda shape: Convolutions(shape, ((32, 8, 4), (64, 4, 2), (64, 3, 1)), 512),
-    # Mnih et al. 2013, "Playing Atari with deep reinforcement learning", and A3C's: half of nature's work
-    "nips": lambda shape: Convolutions(shape, ((16, 8, 4), (32, 4, 2)), 256),
-    # the same with twice the channels
-    "a3c": lambda shape: Convolutions(shape, ((32, 8, 4), (64, 4, 2)), 256),
+    **{name: partial(Convolutions, layers=layers, features=n) for name, (layers, n) in CONVOLUTIONS.items()},
     # Espeholt et al. 2018, fig. 3, right
     "impala": Residual,
 }
@@ -241,28 +236,13 @@ class Joined(nn.Module):
 OURS = (MLP, Convolutions, Residual, Small, Board, Joined)
 
 
-def usual(shape: tuple[int, ...]) -> str:
-    """The torso for observations of this shape, where none is named."""
-    return "nature" if image_like(shape) else "mlp" if small_layout(shape) is None else "small"
-
-
-def _image(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
-    found = layout(shape)
-    if found is None:
-        raise ConfigError(
-            f"net.torso: convolutions need images of at least {SMALLEST}x{SMALLEST} pixels and at most "
-            f"{MOST_CHANNELS} channels, observations are {shape}; use --net.torso mlp"
-        )
-    return found
-
-
 def keep_background(torso: nn.Module, shape: tuple[int, ...]) -> None:
     """Give convolutions for images of this shape a background, black until `remember_background`.
 
     The background is a parameter without a gradient, so that it is stored with the weights.
     """
     if isinstance(torso, Convolutions | Residual):
-        torso.background = nn.Parameter(torch.zeros(_image(shape)[:3]), requires_grad=False)
+        torso.background = nn.Parameter(torch.zeros(checked_layout(shape)[:3]), requires_grad=False)
 
 
 def remember_background(network: nn.Module, seen: Tensor) -> None:

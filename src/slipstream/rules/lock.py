@@ -30,7 +30,7 @@ class Rule:
 
     def push(self, contribution: Contribution) -> None:
         """Apply a gradient to the newest version, which may be later than the one it came from."""
-        with self.store.update() as slot:
+        with self.store.update(lazy=True) as slot:
             staleness = slot.version - contribution.version
             self.optimizer.apply(slot, [contribution], self.learning_rate)
             self.store.note(slot, [contribution])

@@ -86,7 +86,7 @@ class Rule:
                 for w, (at, moments) in enumerate(self.places)
                 if self.active[w]
             ]
-            with store.transaction() as slot:
+            with store.transaction(lazy=True) as slot:
                 self.optimizer.apply(slot, offered, self.learning_rate)
                 store.note(slot, offered)
                 store.show(offered[0].gradient)

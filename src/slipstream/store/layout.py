@@ -185,14 +185,22 @@ class Slot:
             offset += padded(4 * n)
         self.moments = np.frombuffer(memory, np.float64, layout.moments, offset)
         before = offset - begin
+        self.trained = self.bytes[LINE:before]  # the weights and the optimizer's state
+        self.source: Slot | None = None  # the slot from which `trained` is still to be filled
+        self.rest = as_memoryview(self.bytes[before:])
         offset += padded(8 * layout.moments)
-        self.others = self.bytes[LINE:before], self.bytes[offset - begin :]  # all but header and moments
+        self.tail = self.bytes[offset - begin :]  # what follows the moments
         # number of the last message of each worker (gradient or rollout) that is in these weights
         self.applied = np.frombuffer(memory, np.int64, layout.actors if layout.hub else 0, offset)
         offset += padded(self.applied.nbytes)
         # with a replay buffer: rollouts of each actor that these weights' record holds
         self.noted = np.frombuffer(memory, np.int64, layout.actors if layout.replay[0] else 0, offset)
         self.numbers, self.body = as_memoryview(self.header), as_memoryview(self.weights)
+
+    def fill(self) -> None:
+        """Copy the weights and the optimizer's state from `source`, if that has not been done."""
+        if self.source is not None:
+            self.trained[:], self.source = self.source.trained, None
 
     def replica(self, worker: int) -> NDArray[np.float32]:
         """The weights of a worker that has its own."""

@@ -1,19 +1,12 @@
-"""Stock `torch.optim` steps whose parameter and state tensors are views of a parameter slot.
-
-The optimizers' kernels are called directly: the classes import torch._dynamo, which costs each worker seconds and 150
-MB, and add overhead to every step. A test checks that the results equal the classes'.
-"""
+"""The shared optimizer: turns contributions into the next version of a slot's weights, moments and target network."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple, Protocol
 
 import numpy as np
-import torch
 from numpy.typing import NDArray
-from torch import Tensor
-from torch.optim.rmsprop import rmsprop
 
 from slipstream.config.run import Rule
 from slipstream.store.contribution import Contribution
@@ -25,7 +18,6 @@ Gradient = NDArray[np.float32]
 TargetUpdate = Callable[[int], float]
 Kind = Literal["adam", "rmsprop", "sgd"]
 VERSION, STEPS = int(Header.VERSION), int(Header.STEPS)
-BLOCK = 16_384  # elements
 STATE = {"adam": ("exp_avg", "exp_avg_sq"), "rmsprop": ("square_avg",), "sgd": ()}
 
 
@@ -45,6 +37,26 @@ def state_layout(
     return (*((name, size) for name in names), ("step", 1))
 
 
+class Arithmetic(Protocol):
+    """The elementwise part of an optimizer: compiled kernels, or torch."""
+
+    fused: bool
+    """Whether `before` may be another slot's memory than `after`, so that a step is also the copy."""
+
+    def is_zero(self, gradient: Gradient) -> bool: ...
+    def step(
+        self, gradient: Gradient, before: list[Gradient], after: list[Gradient], count: float, rate: float
+    ) -> None: ...
+    def polyak(self, weights: Gradient, before: Gradient, after: Gradient, tau: float) -> None: ...
+
+
+class State(NamedTuple):
+    """Views of one replica in one slot."""
+
+    arrays: list[Gradient]  # the weights, then the optimizer's moments
+    count: Any  # the number of steps, as a memoryview of one element
+
+
 class SharedOptimizer:
     """Applies gradients to slots, in place. One a handle.
 
@@ -55,83 +67,58 @@ class SharedOptimizer:
     def __init__(
         self, store: Store, kind: Kind, epsilon: float, decay: float, moment_sizes: tuple[int, ...] = (),
         options: Rule | None = None, target_update: TargetUpdate | None = None, weight_decay: float = 0.0,
+        arithmetic: Arithmetic | None = None,
     ) -> None:  # fmt: skip
         """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
 
         `target_update` returns the Polyak coefficient, given the updates since the target's last one; 1 is a hard
-        update.
+        update. `arithmetic` is torch's by default.
         """
         self.target_update = target_update
-        self.scratch = np.empty(BLOCK, np.float32)
-        self.objects: tuple[Any, Any, list[Tensor]] = (
-            None,
-            None,
-            [],
-        )  # the last gradient, its parts, and these as tensors
         self.kind, self.epsilon, self.decay, self.moment_sizes = kind, epsilon, decay, moment_sizes
         self.options = options or Rule()
         self.resting, self.decaying, self.weight_decay = store.layout.resting, store.layout.decaying, weight_decay
-        self.replicas, size = store.layout.replicas, store.layout.weights
-        self.everything = [slice(0, size)]
-        self.awake: dict[tuple[bool, ...], list[slice]] = {}  # the active spans, by which spans rest
-        # step count; weights, state, step count, of everything and of what was awake so far; of each replica
-        self.views: dict[tuple[int, int], tuple[Any, list[list[Tensor]], dict[tuple[bool, ...], Any]]] = {}
-        for slot in store.slots:
-            for i in range(max(1, self.replicas)):
-                count = as_memoryview(slot.optimizer["step"][i : i + 1])
-                self.views[id(slot), i] = count, self._views(slot, i, self.everything), {}
+        self.replicas = store.layout.replicas
+        if arithmetic is None:
+            from slipstream.store.torch_arithmetic import TorchArithmetic
 
-    def _awake(self, rest: tuple[bool, ...]) -> list[slice]:
-        """The weights between spans that rest."""
-        ends = [0, *(at for span, idle in zip(self.resting, rest, strict=True) if idle for at in span)]
-        ends.append(self.everything[0].stop)
+            arithmetic = TorchArithmetic(kind, epsilon, decay, flush=bool(self.resting))
+        self.arithmetic = arithmetic
+        # whether a step can fill a slot that is still to be copied: nothing else changes the weights or the state
+        self.fills = (
+            arithmetic.fused and not (self.replicas or weight_decay) and self.options.delay_compensation == "none"
+        )
+        self.everything = [slice(0, store.layout.weights)]
+        self.states = {(id(slot), i): self._state(slot, i) for slot in store.slots for i in range(self.replicas or 1)}
+
+    def _state(self, slot: Slot, replica: int) -> State:
+        size = len(slot.weights)
+        arrays = [slot.replica(replica) if self.replicas else slot.weights]
+        arrays += [slot.optimizer[name][replica * size : (replica + 1) * size] for name in STATE[self.kind]]
+        return State(arrays, as_memoryview(slot.optimizer["step"][replica : replica + 1]))
+
+    def _awake(self, idle: list[tuple[int, int]]) -> list[slice]:
+        """The weights between the spans that rest."""
+        ends = [0, *(at for span in idle for at in span), self.everything[0].stop]
         return [slice(a, b) for a, b in zip(ends[::2], ends[1::2], strict=True) if a < b]
 
-    def _views(self, slot: Slot, replica: int, parts: list[slice]) -> list[list[Tensor]]:
-        """Weights, state and step count as the kernels take them: a tensor for each part."""
-        size = self.everything[0].stop
-        own = slice(replica * size, (replica + 1) * size)
-        arrays = [slot.replica(replica) if self.replicas else slot.weights]
-        arrays += [slot.optimizer[name][own] for name in STATE[self.kind]]
-        count = torch.from_numpy(slot.optimizer["step"][replica : replica + 1].reshape(()))
-        return [[torch.from_numpy(a[part]) for part in parts] for a in arrays] + [[count] * len(parts)]
-
     def step(self, slot: Slot, gradient: NDArray[np.float32], learning_rate: float, replica: int = 0) -> None:
-        """One optimizer step on the weights of `slot` (on a worker's own, where it has some), in place."""
-        steps, views, partial = self.views[id(slot), replica]
-        parts = self.everything
-        if self.resting:
-            rest = tuple([not gradient[first:end].any() for first, end in self.resting])
-            if any(rest):
-                if rest not in partial:
-                    self.awake[rest] = self._awake(rest)
-                    partial[rest] = self._views(slot, replica, self.awake[rest])
-                parts, views = self.awake[rest], partial[rest]
+        """One optimizer step on the weights of `slot` (on a worker's own, where it has some)."""
+        before, after = self.states[id(slot.source or slot), replica], self.states[id(slot), replica]
+        idle = [(first, end) for first, end in self.resting if self.arithmetic.is_zero(gradient[first:end])]
+        awake = self._awake(idle) if idle else self.everything
         if self.weight_decay:
-            self._shrink(slot.replica(replica) if self.replicas else slot.weights, parts, learning_rate)
-        weights, *state, count = views
-        if gradient is not self.objects[0] or parts is not self.objects[1]:  # a worker's is always the same array
-            self.objects = gradient, parts, [torch.from_numpy(gradient[part]) for part in parts]
-        g = self.objects[2]
-        if self.kind == "rmsprop":
-            rmsprop(
-                weights, g, state[0], [], [], [*count[:1], *map(torch.clone, count[1:])], foreach=False,
-                lr=learning_rate, alpha=self.decay, eps=self.epsilon, weight_decay=0.0, momentum=0.0, centered=False,
-            )  # fmt: skip
+            self._shrink(after.arrays[0], awake, learning_rate)
+        after.count[0] = before.count[0] + 1.0
+        if not idle:
+            self.arithmetic.step(gradient, before.arrays, after.arrays, after.count[0], learning_rate)
             return
-        steps[0] += 1.0
-        if self.kind == "adam":
-            if self.resting:  # the moments of dead units decay to denormals, which are very slow
-                torch.set_flush_denormal(True)
-            torch._fused_adam_(
-                weights, g, state[0], state[1], [], count, amsgrad=False, maximize=False,
-                beta1=0.9, beta2=0.999, lr=learning_rate, weight_decay=0.0, eps=self.epsilon,
-            )  # fmt: skip
-            if self.resting:
-                torch.set_flush_denormal(False)
-        else:
-            for own, grad in zip(weights, g, strict=True):
-                own.sub_(grad, alpha=learning_rate)
+        for part in awake:
+            old, new = ([array[part] for array in state.arrays] for state in (before, after))
+            self.arithmetic.step(gradient[part], old, new, after.count[0], learning_rate)
+        for first, end in idle if slot.source else ():
+            for source, array in zip(before.arrays, after.arrays, strict=True):
+                array[first:end] = source[first:end]
 
     def _shrink(self, weights: NDArray[np.float32], awake: list[slice], learning_rate: float) -> None:
         """Weight decay apart from the gradient, as AdamW's (Loshchilov & Hutter 2019, arXiv 1711.05101)."""
@@ -148,6 +135,8 @@ class SharedOptimizer:
         a version was made.
         """
         numbers = slot.numbers
+        if not self.fills:
+            slot.fill()
         if not any(len(c.moments) for c in contributions if c.finite):
             numbers[Header.MOMENTS] = abs(numbers[Header.MOMENTS])  # they stay as they are
         rate, version = learning_rate(numbers[STEPS]), numbers[VERSION]
@@ -167,6 +156,7 @@ class SharedOptimizer:
                 used.append(c)
                 stale.append(0 if self.replicas else version - c.version)
         if not used:
+            slot.fill()
             return False
         gradients = [self.compensated(slot, c) if s else c.gradient for c, s in zip(used, stale, strict=True)]
         total = sum([c.rows for c in used])
@@ -181,6 +171,7 @@ class SharedOptimizer:
         numbers[VERSION] = version + 1
         if self.target_update is not None:
             self.target(slot, version + 1)
+        slot.source = None
         return True
 
     def meet(self, slot: Slot, worker: int) -> None:
@@ -188,7 +179,7 @@ class SharedOptimizer:
 
         The neighbour is a function of the worker and its step count, so the run stays replayable.
         """
-        steps, n = int(self.views[id(slot), worker][0][0]), self.replicas
+        steps, n = int(self.states[id(slot), worker].count[0]), self.replicas
         if n == 1 or (steps + 1) % self.options.every:
             return
         turn = (steps + 1) // self.options.every
@@ -205,18 +196,14 @@ class SharedOptimizer:
         """Update the target network of `slot` from its weights, which are those of `version`."""
         part = self.target_update(version - int(slot.numbers[Header.TARGET])) if self.target_update is not None else 0.0
         if not part:
+            if slot.source is not None:
+                slot.optimizer["target"][:] = slot.source.optimizer["target"]
             return
-        target = slot.optimizer["target"]
         if part < 1:
-            share = np.float32(part)
-            for first in range(0, len(target), BLOCK):  # which stay in the CPU's cache from line to line
-                followed = target[first : first + BLOCK]
-                step = self.scratch[: len(followed)]
-                np.subtract(slot.weights[first : first + BLOCK], followed, out=step)
-                step *= share
-                followed += step
+            before, after = ((s.optimizer["target"]) for s in (slot.source or slot, slot))
+            self.arithmetic.polyak(slot.weights, before, after, part)
         else:
-            target[:] = slot.weights
+            slot.optimizer["target"][:] = slot.weights
         slot.numbers[Header.TARGET] = version
 
     def _mean(self, gradients: list[Gradient], shares: list[float], stale: list[int]) -> Gradient:

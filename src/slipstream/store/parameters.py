@@ -275,10 +275,11 @@ class Store:
     # -- writing ---------------------------------------------------------------------------------
 
     @contextmanager
-    def update(self) -> Iterator[Slot]:
+    def update(self, lazy: bool = False) -> Iterator[Slot]:
         """Hold the lock over a copy of the current slot, and publish the copy on leaving.
 
-        The caller changes the slot it is given. Nothing is published if it raises.
+        The caller changes the slot it is given. Nothing is published if it raises. `lazy`: the caller only passes the
+        slot to `SharedOptimizer.apply`, whose step then makes the copy of the weights and moments.
         """
         row = self.row
         row[Counter.PHASE] = Phase.WAIT
@@ -288,7 +289,7 @@ class Store:
             self._words[Word.HOLDER] = (self.worker or 0) + 1
             row[Counter.PHASE] = Phase.APPLY
             got = self.spans.add(Counter.T_WAIT, begun)
-            slot = self._copied()
+            slot = self._copied(lazy)
             before = slot.numbers[VERSION]
             yield slot
             self._publish(slot)
@@ -299,32 +300,35 @@ class Store:
             self.lock.release()
 
     @contextmanager
-    def transaction(self) -> Iterator[Slot]:
+    def transaction(self, lazy: bool = False) -> Iterator[Slot]:
         """The part of `update` inside the lock, for a caller that holds it."""
-        slot = self._copied()
+        slot = self._copied(lazy)
         yield slot
         self._publish(slot)
 
-    def _copied(self) -> Slot:
+    def _copied(self, lazy: bool) -> Slot:
         """The next slot, with all that the current one holds. Many moments are copied only if it has others."""
         tick, slots = self.tick, self.slots
         slot, now = slots[(tick + 1) % len(slots)], slots[tick % len(slots)]
         if self.layout.moments < MANY:
-            slot.bytes[:] = now.bytes
+            slot.rest[:] = now.rest
         else:
             # in case this writer is killed midway
             changed, slot.numbers[Header.MOMENTS] = slot.numbers[Header.MOMENTS], 0
             if changed != now.numbers[Header.MOMENTS] or not changed:
                 slot.moments[:] = now.moments
-            for part, same in zip(slot.others, now.others, strict=True):
-                part[:] = same
-            slot.header[:] = now.header
+            slot.tail[:] = now.tail
+        slot.numbers[:] = now.numbers
+        slot.source = now
+        if not lazy:
+            slot.fill()
         slot.numbers[TICK] = tick + 1
         slot.numbers[Header.CHECKSUM] = 0
         slot.numbers[Header.MOMENTS] = -now.numbers[Header.MOMENTS]
         return slot
 
     def _publish(self, slot: Slot) -> None:
+        slot.fill()
         if self.layout.checksums and not slot.numbers[Header.CHECKSUM]:
             slot.numbers[Header.CHECKSUM] = checksum(slot.weights)
         if slot.numbers[Header.MOMENTS] <= 0:  # the moments were not declared unchanged

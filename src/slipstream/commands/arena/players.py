@@ -19,7 +19,7 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.rollout import Array
 from slipstream.store.checkpoint import is_policy
-from slipstream.training.assembly.network import by_value
+from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy, load
 
 Seed = int | np.random.SeedSequence
@@ -89,13 +89,13 @@ def trained(policy: Policy, game: Game, name: str) -> Player:
     plies = parted(name)[1]
     if plies:
         evaluate = lambda positions: worth(policy, *_shown(policy, own, game, positions))  # noqa: E731
-        return Player(name, ahead(game, plies, evaluate, name), True, policy.network.state_size > 0, policy)
+        return Player(name, ahead(game, plies, evaluate, name), True, policy.state_size > 0, policy)
 
     def moves(positions: Sequence[Position]) -> list[int]:
         rows, mask = _shown(policy, own, game, positions)
         return [int(a) for a in policy.choose(rows, True, mask)]
 
-    return Player(name, moves, True, policy.network.state_size > 0, policy)
+    return Player(name, moves, True, policy.state_size > 0, policy)
 
 
 def preferences(policy: Policy, game: Game, position: Position) -> tuple[str, dict[int, float]]:
@@ -144,7 +144,7 @@ def _shown(policy: Policy, own: Game, game: Game, positions: Sequence[Position])
     """Observations `[N, *shape]` and action masks `[N, actions]`; also restores a recurrent policy's hidden state."""
     if own is not game:
         positions = [own.new(p.history()) for p in positions]
-    if policy.network.state_size:
+    if policy.state_size:
         _remind(policy, own, positions)
     else:
         policy.reset()
@@ -199,5 +199,5 @@ def _asked(policy: Policy, rows: Array) -> tuple[Array, Array, Array]:
         policy.normalizer.observations(rows, out=seen)
         rows = seen
     if policy.state is None or len(policy.state) != n:
-        return rows, np.zeros((n, policy.network.state_size), np.float32), np.ones(n, bool)
+        return rows, np.zeros((n, policy.state_size), np.float32), np.ones(n, bool)
     return rows, policy.state, policy.starts

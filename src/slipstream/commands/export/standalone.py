@@ -29,7 +29,7 @@ from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
 from slipstream.rollout import Array
-from slipstream.training.assembly.network import by_value
+from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy
 
 

@@ -17,7 +17,7 @@ from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.nets.acting import forward_for
 from slipstream.rollout import Array
-from slipstream.training.assembly.network import by_value
+from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy, opened
 
 COPIES = 4

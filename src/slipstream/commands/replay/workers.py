@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 
+from slipstream.config.machine import torch_threads
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -204,10 +204,10 @@ class Workers:
         # only the learner sets threads: changing them discards the cached convolution kernels
         threads = self.run.split.threads
         if threads > 1:
-            torch.set_num_threads(threads)
+            torch_threads(threads)
         c = poll(learner, learner.compute) if poll is not None else learner.compute()
         if threads > 1:
-            torch.set_num_threads(1)
+            torch_threads(1)
         assert c is not None
         return _kept(learner.gradients, c)
 

@@ -61,9 +61,9 @@ def _bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
 class ReplayBuffer:
     """One process's view of the replay buffer."""
 
-    def __init__(self, store: Store, row: Shapes, stack: int) -> None:
-        """`row`: what a row holds (`row_of`); `stack`: frames in an observation."""
-        self.store, self.row, self.stack = store, row, stack
+    def __init__(self, store: Store, row: Shapes, stack: int, planar: bool = False) -> None:
+        """`row`: what a row holds (`row_of`); `stack`: frames in an observation; `planar`: as in `stacked`."""
+        self.store, self.row, self.stack, self.planar = store, row, stack, planar
         self.actors, self.rows = store.layout.actors, store.layout.replay[0]
         self.columns, self.row_bytes = row["reward"][0][0], sum(_bytes(*v) for v in row.values())
         memory, at = store.replay
@@ -260,7 +260,7 @@ class ReplayBuffer:
         for k in range(self.stack - 1, -1, -1):
             places[:, k] = at = self.cell(actor, back, column)
             back -= (self.flat["flags"][at] & STARTS) == 0
-        return stacked(self.flat["obs"], places)
+        return stacked(self.flat["obs"], places, planar=self.planar)
 
     def save(self, heads: NDArray[np.int64]) -> dict[str, Array]:
         """Everything in it, of the rows up to `heads` and what is seen after the last."""

@@ -21,8 +21,9 @@ from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, is_discrete
 from slipstream.exploration.ucb import UCB
 from slipstream.nets import distributions
+from slipstream.training.assembly.architecture import by_value
 from slipstream.training.assembly.environment import Described
-from slipstream.training.assembly.network import by_value
+from slipstream.training.assembly.network import AnyNetwork, Compiled
 
 
 def make_exploration(run: Run, source: Described) -> Exploration:
@@ -53,11 +54,12 @@ def make_exploration(run: Run, source: Described) -> Exploration:
     )
 
 
-def make_sampler(run: Run, head: distributions.Head, envs: int) -> Sample:
+def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: int) -> Sample:
     """How actions are sampled from the network's outputs."""
+    sample = network.distribution.sample if isinstance(network, Compiled) else partial(distributions.sample, head)
     if find_algorithm(run.algorithm).explore is None:
-        return partial(distributions.sample, head)
-    return (EpsilonGreedy if by_value(run) else ActionNoise)(head, envs)
+        return sample
+    return EpsilonGreedy(head, envs) if by_value(run) else ActionNoise(head, envs, sample)
 
 
 def marks_revisits(run: Run, env: Description) -> bool:

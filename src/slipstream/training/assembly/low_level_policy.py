@@ -5,7 +5,6 @@ The run keeps its own copy, so it can be replayed without the other run.
 
 from __future__ import annotations
 
-import math
 from pathlib import Path
 
 import numpy as np
@@ -14,8 +13,7 @@ from numpy.typing import NDArray
 from slipstream.config.run import Run
 from slipstream.envs.wrappers.hierarchy import LOWER
 from slipstream.errors import ConfigError
-from slipstream.nets.multi_policy import Network
-from slipstream.nets.policy import Piece, pieces
+from slipstream.nets.pieces import Piece
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Arrays
 
@@ -54,18 +52,18 @@ def read(run: Run, directory: Path | None) -> Arrays:
     weights, found = loaded.arrays["weights"], {}
     for one in (Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]):
         if _is_lower(one):
-            found[one.name] = weights[_span(one)].reshape(one.shape)
+            found[one.name] = one.of(weights)
     size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the high level's are before them
     return found | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
 
 
-def put(level: Arrays, policy: Network, weights: NDArray[np.float32], source: str) -> None:
+def put(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source: str) -> None:
     """Give a policy's flat weights this low level.
 
     Raises:
         ConfigError: it is of another form.
     """
-    places = [piece for piece in pieces(policy)[0] if _is_lower(piece)]
+    places = [piece for piece in pieces if _is_lower(piece)]
     here = {piece.name: piece.shape for piece in places}
     there = {name: array.shape for name, array in level.items() if name != MOMENTS}
     for name in here | there:
@@ -75,7 +73,7 @@ def put(level: Arrays, policy: Network, weights: NDArray[np.float32], source: st
                 f"{_said(here, name)}; what it observes, its actions and the options of net must be the same"
             )
     for piece in places:
-        weights[_span(piece)] = level[piece.name].reshape(-1)
+        piece.of(weights)[...] = level[piece.name]
 
 
 def keep(level: Arrays, directory: Path) -> None:
@@ -96,17 +94,13 @@ def moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
     return made
 
 
-def begin(policy: Network) -> int:
+def begin(pieces: list[Piece]) -> int:
     """Where the low level begins in a policy's flat weights; it is the last."""
-    return next(piece.offset for piece in pieces(policy)[0] if _is_lower(piece))
+    return next(piece.offset for piece in pieces if _is_lower(piece))
 
 
 def _is_lower(piece: Piece) -> bool:
     return piece.name.startswith(f"members.1_{LOWER}.")
-
-
-def _span(piece: Piece) -> slice:
-    return slice(piece.offset, piece.offset + math.prod(piece.shape))
 
 
 def _said(shapes: dict[str, tuple[int, ...]], name: str) -> str:

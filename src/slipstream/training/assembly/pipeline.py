@@ -26,12 +26,11 @@ from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
 from slipstream.experience.replay_buffer.relabelling import Relabelling
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
-from slipstream.nets.acting import forward_for, torch_forward
-from slipstream.nets.multi_policy import Network
 from slipstream.rollout import Environment, Rollout, Shapes, aligned, shapes
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_sampler, marks_revisits
+from slipstream.training.assembly.network import AnyNetwork, Compiled
 from slipstream.training.assembly.normalization import moment_sizes, relabels
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
@@ -39,7 +38,7 @@ from slipstream.training.assembly.worker_context import WorkerContext
 RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]
 
 
-def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes, int]:
+def rollout_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
     """The arrays of a rollout in an actor's ring, and the frames stacked in an observation."""
     env = describe(source)
     stack = stack_of(env, run.normalize_observations)
@@ -59,19 +58,19 @@ def rollout_shapes(run: Run, source: Described, policy: Network) -> tuple[Shapes
     return made, stack
 
 
-def buffer_row(run: Run, env: Described, policy: Network) -> tuple[Shapes, int]:
+def buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
     """What a row of the replay buffer holds, and the frames stacked in an observation."""
     arrays, stack = rollout_shapes(run, env, policy)
     return row_of(arrays, stack, env.head.choices), stack
 
 
-def inference_shapes(run: Run, env: Described, policy: Network) -> Shapes:
+def inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
     """The arrays of what a collector asks of the inference server, and of the answer."""
     dtype = np.float32 if run.normalize_observations else env.dtype
     return inference_client.shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
 
 
-def make_sink(run: Run, store: Store, env: Environment, policy: Network, actor: int) -> RolloutRing | Inserter:
+def make_sink(run: Run, store: Store, env: Environment, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
     """An actor's end of its ring, or of the replay buffer."""
     arrays, stack = rollout_shapes(run, env, policy)
     if not run.has_replay:
@@ -80,13 +79,15 @@ def make_sink(run: Run, store: Store, env: Environment, policy: Network, actor: 
     return Inserter(run, memory, actor, {name: aligned(*form) for name, form in arrays.items()})
 
 
-def make_source(context: WorkerContext, store: Store, env: Described, policy: Network) -> RolloutQueue | ReplayBatches:
+def make_source(
+    context: WorkerContext, store: Store, env: Described, policy: AnyNetwork
+) -> RolloutQueue | ReplayBatches:
     """The learner's end of all rings, or of the replay buffer."""
     run, index, incarnation = context.run, context.index, context.incarnation
     rng = np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, index, incarnation)))
     sizes = moment_sizes(run, env)
     if run.has_replay:
-        memory = ReplayBuffer(store, *buffer_row(run, env, policy))
+        memory = ReplayBuffer(store, *buffer_row(run, env, policy), planar=isinstance(policy, Compiled))
         sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
         transforms = tuple(_batch_transforms(context, env, memory))
         return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)
@@ -187,12 +188,15 @@ def keeps_behaviour(run: Run) -> bool:
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
     """A collector of one worker; `number` tells it from the worker's other collector."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
-    act, value = forward_for(network)
-    if run.explore == "ucb":  # the ensemble's members, too
+    act, value = policy.flat.acting()
+    if run.explore == "ucb" and not isinstance(network, Compiled):  # the ensemble's members, too
+        from slipstream.nets.acting import torch_forward
+
         act = torch_forward(network, whole=True)[0]
     key = (context.index, context.incarnation, *((number,) if number else ()))
     deferred = run.has_replay or relabels(run)  # the learner normalizes
-    selector = policy.exploration.selector(make_sampler(run, env.head, envs), run.algo.rollout_steps, envs, deferred)
+    sampler = make_sampler(run, network, env.head, envs)
+    selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
     return Collector(
         env,
         run.algo.rollout_steps,
@@ -208,4 +212,5 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         raw=deferred,
         spans=context.spans,
         numbers=context.numbers,
+        log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
     )

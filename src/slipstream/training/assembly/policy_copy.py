@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.nets.device import select
-from slipstream.nets.multi_policy import Network
-from slipstream.nets.policy import flatten
 from slipstream.store.layout import Snapshot
 from slipstream.training.assembly import low_level_policy
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_exploration
-from slipstream.training.assembly.network import make_network, target_update
+from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
 from slipstream.training.assembly.normalization import make_normalizer
 
 
@@ -19,17 +16,15 @@ class PolicyCopy:
 
     def __init__(self, run: Run, objects: UserObjects, env: Described, learns: bool) -> None:
         """`learns`: gradients are made too, with a target network where the algorithm has one."""
-        self.network = make_network(run, objects, env)
-        pinned = learns and select(run.device)
-        weights, self.gradient = flatten(self.network, pinned)
-        self.target: Network | None = None
-        if learns and target_update(run) is not None:
-            self.target = make_network(run, objects, env)
-        followed = flatten(self.target, pinned)[0] if self.target is not None else None
+        self.flat = flat_network(run, objects, env, learns)
+        self.network, weights, self.gradient = self.flat.network, self.flat.weights, self.flat.gradient
+        target = flat_network(run, objects, env, learns) if learns and target_update(run) is not None else None
+        self.target: AnyNetwork | None = None if target is None else target.network
+        followed = None if target is None else target.weights
         self.normalizer = make_normalizer(run, env)
         self.exploration = make_exploration(run, env)
         self.snapshot = Snapshot(weights, self.normalizer.size + self.exploration.size, followed)
-        self.trainable = low_level_policy.begin(self.network) if run.hierarchy.frozen else len(weights)
+        self.trainable = low_level_policy.begin(self.flat.pieces) if run.hierarchy.frozen else len(weights)
 
     def use_statistics(self) -> None:
         """Normalize and explore with the statistics that were pulled with the weights."""

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
-import torch
 from gymnasium import spaces
 from numpy.typing import NDArray
 
@@ -35,16 +34,14 @@ from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.buffer import describe
 from slipstream.experience.replay_buffer.buffer import size as memory_size
 from slipstream.experience.rollout_queue import slot_bytes
-from slipstream.nets import device
-from slipstream.nets.multi_policy import MultiPolicy, Network
-from slipstream.nets.policy import decaying, flatten, pieces
-from slipstream.nets.torsos import MLP, Joined, remember_background
+from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
 from slipstream.store.optimizer import state_layout
-from slipstream.training.assembly import low_level_policy
+from slipstream.training.assembly import compute_path, low_level_policy
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import make_network, target_update
+from slipstream.training.assembly.initial_weights import initialize
+from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
 from slipstream.training.assembly.normalization import moment_sizes, relabels
 from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, make_rollout_her, rollout_shapes
 from slipstream.training.assembly.updates import make_compressor, weight_decay
@@ -55,7 +52,10 @@ def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tup
 
     `directory` is the run's, where it keeps its demonstrations.
     """
-    device.there(run.device)
+    if run.device != "cpu":
+        from slipstream.nets import device
+
+        device.there(run.device)
     with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
         return _layout(run, objects, env, directory)
 
@@ -65,19 +65,17 @@ def _layout(
 ) -> tuple[Layout, NDArray[np.float32], Json]:
     check_opponents(run, env)
     make_rollout_her(run, env)
-    policy = make_network(run, objects, env)
-    places, _ = pieces(policy)
-    weights, _ = flatten(policy)
-    if run.net.background and not run.normalize_observations:
-        show_first(policy, env)
+    flat = flat_network(run, objects, env)
+    policy, places, weights, traits = flat.network, flat.pieces, flat.weights, initialize(run, flat, env)
     if run.hierarchy.lower:
         level = low_level_policy.read(run, directory)
-        low_level_policy.put(level, policy, weights, run.hierarchy.lower)
+        low_level_policy.put(level, places, weights, run.hierarchy.lower)
         if directory is not None:
             low_level_policy.keep(level, directory)
     notes = keep_info(run, env)
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
+    path = compute_path.choose(run, objects, described)
     single = getattr(env, "envs", None) if registry.family_of(objects.env or run.env).wraps else None
     parts: Json = {
         "environment": described.to_dict(),
@@ -87,8 +85,11 @@ def _layout(
         "parameters": sum(int(np.prod(p.shape)) for p in places),
         "pieces": [[p.name, list(p.shape), p.offset] for p in places],
         "moment_sizes": moment_sizes(run, env),
+        "kernels": compute_path.kernels_of(run) is not None,
+        "compiled": isinstance(path, Library),
+        "path": compute_path.described(path),
         "said": [*scaled(run, described), *notes, *shortened(run)],
-        "ignored": unused(run, _has(policy, MLP, Joined), env.head.deviations > 0, not _has(policy, MLP), goals),
+        "ignored": unused(run, traits.mlp, env.head.deviations > 0, traits.images, goals),
     }
     if isinstance(env, agents.Agents):
         parts["agents"] = env.names
@@ -133,7 +134,7 @@ def _layout(
         learners=run.replay.learners,
         replicas=replicas,
         resting=policy.resting,
-        decaying=decaying(policy) if weight_decay(run) else (),
+        decaying=traits.decaying if weight_decay(run) else (),
     )
     return made, weights, parts
 
@@ -178,17 +179,6 @@ def reward_model(run: Run, objects: UserObjects) -> bytes:
         f"hindsight: compute_reward does not work on a closed copy of the environment ({why}), and with workers=1, "
         "copies=1 no second one is opened. Give exclusive=False, or replay.hindsight none"
     )
-
-
-def show_first(policy: Network, env: Environment) -> None:
-    """Set the CNN's background from the first observations of an episode."""
-    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
-    if not any(name.endswith("background") for name, _ in policy.named_parameters()):
-        return
-    obs, _ = env.reset()
-    for one, mine in zip(each, policy.networks(obs[None]), strict=True):
-        seen = policy.seen(one, obs[mine]) if isinstance(policy, MultiPolicy) else obs
-        remember_background(one, torch.from_numpy(np.ascontiguousarray(seen)))
 
 
 def first_moments(run: Run, parts: Json, directory: Path | None = None) -> NDArray[np.float64]:
@@ -256,11 +246,6 @@ def check_demonstrations(run: Run, env: Environment) -> None:
         raise ConfigError(f"{said}actions without parts, those of {run.env} are {env.decoder.space}")
 
 
-def _has(policy: Network, *torsos: type) -> bool:
-    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
-    return any(isinstance(one.torso, torsos) for one in each)
-
-
 def _uplink(run: Run, size: int) -> tuple[int, int, int]:
     """Messages a worker may have on the way to the server, bytes of each gradient, weights sent with it."""
     if not run.update_rule.served:
@@ -271,7 +256,7 @@ def _uplink(run: Run, size: int) -> tuple[int, int, int]:
     return options.under_way(run.worker_count), capacity, size if options.delay_compensation != "none" else 0
 
 
-def _ring(run: Run, env: Environment, policy: Network) -> tuple[int, int]:
+def _ring(run: Run, env: Environment, policy: AnyNetwork) -> tuple[int, int]:
     """Rollouts in an actor's ring, and bytes of one."""
     if not run.has_learner or run.has_replay:
         return 0, 0

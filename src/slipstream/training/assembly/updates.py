@@ -8,9 +8,11 @@ from typing import Any
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, seeds
+from slipstream.nets.kernels.optimizer import CompiledArithmetic
 from slipstream.rules import compression
 from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
+from slipstream.training.assembly.compute_path import kernels_of
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import target_update
 from slipstream.training.assembly.normalization import moment_sizes
@@ -25,7 +27,7 @@ def make_compressor(run: Run, worker: int, incarnation: int, size: int) -> compr
 
 def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOptimizer:
     """The optimizer over the store's slots; `sizes` are the run's `moment_sizes`."""
-    a = run.algo
+    a, kernels = run.algo, kernels_of(run)
     return SharedOptimizer(
         store,
         a.optimizer,
@@ -35,6 +37,7 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         options=run.rule_options,
         target_update=target_update(run),
         weight_decay=weight_decay(run),
+        arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
     )
 
 

@@ -1,11 +1,12 @@
 """The launcher: one small process that has imported everything and forks workers in milliseconds.
 
-Importing torch takes seconds and 150 MB. The launcher does it once, while the parent still reads its
-options, and never runs a tensor operation, so it has a single thread and forking it is safe (forking
-after torch's threads have started is not). It ignores Ctrl-C and SIGTERM, dies with the parent, and its
-workers die with it. It is run as a module with the arguments `FD fork|solo PARENT`; `solo` runs one job in the
-process itself, for systems where forking is not safe. `acquire` gives a thread the launcher of its last run again, so
-that the next run of a script or notebook need not wait for imports; `standby` does so for one command after another.
+The launcher imports the workers' code while the parent still reads its options. Importing torch takes seconds and
+150 MB, so the launcher does that only when one of its workers does. It never runs a tensor operation, so it has a
+single thread and forking it is safe (forking after torch's threads have started is not). It ignores Ctrl-C and SIGTERM,
+dies with the parent, and its workers die with it. It is run as a module with the arguments `FD fork|solo PARENT`;
+`solo` runs one job in the process itself, for systems where forking is not safe. `acquire` gives a thread the launcher
+of its last run again, so that the next run of a script or notebook need not wait for imports; `standby` does so for one
+command after another.
 
 This file imports the standard library alone: the parent starts a launcher before anything slow is loaded.
 """
@@ -38,6 +39,7 @@ from slipstream.training.processes.launcher_channel import LENGTH, framed, recei
 
 PR_SET_PDEATHSIG = 1
 STOPPING = {signal.SIGINT, signal.SIGTERM}
+NEEDS_TORCH = signal.SIGUSR2
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
 
@@ -249,7 +251,8 @@ def main() -> None:
         import slipstream.training.workers.learner
         import slipstream.training.workers.worker  # noqa: F401
 
-        single_threaded()
+        if stays:  # one import serves all later commands
+            import_torch()
     except (ImportError, OSError, MemoryError) as e:  # no memory, no more files: each job gets that as its answer
         broken = e
     gc.enable()
@@ -272,12 +275,35 @@ def main() -> None:
     os._exit(0)  # at once, and its workers with it
 
 
+def import_torch() -> None:
+    """Import torch and the modules that workers use it by."""
+    import slipstream.nets.acting
+    import slipstream.store.torch_arithmetic
+    import slipstream.training.assembly.torch_network
+    import slipstream.training.workers.backward  # noqa: F401
+
+    single_threaded()
+
+
+class TorchNotice:
+    """An import hook of a forked worker: when it imports torch, the launcher does too, for the workers that follow."""
+
+    def __init__(self, launcher: int) -> None:
+        self.launcher = launcher
+
+    def find_spec(self, name: str, *_: object) -> None:
+        """Signal the launcher; the usual finders then find the module."""
+        if name == "torch" and os.getppid() == self.launcher:
+            os.kill(self.launcher, NEEDS_TORCH)
+
+
 def _serve(channel: socket.socket, broken: BaseException | None, served: list[int]) -> None:
     """Fork workers until the command that is served ends; `served` tells of that where the kernel does not kill us."""
     wake_read, wake_write = os.pipe()
     os.set_blocking(wake_write, False)
     signal.set_wakeup_fd(wake_write)
-    signal.signal(signal.SIGCHLD, lambda *_: None)
+    for number in (signal.SIGCHLD, NEEDS_TORCH):
+        signal.signal(number, lambda *_: None)
     jobs: dict[int, int] = {}
     used = False
     while True:
@@ -285,8 +311,10 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
         ready, _, _ = select.select(waiting, [], [], IDLE_SECONDS if used and not jobs else None)
         if not ready or set(served) & set(ready):
             return
-        if wake_read in ready:
-            os.read(wake_read, 4096)
+        if wake_read in ready and NEEDS_TORCH in os.read(wake_read, 4096):
+            with suppress(ImportError, OSError, MemoryError):  # each worker then meets the error itself
+                import_torch()
+                gc.freeze()
         while jobs:
             pid, status = os.waitpid(-1, os.WNOHANG)
             if not pid:
@@ -308,7 +336,9 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
                 continue
             if pid == 0:
                 signal.set_wakeup_fd(-1)
-                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                for number in (signal.SIGCHLD, NEEDS_TORCH):
+                    signal.signal(number, signal.SIG_DFL)
+                sys.meta_path.insert(0, TorchNotice(launcher))
                 os.close(wake_read)
                 os.close(wake_write)
                 channel.close()

@@ -22,11 +22,10 @@ from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
-from slipstream.nets.acting import forward_for
-from slipstream.nets.policy import flatten
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
-from slipstream.training.assembly.network import by_value, make_network
+from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.network import flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.self_play.pool import WINDOW, files, interval, score_of
 
@@ -95,11 +94,10 @@ class Opponents:
         """A past version with weights of its own."""
         run, env = self.run, self.env
         _, arrays = checkpoint.read_part(file)
-        network, normalizer = make_network(run, self.objects, env), make_normalizer(run, env)
-        weights, _ = flatten(network)
-        weights[:] = arrays["weights"]
+        flat, normalizer = flat_network(run, self.objects, env), make_normalizer(run, env)
+        flat.weights[:] = arrays["weights"]
         normalizer.use(arrays["moments"])
-        forward, _ = forward_for(network)
+        forward, _ = flat.acting()
         value_based = by_value(run)
 
         def moves(positions: Sequence[Position], obs: Array, mask: Array) -> Array:

@@ -186,6 +186,7 @@ class Session:
             context.view.say(f"run {context.directory}")
             for text in [*made.reasons, *context.parts["said"]]:
                 context.say(text)
+            context.log("info", context.parts["path"])
             for text in [*made.warnings, *context.parts["ignored"]]:
                 context.warn(text)
         for change in self.changes:

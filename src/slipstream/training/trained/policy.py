@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -25,13 +26,12 @@ from slipstream.envs.wrappers.hierarchy import Levels
 from slipstream.errors import ArgumentError, ConfigError, unknown
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
-from slipstream.nets.acting import forward_for
-from slipstream.nets.policy import flatten
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
+from slipstream.training.assembly.architecture import by_value
 from slipstream.training.assembly.environment import description_of, indices, make_environment
-from slipstream.training.assembly.network import by_value, make_network
+from slipstream.training.assembly.network import Compiled, flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments
 
@@ -48,18 +48,32 @@ class Policy:
         # a run of an older format has not stored it
         self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, objects)
         self.env: Any = self.description if self.description.team is None else self.description.stand_in()
-        self.network: Any = make_network(run, objects, self.description).eval()  # perhaps several in one
-        weights, _ = flatten(self.network)
-        if loaded.arrays["weights"].shape != weights.shape:
+        self._flat = flat = flat_network(run, objects, self.description)
+        if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: weights are of another network than config.yaml describes")
-        weights[:] = loaded.arrays["weights"]
-        self.forward, self.value = forward_for(self.network)
+        flat.weights[:] = loaded.arrays["weights"]
+        self.compiled, self.state_size = isinstance(flat.network, Compiled), flat.network.state_size
+        if not isinstance(flat.network, Compiled):
+            flat.network.eval()
+        self.forward, self.value = flat.acting()
         self.normalizer: Any = make_normalizer(run, self.description)
         self.normalizer.use(loaded.arrays["moments"])
         self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
         self.state: Array | None = None
         self.starts: Array = np.ones(0, bool)
         self.reset()
+
+    @cached_property
+    def network(self) -> Any:
+        """The policy as a torch module, which shares its weights with `act`."""
+        if not self.compiled:
+            return self._flat.network
+        from slipstream.nets.policy import adopt
+        from slipstream.training.assembly.torch_network import make_network
+
+        module = make_network(self.run, self.objects, self.description).eval()
+        adopt(module, self._flat.weights)
+        return module
 
     def reset(self, row: int | None = None) -> None:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
@@ -132,7 +146,7 @@ class Policy:
             self.normalizer.observations(rows, out=seen)
             rows = seen
         if self.state is None or len(self.state) != len(rows):
-            self.state = np.zeros((len(rows), self.network.state_size), np.float32)
+            self.state = np.zeros((len(rows), self.state_size), np.float32)
             self.starts = np.ones(len(rows), bool)
         params, self.state = self.forward(np.ascontiguousarray(rows), self.state, self.starts)
         self.starts = np.zeros(len(rows), bool)

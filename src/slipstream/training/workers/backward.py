@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -14,9 +15,11 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.nets import critics_backprop, device, sparse_backprop
 from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.kernels import library
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.precision import configure
+from slipstream.rollout import Array
 
 GENERATOR = threading.Lock()  # torch has one for all threads
 
@@ -33,6 +36,7 @@ class Backward:
         target_version: Callable[[], int] = lambda: -1,
     ) -> None:
         """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
+        self.policy = policy
         self.run, self.algorithm = run, find_algorithm(run.algorithm)
         networks = [n for n in (policy, target) if n is not None]
         self.twins = [] if run.device == "cpu" else [device.DeviceCopy(n, device.there(run.device)) for n in networks]
@@ -57,8 +61,8 @@ class Backward:
         if plain and self.algorithm.differentiate is not None:
             found = [[self._derivative(n, i == 0) for i, n in enumerate(own)] for own in self.each]
             self.derivatives = [[] if None in own else own for own in found]
-        if self.sparse and sparse_backprop.MISSING and any(self.derivatives):
-            log("info", f"no sparse matrix multiplication, which only costs time: {sparse_backprop.MISSING}")
+        if self.sparse and isinstance(missing := library.find(), str) and any(self.derivatives):
+            log("info", f"no sparse matrix multiplication, which only costs time: no kernels, as {missing}")
 
     @property
     def sparse(self) -> bool:
@@ -69,7 +73,7 @@ class Backward:
     def _derivative(self, network: Network, learns: bool) -> Any:
         """What takes the place of autograd for a network, if anything does."""
         if isinstance(network, ActorCritic):
-            if self.sparse and not sparse_backprop.MISSING:
+            if self.sparse and library.loaded():
                 return critics_backprop.derivative_of(network, learns, sparse_backprop.SparseLayers)
             return critics_backprop.derivative_of(network, learns)
         return None if self.run.split.threads > 1 else derivative_of(network)  # NumPy has one thread
@@ -95,6 +99,21 @@ class Backward:
         for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
             twin.fill(version)
         return self.networks[0]
+
+    def gradient(
+        self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
+    ) -> dict[str, float]:
+        """`differentiate` in `training_mode(*key)`."""
+        with self.training_mode(*key):
+            return self.differentiate(batch, steps, auxiliary)
+
+    def norm(self, gradient: Array) -> float:
+        """The Euclidean norm of the flat gradient."""
+        return math.sqrt(np.dot(gradient, gradient))
+
+    def clip(self, gradient: Array, norm: float, most: float) -> float:
+        """Scale a flat gradient of this norm to at most `most`; returns its new norm."""
+        return self.policy.clip(torch.from_numpy(gradient), norm, most)
 
     def differentiate(
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]] = dict

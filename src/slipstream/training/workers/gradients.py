@@ -4,21 +4,36 @@ from __future__ import annotations
 
 import math
 from time import perf_counter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
-import torch
 
 from slipstream.config.values import Json
 from slipstream.rollout import Array, Drawn, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.network import Compiled
 from slipstream.training.assembly.pipeline import rollout_transforms
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_compressor
 from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
-from slipstream.training.workers.backward import Backward
+from slipstream.training.workers.compiled_backward import CompiledBackward
+
+if TYPE_CHECKING:
+    from slipstream.training.workers.backward import Backward
+
+
+def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackward | Backward:
+    """The backward pass for a policy's kind of network."""
+    if isinstance(policy.network, Compiled):
+        return CompiledBackward(context.run, policy.network, policy.target)
+    from slipstream.training.workers.backward import Backward  # imports torch
+
+    assert not isinstance(policy.target, Compiled)
+    made = Backward(context.run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
+    policy.exploration.attach(made.networks[0], made.autograd)
+    return made
 
 
 class Gradients:
@@ -32,9 +47,7 @@ class Gradients:
         run = context.run
         self.transforms = rollout_transforms(run, env, policy.normalizer)
         self.context, self.policy = context, policy
-        self.flat_gradient = torch.from_numpy(policy.gradient)
-        self.learning = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
-        policy.exploration.attach(self.learning.networks[0], self.learning.autograd)
+        self.learning = make_backward(context, policy)
         self.compressor = make_compressor(run, context.index, context.incarnation, len(policy.gradient))
         self.needs_read = run.rule_options.delay_compensation != "none"
         self.no_moments = np.zeros(0)
@@ -134,10 +147,11 @@ class Gradients:
         if not rows:
             return True  # nothing but resets: a gradient of 0
         snapshot = self.policy.snapshot
-        with self.learning.training_mode(context.index, snapshot.version):
-            terms = self.learning.differentiate(self.batch, snapshot.steps, self._auxiliary_loss)
+        terms = self.learning.gradient(
+            self.batch, snapshot.steps, self._auxiliary_loss, (context.index, snapshot.version)
+        )
         gradient[self.policy.trainable :] = 0  # what is frozen
-        norm = math.sqrt(np.dot(gradient, gradient))
+        norm = self.learning.norm(gradient)
         self.loss, self.norm = terms["loss"], norm
         if not (math.isfinite(norm) and math.isfinite(terms["loss"])):
             wrong = [k for k, v in terms.items() if k != "explained_variance" and not math.isfinite(v)] or ["gradient"]
@@ -146,7 +160,7 @@ class Gradients:
             return False
         clipped = norm
         if 0 < hyper.max_gradient_norm < norm:
-            clipped = self.policy.network.clip(self.flat_gradient, norm, hyper.max_gradient_norm)
+            clipped = self.learning.clip(gradient, norm, hyper.max_gradient_norm)
             row[Counter.CLIPPED] += 1
         row[Counter.LEARNED] += 1
         row[Counter.LOSS] += terms["loss"]

@@ -6,24 +6,20 @@ requests (inference_client.py), so it can be killed and restarted at any time.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from time import perf_counter
 
-import torch
-
+from slipstream.config.machine import torch_threads
 from slipstream.config.run import Run, UserObjects
 from slipstream.experience.inference_client import Mailbox
-from slipstream.nets.acting import acting_on
-from slipstream.nets.device import select
-from slipstream.nets.multi_policy import Network
-from slipstream.nets.policy import flatten
-from slipstream.rollout import Shapes, aligned
+from slipstream.rollout import Array, Shapes, aligned
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.store.timing import file_of
 from slipstream.store.wakeup import LONGEST
 from slipstream.training.assembly.environment import description_of
-from slipstream.training.assembly.network import make_network
+from slipstream.training.assembly.network import Compiled, FlatNetwork, flat_network
 from slipstream.training.assembly.pipeline import inference_shapes
 from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
@@ -31,22 +27,38 @@ from slipstream.watch.log import Log
 Questions = list[tuple[Mailbox, int]]
 
 
+def _pinned(array: Array, device: str) -> Array:
+    """An array like this one in memory that the device copies from by itself, where it does."""
+    if device == "cpu":
+        return array
+    import torch
+
+    from slipstream.nets.device import select
+
+    return torch.from_numpy(array).pin_memory().numpy() if select(device) else array
+
+
 class Desk:
     """Batches requests and answers them together."""
 
     def __init__(
-        self, run: Run, store: Store, boxes: list[Mailbox], arrays: Shapes, snapshot: Snapshot, policy: Network
+        self, run: Run, store: Store, boxes: list[Mailbox], arrays: Shapes, snapshot: Snapshot, policy: FlatNetwork
     ) -> None:  # fmt: skip
         """`policy` computes with the weights of `snapshot`; `arrays` are those of a question."""
         self.store, self.row, self.boxes, self.snapshot = store, store.row, boxes, snapshot
-        self.forward, self.renew = acting_on(run.device, policy)
+        self.forward = policy.acting()[0]
+        self.renew: Callable[[], None] = lambda: None
+        if run.device != "cpu" and not isinstance(policy.network, Compiled):
+            from slipstream.nets.acting import acting_on
+
+            self.forward, self.renew = acting_on(run.device, policy.network)
         self.wait, self.rows = run.split.inference_wait, arrays["params"][0][0]
         self.most = max(1, run.split.inference_batch // self.rows) if run.split.inference_batch else len(boxes)
         self.room = {}  # what is asked, side by side
         for name in ("obs", "before", "starts"):
             shape, dtype = arrays[name]
             room = aligned((shape[0] * self.most, *shape[1:]), dtype)
-            self.room[name] = torch.from_numpy(room).pin_memory().numpy() if select(run.device) else room
+            self.room[name] = _pinned(room, run.device)
 
         self.pull()
 
@@ -97,10 +109,10 @@ class Desk:
 def desk(run: Run, objects: UserObjects, store: Store) -> Desk:
     """The server's parts."""
     env = description_of(run, objects)
-    policy = make_network(run, objects, env)
-    weights, _ = flatten(policy, select(run.device))
-    snapshot = Snapshot(weights, store.layout.moments)
-    arrays = inference_shapes(run, env, policy)
+    policy = flat_network(run, objects, env, on_device=True)
+    torch_threads(run.split.threads)
+    snapshot = Snapshot(policy.weights, store.layout.moments)
+    arrays = inference_shapes(run, env, policy.network)
     boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]
     return Desk(run, store, boxes, arrays, snapshot, policy)
 
@@ -108,7 +120,6 @@ def desk(run: Run, objects: UserObjects, store: Store) -> Desk:
 def infer(job: Job) -> None:
     """The inference server from its start to its end. It has no state to restore."""
     run, index, incarnation, directory = job.run, job.index, job.incarnation, job.directory
-    torch.set_num_threads(run.split.threads)
     store, log = Store(job.store_path, index), Log(directory, worker=index)
     row, control = store.row, store.control
     row[Counter.PHASE], row[Counter.INCARNATION] = Phase.STARTING, incarnation

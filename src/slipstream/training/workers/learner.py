@@ -10,8 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from time import perf_counter
 
-import torch
-
+from slipstream.config.machine import torch_threads
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
 from slipstream.envs.core import instances
@@ -107,7 +106,7 @@ def _for_rewards(context: WorkerContext) -> Environment:
 def learn(learner: Learner, store: Store, directory: Path) -> None:
     """Learn until the run's steps are used up or the parent says stop."""
     run, source, gradients, snapshot = learner.context.run, learner.source, learner.gradients, learner.policy.snapshot
-    torch.set_num_threads(run.split.threads)
+    torch_threads(run.split.threads)
     rule, row, control = make_rule(run, store, learner.env), store.row, store.control
     while not control[Word.STOP]:
         begun = perf_counter()

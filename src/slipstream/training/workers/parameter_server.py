@@ -82,7 +82,7 @@ class Server:
     def apply(self, taken: list[tuple[int, int]]) -> None:
         """One transaction with these messages; each is acknowledged once that is published."""
         store, row = self.store, self.store.row
-        with store.update() as slot:
+        with store.update(lazy=True) as slot:
             messages = self._new(slot, taken)
             version = slot.version
             contributions = [m.contribution for m in messages]

@@ -1,0 +1,29 @@
+"""The gradients of the built-in algorithms in compiled kernels. Each algorithm's `loss` defines them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from slipstream.algos import dqn, nstep_q
+from slipstream.algos.compiled import policy_gradient, ppo, sac, td3, tqc
+from slipstream.config.contracts import Algorithm
+
+GRADIENTS = {
+    "a3c": policy_gradient.a3c,
+    "impala": policy_gradient.impala,
+    "ppo": ppo.differentiate,
+    "appo": ppo.differentiate,
+    "dqn": dqn.differentiate,  # these two need only exact elementwise arithmetic besides the network
+    "nstep_q": nstep_q.differentiate,
+    "sac": sac.differentiate,
+    "td3": td3.differentiate,
+    "tqc": tqc.differentiate,
+}
+
+
+def compiled(algorithm: Algorithm) -> Algorithm:
+    """A built-in algorithm whose `prepare`, `minibatch` and `differentiate` take a compiled network."""
+    if algorithm.prepare is not None:
+        prepare = ppo.prepare_off_policy if algorithm.SPLIT else ppo.prepare
+        algorithm = replace(algorithm, prepare=prepare, minibatch=ppo.minibatch)
+    return replace(algorithm, differentiate=GRADIENTS[algorithm.name])  # type: ignore[arg-type]

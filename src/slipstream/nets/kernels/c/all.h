@@ -1,0 +1,33 @@
+/* Every kernel, compiled once for each instruction set.
+ *
+ * All give the same bits on every CPU. Each sum has one order, whatever the vector width; a fused multiply-add is
+ * always written as one (the build turns contraction off); and exp, log and tanh are our own.
+ */
+#include "vector.h"
+#include "elementary.h"
+#include "matrix.h"
+#include "product.h"
+#include "layers.h"
+#include "lstm.h"
+#include "convolution.h"
+#include "random.h"
+#include "distributions.h"
+#include "returns.h"
+#include "policy_losses.h"
+#include "critic_losses.h"
+#include "optimizers.h"
+
+#define ENTRY(name) {#name, name##_declaration, name##_entry}
+
+const Kernel TABLE[] = {
+    ENTRY(dot), ENTRY(standardize), ENTRY(orthonormalize), ENTRY(product),
+    ENTRY(activate), ENTRY(relu_backward), ENTRY(layers_forward), ENTRY(layers_backward),
+    ENTRY(lstm_forward), ENTRY(lstm_backward),
+    ENTRY(compare_pixels), ENTRY(select_windows), ENTRY(gather_pixels), ENTRY(gather_windows), ENTRY(scatter_windows),
+    ENTRY(gather_maps), ENTRY(scatter_maps),
+    ENTRY(normal), ENTRY(uniform),
+    ENTRY(sample), ENTRY(evaluate), ENTRY(evaluate_backward), ENTRY(squash), ENTRY(squash_backward),
+    ENTRY(vtrace), ENTRY(policy_loss), ENTRY(td_loss), ENTRY(quantile_loss), ENTRY(actor_objective),
+    ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
+    {NULL, NULL, NULL},
+};

@@ -1,0 +1,125 @@
+"""The convolutions of `nets.torsos.Convolutions`, computed only where an image differs from the background.
+
+After background subtraction, all windows that see only background have the same input, and so the same output, in every
+layer. One row of activations per image stands for all of them, and their gradients are summed into it. The other
+windows are gathered and multiplied as usual. So outputs and gradients are exact, the cost follows the fraction of
+changed windows, and at worst it is that of a dense convolution.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import numpy as np
+
+from slipstream.nets import images
+from slipstream.nets.kernels.layers import ACTIVATIONS
+from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, linear
+from slipstream.rollout import Array, aligned
+
+PATCHES = 32_768  # floats gathered at a time, which stay in the L2 cache
+PART = 32  # images at a time where nothing is kept
+
+
+def shapes(shape: tuple[int, ...], torso: str, background: bool) -> Shapes:
+    """The parameters of a torso of `images.CONVOLUTIONS`, with its fully connected layer."""
+    channels, height, width, _ = images.checked_layout(shape)
+    layers, features = images.CONVOLUTIONS[torso]
+    found: Shapes = [("torso.background", (channels, height, width))] if background else []
+    for i, (outputs, side, stride) in enumerate(layers):
+        found += [(f"torso.layers.{i}.weight", (outputs, channels, side, side)), (f"torso.layers.{i}.bias", (outputs,))]
+        channels, height, width = outputs, (height - side) // stride + 1, (width - side) // stride + 1
+    return found + linear("torso.fc", channels * height * width, features)
+
+
+@dataclass
+class Stage:
+    """One layer in one pass; c/convolution.h describes rows and windows."""
+
+    side: int
+    rows: Array  # [N, Y, X]
+    windows: Array  # [R, 3]
+    weights: Array  # [channels, K], in the order in which patches are gathered
+    outputs: Array  # [R, channels]
+
+
+class Convolutions:
+    """Maps byte images to the flattened feature maps of the last convolution."""
+
+    def __init__(self, parameters: Parameters, shape: tuple[int, ...], torso: str, centre: bool) -> None:
+        self.parameters, self.library, self.centre = parameters, parameters.library, centre
+        *planar, self.channels_last = images.checked_layout(shape)
+        self.layers = images.CONVOLUTIONS[torso][0]
+        stored = "torso.background" in parameters.places
+        self.background = parameters.weight("torso.background") if stored else np.zeros(planar, F32)
+        self.patches = aligned((PATCHES,), F32)
+        self.kept: tuple[Array, Array, list[Stage]] | None = None  # images, their channels' means, and the layers
+
+    def planar(self, obs: Array) -> Array:
+        """Observations `[N, *shape]` as contiguous `[N, channels, height, width]`."""
+        return np.ascontiguousarray(obs.transpose(0, 3, 1, 2) if self.channels_last else obs)
+
+    def forward(self, obs: Array, keep: bool = False) -> Array:
+        """Features `[N, channels * height * width]` of observations `[N, *shape]`."""
+        if len(obs) > PART and not keep:
+            return np.concatenate([self.forward(obs[i : i + PART]) for i in range(0, len(obs), PART)])
+        library, pixels = self.library, self.planar(obs)
+        n = len(pixels)
+        changed, mean = np.empty((n, *pixels.shape[2:]), np.uint8), np.zeros(pixels.shape[:2], F32)
+        library.compare_pixels(pixels, self.background, changed, mean if self.centre else None)
+        stages: list[Stage] = []
+        for i, (channels, side, stride) in enumerate(self.layers):
+            size = n, (changed.shape[1] - side) // stride + 1, (changed.shape[2] - side) // stride + 1
+            active, rows = np.empty(size, np.uint8), np.empty(size, np.int32)
+            windows = np.empty((rows.size + n, 3), np.int32)
+            count = int(library.select_windows(changed, side, stride, active, rows, windows))
+            weights, bias = (self.parameters.weight(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
+            weights = (weights.transpose(0, 2, 3, 1) if i else weights).reshape(channels, -1)
+            stage = Stage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
+            stages.append(stage)
+            for part, patches in self._gathered(pixels, mean, stages, count):
+                library.product(patches, weights.T, bias, False, stage.outputs[part])
+            library.activate(ACTIVATIONS["relu"], stage.outputs)
+            changed = active
+        maps = np.empty((n, channels, rows[0].size), F32)
+        library.gather_maps(stage.outputs, rows.reshape(n, -1), maps)
+        if keep:
+            self.kept = pixels, mean, stages
+        return maps.reshape(n, -1)
+
+    def _gathered(self, pixels: Array, mean: Array, stages: list[Stage], count: int) -> Iterator[tuple[slice, Array]]:
+        """The first `count` windows of the last of `stages`, in parts: their rows, and their patches `[rows, K]`."""
+        stage, width = stages[-1], stages[-1].weights.shape[1]
+        step = PATCHES // width
+        for first in range(0, count, step):
+            part = slice(first, min(first + step, count))
+            windows = stage.windows[part]
+            patches = self.patches[: len(windows) * width].reshape(-1, width)
+            if len(stages) == 1:
+                self.library.gather_pixels(pixels, self.background, mean, windows, stage.side, patches)
+            else:
+                self.library.gather_windows(stages[-2].outputs, stages[-2].rows, windows, stage.side, patches)
+            yield part, patches
+
+    def backward(self, by_features: Array) -> None:
+        """Set the gradients from those of the features of the first images."""
+        assert self.kept is not None
+        library, (pixels, mean, stages), learned = self.library, self.kept, len(by_features)
+        last = stages[-1]
+        grad = np.zeros_like(last.outputs)
+        by_maps = by_features.reshape(learned, grad.shape[1], -1)
+        library.scatter_maps(grad, last.rows[:learned].reshape(learned, -1), by_maps)
+        for i, stage in reversed(list(enumerate(stages))):
+            dw, db = (self.parameters.grad(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
+            library.relu_backward(stage.outputs, grad, db)
+            count = len(pixels) + int(np.searchsorted(stage.windows[len(pixels) :, 0], learned))
+            by_weights = np.zeros_like(stage.weights)
+            by_inputs = np.zeros_like(stages[i - 1].outputs) if i else grad
+            for part, patches in self._gathered(pixels, mean, stages[: i + 1], count):
+                library.product(grad[part].T, patches, None, True, by_weights)
+                if i:
+                    library.product(grad[part], stage.weights, None, False, patches)
+                    library.scatter_windows(by_inputs, stages[i - 1].rows, stage.windows[part], stage.side, patches)
+            ordered = dw.transpose(0, 2, 3, 1) if i else dw
+            ordered[:], grad = by_weights.reshape(ordered.shape), by_inputs

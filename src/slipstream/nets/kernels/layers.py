@@ -1,0 +1,89 @@
+"""A chain of fully connected layers: one call for the forward pass, and one for the backward pass."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from slipstream.nets.kernels.parameters import F32, Parameters
+from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.rollout import Array, aligned
+
+ACTIVATIONS = {"none": 0, "tanh": 1, "relu": 2, "silu": 3}  # as in c/layers.h
+
+
+class Layer(NamedTuple):
+    """`Layer` of c/layers.h."""
+
+    inputs: int
+    outputs: int
+    weight: int
+    bias: int
+    activation: int
+    layer_norm: bool = False
+    inputs_first: bool = False
+    skip_zeros: bool = True
+
+
+def plan_of(parameters: Parameters, prefix: str, activation: str = "none") -> list[Layer]:
+    """The nn.Linear layers whose names begin with `prefix`, each followed by `activation`."""
+    found = []
+    for name, weight in parameters.places.items():
+        if name.startswith(prefix) and name.endswith(".weight"):
+            bias = parameters.places[f"{name.removesuffix('weight')}bias"]
+            found.append(Layer(weight.shape[1], weight.shape[0], weight.offset, bias.offset, ACTIVATIONS[activation]))
+    return found
+
+
+def as_inputs(obs: Array, rows: int, relative: RelativeGoals | None = None) -> Array:
+    """Observations as an MLP's first layer takes them, `[rows, width]`."""
+    x = obs if obs.ndim == 2 and len(obs) == rows else obs.reshape(rows, -1)
+    if x.dtype != F32:
+        x = x.astype(F32) / np.float32(255) if x.dtype == np.uint8 else x.astype(F32)
+    return x if relative is None else relative.of_array(x)
+
+
+class Layers:
+    """Computes a plan of layers on the flat vectors."""
+
+    def __init__(self, parameters: Parameters, plan: Sequence[Layer]) -> None:
+        self.library, self.weights, self.gradient = parameters.library, parameters.weights, parameters.gradient
+        self.plan = np.array(plan, np.int64)
+        self.inputs, self.outputs = plan[0].inputs, plan[-1].outputs
+        self.kept_per_row = sum(2 * layer.outputs + 1 for layer in plan)  # at most
+        self.rows = -1  # for which `memory` has room
+        self.x = self.memory = np.zeros(0, F32)  # the inputs and activations of the last pass that was kept
+
+    def forward(self, x: Array, keep: bool = False, out: Array | None = None) -> Array:
+        """Outputs `[N, outputs]`; `keep` the activations for `backward`."""
+        rows = len(x)
+        if out is None:
+            out = np.empty((rows, self.outputs), F32)
+        if keep:
+            self.x = x
+            if rows > self.rows:  # each layer's activations begin on a cache line
+                self.rows, self.memory = rows, aligned((rows * self.kept_per_row + 16 * len(self.plan),), F32)
+        self.library.layers_forward(self.plan, self.weights, x, self.memory if keep else None, out)
+        return out
+
+    def backward(self, grad: Array, first: int = 0, learned: int | None = None, by_inputs: Array | None = None) -> None:
+        """Set the layers' gradients.
+
+        Args:
+            grad: `[M, outputs]`, the gradient of M rows of the last pass that was kept.
+            first: the first of these rows.
+            learned: how many of them, from the first on, the weights' gradients are made of; None: all.
+            by_inputs: `[J, C]`, gets the gradient of the last J of these rows with respect to their last C inputs.
+        """
+        rows = len(grad) if learned is None else learned
+        self.library.layers_backward(
+            self.plan, self.weights, self.gradient, self.x, self.memory, grad, first, rows, by_inputs
+        )
+
+    def through(self, grad: Array) -> Array:
+        """As `backward` for the first rows; returns the gradient of their inputs."""
+        by_inputs = np.empty((len(grad), self.inputs), F32)
+        self.backward(grad, by_inputs=by_inputs)
+        return by_inputs

@@ -1,0 +1,36 @@
+"""The arithmetic of `store.optimizer.SharedOptimizer` in kernels."""
+
+from __future__ import annotations
+
+import math
+
+from slipstream.nets.kernels.library import Library
+from slipstream.rollout import Array
+from slipstream.store.optimizer import Kind
+
+
+class CompiledArithmetic:
+    """Each step reads one version of the weights and moments, and writes the next."""
+
+    fused = True
+
+    def __init__(self, library: Library, kind: Kind, epsilon: float, decay: float) -> None:
+        self.library, self.kind, self.epsilon, self.decay = library, kind, epsilon, decay
+
+    def is_zero(self, gradient: Array) -> bool:
+        """Whether every element is 0."""
+        return not self.library.any_nonzero(gradient)
+
+    def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
+        """The optimizer's step number `count`; `before` and `after` are the weights, then the moments."""
+        if self.kind == "adam":
+            step_size, correction = rate / (1 - 0.9**count), 1 / math.sqrt(1 - 0.999**count)
+            self.library.adam(gradient, *before, *after, step_size, correction, self.epsilon)
+        elif self.kind == "rmsprop":
+            self.library.rmsprop(gradient, *before, *after, rate, self.decay, self.epsilon)
+        else:
+            self.library.sgd(gradient, *before, *after, rate)
+
+    def polyak(self, weights: Array, before: Array, after: Array, tau: float) -> None:
+        """Move the target network the fraction `tau` towards the weights."""
+        self.library.polyak(weights, before, after, tau)

@@ -1,0 +1,62 @@
+"""The arithmetic of `SharedOptimizer` by the stock steps of `torch.optim`, for runs without compiled kernels.
+
+torch's functions are called directly: the classes import torch._dynamo, which costs each worker seconds and 150 MB, and
+add overhead to every step. A test checks that the results equal the classes'.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+import torch
+from torch.optim.rmsprop import rmsprop
+
+from slipstream.rollout import Array
+
+BLOCK = 16_384  # elements
+
+
+class TorchArithmetic:
+    """Works in place: `before` and `after` are the same memory."""
+
+    fused = False
+
+    def __init__(self, kind: str, epsilon: float, decay: float, flush: bool) -> None:
+        """`flush`: denormal numbers to zero; the moments of dead units decay to them, and they are very slow."""
+        self.kind, self.epsilon, self.decay, self.flush = kind, epsilon, decay, flush
+        self.scratch, self.count = np.empty(BLOCK, np.float32), np.zeros((), np.float32)
+        self.counter = torch.from_numpy(self.count)
+
+    def is_zero(self, gradient: Array) -> bool:
+        """Whether every element is 0."""
+        return not gradient.any()
+
+    def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
+        """The optimizer's step number `count`; `after` are the weights, then the moments."""
+        g, weights, *state = ([torch.from_numpy(array)] for array in (gradient, *after))
+        self.count[()] = count
+        if self.kind == "rmsprop":
+            rmsprop(
+                weights, g, state[0], [], [], [self.counter], foreach=False,
+                lr=rate, alpha=self.decay, eps=self.epsilon, weight_decay=0.0, momentum=0.0, centered=False,
+            )  # fmt: skip
+        elif self.kind == "adam":
+            if self.flush:
+                torch.set_flush_denormal(True)
+            torch._fused_adam_(
+                weights, g, state[0], state[1], [], [self.counter], amsgrad=False, maximize=False,
+                beta1=0.9, beta2=0.999, lr=rate, weight_decay=0.0, eps=self.epsilon,
+            )  # fmt: skip
+            if self.flush:
+                torch.set_flush_denormal(False)
+        else:
+            weights[0].sub_(g[0], alpha=rate)
+
+    def polyak(self, weights: Array, before: Array, after: Array, tau: float) -> None:
+        """Move the target network the fraction `tau` towards the weights."""
+        share = np.float32(tau)
+        for first in range(0, len(after), BLOCK):  # which stay in the CPU's cache from line to line
+            followed = after[first : first + BLOCK]
+            step = self.scratch[: len(followed)]
+            np.subtract(weights[first : first + BLOCK], followed, out=step)
+            step *= share
+            followed += step

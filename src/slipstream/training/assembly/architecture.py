@@ -1,0 +1,59 @@
+"""What a run's algorithm and environment imply for its network, however that is computed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Net, Run
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core.goals import REACHED, WANTED, places_of_goals
+from slipstream.envs.description import Description
+from slipstream.errors import ConfigError
+from slipstream.nets.images import usual
+from slipstream.nets.relative_goals import RelativeGoals
+
+
+def by_value(run: Run) -> bool:
+    """Whether the algorithm is value-based and epsilon-greedy."""
+    return find_algorithm(run.algorithm).by_value
+
+
+def weights_seed(run: Run) -> int:
+    """The seed of the initial weights."""
+    return int(seeds(run, Role.WEIGHTS).generate_state(1)[0])
+
+
+def architecture(run: Run, env: Description) -> Net:
+    """`run.net` with what follows from the algorithm and the observations.
+
+    Raises:
+        ConfigError: the algorithm does not fit the actions or the critic.
+    """
+    net = run.net
+    if by_value(run):
+        if env.head.kind != "categorical":
+            raise ConfigError(
+                f"algorithm: {run.algorithm!r} is value-based, so it needs a Discrete action space; this "
+                f"environment's actions are {env.head.kind} (a3c, ppo, impala and appo take them)"
+            )
+        if net.critic == "central":
+            raise ConfigError(f"net.critic: central is for algorithms with a critic (a3c, ppo), not {run.algorithm!r}")
+        if net.critic == "auto":  # the value is part of what acts, or nothing at all
+            net = replace(net, critic="shared")
+    return replace(net, torso=usual(env.shape)) if net.parts and net.torso == "auto" and env.single_box else net
+
+
+def relative_goals(env: Description, mlp: bool) -> RelativeGoals:
+    """What gives a network the offset to its goal as an input.
+
+    Raises:
+        ConfigError: there is no such offset, or the torso is no `mlp`.
+    """
+    both = places_of_goals(env) if env.goals else None
+    if both is None or not mlp:
+        raise ConfigError(
+            "net.relative_goals: true is for a single, non-hierarchical agent with an MLP, which observes "
+            f"{REACHED} and {WANTED} of one size and no images; set it to false"
+        )
+    return RelativeGoals(*both)

@@ -1,0 +1,75 @@
+"""The choice of how a run's network is computed: by the compiled kernels where they cover it, else by torch."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from slipstream.algos.compiled import GRADIENTS
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.description import Description
+from slipstream.nets.images import CONVOLUTIONS, image_like, usual
+from slipstream.nets.kernels import library
+from slipstream.nets.kernels.library import Library
+
+
+def kernels_of(run: Run) -> Library | None:
+    """The kernels, if the run uses them and this machine has them. The optimizer uses them under any network."""
+    return library.loaded() if run.kernels else None
+
+
+def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Library | str:
+    """The kernels if they compute this run's network, or why torch does. Without `env`, by the options alone."""
+    if not run.kernels:
+        return "kernels is false" if run.kernels is False else "the run is of a format without kernels"
+    found = library.find()
+    if isinstance(found, str):
+        return f"there are no kernels: {found}"
+    uncovered = _of_options(run, objects) or ("" if env is None else _of_environment(run, env))
+    return f"the kernels do not cover {uncovered}" if uncovered else found
+
+
+def described(path: Library | str) -> str:
+    """What `choose` gave, for the log."""
+    return f"computed by torch, as {path}" if isinstance(path, str) else f"computed by compiled kernels ({path.name})"
+
+
+def torso_of(run: Run, env: Description) -> str:
+    """The name of the torso, which may depend on the observations."""
+    if run.net.torso != "auto":
+        return run.net.torso
+    return usual(env.shape) if run.net.parts and env.single_box else "nature" if image_like(env.shape) else "mlp"
+
+
+def _of_options(run: Run, objects: UserObjects) -> str:
+    net, algorithm = run.net, find_algorithm(run.algorithm)
+    by_values = algorithm.explore is not None
+    uncovered = {
+        "a custom algorithm": run.algorithm not in GRADIENTS,
+        "a custom torso": objects.torso is not None,
+        f"net.torso {net.torso}": net.torso not in ("auto", "mlp", *CONVOLUTIONS),
+        f"net.core {net.core} with {run.algorithm}": net.core == "attention" or (net.core != "none" and by_values),
+        f"net.critic {net.critic} with {run.algorithm}": bool(algorithm.critics)
+        and net.critic not in ("auto", "separate"),
+        "algo.quantiles with dqn": algorithm.by_value and bool(vars(run.algo).get("quantiles")),
+        f"explore {run.explore}": run.explore in ("rnd", "ucb"),
+        f"device {run.device}": run.device != "cpu",
+        "precision bfloat16": run.precision == "bfloat16",
+        "compile": run.compile,
+        "several split.threads": run.split.threads > 1,
+    }
+    return next((name for name, applies in uncovered.items() if applies), "")
+
+
+def _of_environment(run: Run, env: Description) -> str:
+    torso = torso_of(run, env)
+    images = torso in CONVOLUTIONS
+    uncovered = {
+        "agents with different networks": len(env.groups) > 1,
+        "images among other observations": env.team is None and env.encoder.parts is not None,
+        f"net.torso {torso}": torso != "mlp" and not images,
+        "images that are not bytes": images and (env.dtype != np.uint8 or run.normalize_observations),
+        "a separate critic for images": images
+        and (bool(find_algorithm(run.algorithm).critics) or run.net.critic not in ("auto", "shared")),
+    }
+    return next((name for name, applies in uncovered.items() if applies), "")

@@ -1,0 +1,67 @@
+"""The network of a run as a torch module, with its initial weights."""
+
+from __future__ import annotations
+
+import numpy as np
+import torch
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs.description import describe
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.policy import Policy, initialize
+from slipstream.nets.torsos import MLP, remember_background
+from slipstream.rollout import Array
+from slipstream.training.assembly.architecture import architecture, by_value, relative_goals, weights_seed
+from slipstream.training.assembly.environment import Described, critics_of
+
+
+def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
+    """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
+    env = describe(source)
+    state = torch.random.get_rng_state()  # a torso of the user's draws from torch's own generator
+    seed, net = weights_seed(run), architecture(run, env)
+    torch.manual_seed(seed)
+    parts = env.groups
+    quantiles = getattr(run.algo, "quantiles", 0) if by_value(run) else 0
+    critics = critics_of(run)
+    kinds = env.encoder.parts if env.team is None else None
+    each: dict[str, Policy] = {}
+    for part in parts:
+        if critics is None:
+            each[part.name] = Policy(
+                part.shape,
+                part.head,
+                net,
+                torso=objects.torso,
+                own=part.own,
+                quantiles=quantiles,
+                parts=kinds,
+                explore=run.explore,
+            )
+        else:
+            each[part.name] = ActorCritic(
+                part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds, explore=run.explore
+            )
+    torch.random.set_rng_state(state)
+    for i, one in enumerate(each.values()):
+        initialize(one, seed + i)
+        one.learning(False)
+        if net.relative_goals:
+            for torso in (one.torso, one.value_torso or one.torso):
+                torso.relative = relative_goals(env, isinstance(torso, MLP))
+    return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
+
+
+def has_torso(policy: Network, *kinds: type) -> bool:
+    """Whether any of the networks has a torso of these classes."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    return any(isinstance(one.torso, kinds) for one in each)
+
+
+def show_first(policy: Network, obs: Array) -> None:
+    """Set the CNNs' backgrounds from the first observations of an episode."""
+    each = policy.each if isinstance(policy, MultiPolicy) else [policy]
+    for one, mine in zip(each, policy.networks(obs[None]), strict=True):
+        seen = policy.seen(one, obs[mine]) if isinstance(policy, MultiPolicy) else obs
+        remember_background(one, torch.from_numpy(np.ascontiguousarray(seen)))

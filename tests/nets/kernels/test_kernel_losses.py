@@ -1,0 +1,175 @@
+"""Each built-in algorithm's compiled gradient against autograd of its `loss`, on seeded random experience."""
+
+from __future__ import annotations
+
+import copy
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import pytest
+from kernels import assert_same_gradients, floats, kernels, needs_kernels, share_weights
+
+from slipstream import returns
+from slipstream.algos.compiled import compiled
+from slipstream.algos.compiled import returns as compiled_returns
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Net
+from slipstream.nets import distributions
+from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.distributions import Head
+from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.policy import CompiledPolicy
+from slipstream.nets.policy import Policy
+from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.rollout import Batch, Rollout
+
+pytestmark = needs_kernels
+HEADS = [Head("categorical", (5,)), Head("gaussian", (1, 1, 1)), Head("multi", (2, 4)), Head("mixed", (3,), 2)]
+WIDTH = 6
+
+
+def random_rollout(rng: np.random.Generator, head: Head, state: int = 0) -> Rollout:
+    """With episode ends, resets, waiting agents, opponents' turns, masks and bonuses, each by chance."""
+    T, B = int(rng.choice([2, 5, 16])), int(rng.choice([3, 8]))
+
+    def flags(share: float, steps: int = T) -> np.ndarray:
+        return rng.random((steps, B)) < share
+
+    mask = rng.random((T, B, head.outputs)) < 0.7 if head.choices and rng.random() < 0.5 else None
+    if mask is not None:
+        mask[..., np.cumsum(head.sizes) - 1] = True
+    params = floats(rng, T, B, head.parameters) / 4
+    action = distributions.sample(head, params, rng, mask)
+    valid = flags(rng.choice([0.7, 1.0]))
+    valid[0] = True
+    return Rollout(
+        obs=floats(rng, T + 1, B, WIDTH), action=action, reward=floats(rng, T, B), terminated=flags(0.1),
+        truncated=flags(0.1), valid=valid, starts=flags(0.3, T + 1), bootstrap=floats(rng, T, B),
+        has_bootstrap=flags(0.1), state=floats(rng, B, state), mask=mask, samples=int(valid.sum()),
+        flip=flags(0.5) if rng.random() < 0.3 else None, bonus=floats(rng, T, B) if rng.random() < 0.3 else None,
+        log_prob=distributions.log_prob(head, params, action, mask).astype(np.float32),
+    )  # fmt: skip
+
+
+def policies(head: Head, seed: int, core: str = "none") -> tuple[CompiledPolicy, Policy, np.ndarray]:
+    net = Net(torso="mlp", hidden=(16, 9), critic="shared" if seed % 2 else "separate", core=core, core_size=8)
+    ours, module = CompiledPolicy(kernels(), (WIDTH,), head, net), Policy((WIDTH,), head, net)
+    return ours, module, share_weights(ours, module, seed)
+
+
+def check(name: str, hyper: Any, ours: tuple, theirs: tuple, gradient: np.ndarray) -> None:
+    """`ours` and `theirs` are the network, the experience and the target network, if there is one."""
+    algorithm = find_algorithm(name)
+    loss, expected = algorithm.loss(hyper, *theirs[:2], 10, 100, *theirs[2:])
+    loss.backward()
+    terms = compiled(algorithm).differentiate(hyper, *ours[:2], 10, 100, *ours[2:])
+    assert terms == pytest.approx(expected, rel=2e-4, abs=2e-5, nan_ok=True)
+    assert_same_gradients(ours[0], gradient)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_gae_and_vtrace(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    r = random_rollout(rng, HEADS[0])
+    value, log_prob = floats(rng, *r.starts.shape), r.log_prob + floats(rng, *r.reward.shape)
+    flags = r.terminated, r.truncated, r.valid, r.bootstrap, r.has_bootstrap
+    expected = returns.gae(r.reward, value, *flags, 0.9, 0.8, r.flip, r.waits)
+    np.testing.assert_allclose(compiled_returns.gae(kernels(), r, value, 0.9, 0.8), expected, atol=1e-5)
+    found, _ = compiled_returns.vtrace(kernels(), r, value, log_prob, (0.9, 0.8, 1.5, 1.2))
+    np.testing.assert_allclose(found, returns.vtrace(r, value, log_prob, 0.9, 0.8, 1.5, 1.2), atol=1e-5)
+
+
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("name", ["a3c", "impala"])
+def test_policy_gradients(name: str, seed: int) -> None:
+    head, options = HEADS[seed % 4], {}
+    ours, module, gradient = policies(head, seed, "lstm" if seed % 3 == 0 else "none")
+    rollout = random_rollout(np.random.default_rng(seed), head, module.state_size)
+    if name == "a3c":
+        options = {"hindsight": 1} if seed == 1 else {"normalize_advantages": seed > 5}
+    hyper = find_algorithm(name).Hyperparameters(entropy=0.1, entropy_schedule="linear", **options)
+    check(name, hyper, (ours, rollout), (module, rollout), gradient)
+
+
+@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("name", ["ppo", "appo"])
+def test_clipped_surrogates(name: str, seed: int) -> None:
+    head, algorithm, rng = HEADS[seed % 4], find_algorithm(name), np.random.default_rng(seed)
+    ours, module, gradient = policies(head, seed, "lstm" if seed % 3 == 0 else "none")
+    rollout = random_rollout(rng, head, module.state_size)
+    hyper = algorithm.Hyperparameters(
+        minibatches=2, entropy=0.1, value_clip=0.2 * (seed % 5 < 2), normalize_advantages=seed > 2,
+        normalize_over="rollout" if seed > 11 else "minibatch",
+    )  # fmt: skip
+    data = compiled(algorithm).prepare(hyper, ours, rollout, np.random.default_rng(0))
+    expected = algorithm.prepare(hyper, module, rollout, np.random.default_rng(0))
+    assert data.keys() == expected.keys()
+    for key, array in expected.items():
+        np.testing.assert_allclose(data[key], array, atol=1e-4, rtol=1e-4, err_msg=key)
+    for key in ("log_prob", "value"):  # as after some updates, so that the clipping takes effect
+        data[key] = data[key] + floats(rng, *data[key].shape) / 4
+    batches = compiled(algorithm).minibatch(data, 1), algorithm.minibatch(data, 1)
+    check(name, hyper, (ours, batches[0]), (module, batches[1]), gradient)
+
+
+def random_batch(rng: np.random.Generator, action: np.ndarray, choices: int) -> Batch:
+    n = len(action)
+    return Batch(
+        obs=floats(rng, n, WIDTH), action=action, reward=floats(rng, n), following=floats(rng, n, WIDTH),
+        discount=np.float32(0.9) * (rng.random(n) < 0.8), mask=np.ones((n, choices), bool),
+        weight=rng.random(n, np.float32), error=np.zeros(n, np.float32), seeds=(int(rng.integers(99)), 1),
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("name", ["dqn", "nstep_q"])
+def test_q_learning(name: str, seed: int) -> None:
+    rng, head = np.random.default_rng(seed), HEADS[0]
+    (ours, module, gradient), (our_target, target, _) = policies(head, 2 * seed + 1), policies(head, 99)
+    hyper = find_algorithm(name).Hyperparameters(
+        dueling=seed % 2 == 0, **({"double": seed < 2} if name == "dqn" else {})
+    )
+    experience = random_batch(rng, rng.integers(5, size=33), 5) if name == "dqn" else random_rollout(rng, head)
+    check(name, hyper, (ours, experience, our_target), (module, copy.deepcopy(experience), target), gradient)
+
+
+class KernelNoise:
+    """Gives a torch loss the normal numbers that the kernels draw for a batch."""
+
+    def __init__(self, batch: Batch) -> None:
+        self.key, self.choice = batch.key, replace(batch).rng.choice
+
+    def standard_normal(self, shape: tuple[int, ...], dtype: type) -> np.ndarray:
+        noise = np.empty(shape, dtype)
+        kernels().normal(self.key, noise)
+        return noise
+
+
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("name", ["sac", "td3", "tqc"])
+def test_actors_with_q_networks(name: str, seed: int) -> None:
+    rng, algorithm = np.random.default_rng(seed), find_algorithm(name)
+    options = {"critics": int(rng.choice([1, 2, 3])), "layer_norm": seed % 4 == 1, "gamma": 0.5}
+    options |= {"lowest_reward": -0.05, "highest_reward": 0.05} if seed % 5 == 2 else {}
+    options |= {
+        "sac": {"chosen": int(seed % 4 == 3), "temperature": 0.3 * (seed == 4), "initial_temperature": 0.5},
+        "td3": {"action_cost": 0.1 * (seed % 3 == 0)},
+        "tqc": {"quantiles": int(rng.choice([3, 25])), "dropped": 1, "mean_of_critics": seed != 3},
+    }[name]
+    hyper, components = algorithm.Hyperparameters(**options), int(rng.choice([1, 3, 9]))
+    head = Head("noisy" if name == "td3" else "squashed", (1,) * components)
+    hidden = tuple(rng.choice([5, 64, 130], rng.integers(1, 4)).tolist())
+    net = Net(hidden=hidden, activation=["relu", "tanh", "silu"][seed % 3], sparse=seed != 6)
+    relative = RelativeGoals(slice(0, 2), slice(2, 4)) if seed == 7 else None
+    ours = [CompiledActorCritic(kernels(), (WIDTH,), head, net, algorithm.critics(hyper), relative) for _ in range(2)]
+    modules = [ActorCritic((WIDTH,), head, net, algorithm.critics(hyper)) for _ in range(2)]
+    gradient, _ = (share_weights(*pair, seed + i) for i, pair in enumerate(zip(ours, modules, strict=True)))
+    for module in modules:
+        module.torso.relative = relative
+    batch = random_batch(rng, np.tanh(floats(rng, int(rng.choice([2, 37, 100])), components)), 0)
+    batch.version = seed // 2
+    theirs = copy.deepcopy(batch)
+    theirs.rng = KernelNoise(batch)
+    check(name, hyper, (ours[0], batch, ours[1]), (modules[0], theirs, modules[1]), gradient)
+    np.testing.assert_allclose(batch.error, theirs.error, atol=1e-4, rtol=1e-4)
