@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
-from hashlib import blake2b
 from typing import Any, NamedTuple, Protocol
 from zlib import crc32
 
@@ -47,6 +46,7 @@ class Step(NamedTuple):
         success: float32 `[B]`, 1 where the task is solved, NaN where the environment does not report it.
         info: numeric entries of `info`, each with its sum and count.
         kept_info: float32 `[B, width]`, the entries of each environment's `info` that `compute_reward` may read.
+        uneventful: a promise that all rows are valid, no other flag is set and all optional fields are absent.
     """
 
     obs: Array
@@ -64,6 +64,7 @@ class Step(NamedTuple):
     success: Array | None = None
     info: dict[str, tuple[float, float]] | None = None
     kept_info: Array | None = None
+    uneventful: bool = False
 
 
 class Environment(Protocol):
@@ -163,6 +164,19 @@ def fingerprint(r: Any) -> int:
     """32-bit checksum of what a rollout or batch held: actions, rewards, and what was seen last. 0 stands for none."""
     last = np.ascontiguousarray(r.obs[-1:]).data  # frames may lie otherwise
     return crc32(r.reward, crc32(r.action, crc32(last))) or 1
+
+
+def fingerprints(drawn: Batch, first: int, size: int, count: int) -> list[int]:
+    """The `fingerprint` of each of `count` batches of `size` transitions, from transition `first` on."""
+    obs, action, reward, ends = (
+        drawn.obs,
+        drawn.action,
+        drawn.reward,
+        range(first + size, first + size * count + 1, size),
+    )
+    return [
+        crc32(reward[i - size : i].data, crc32(action[i - size : i].data, crc32(obs[i - 1].data))) or 1 for i in ends
+    ]
 
 
 def identify(r: Any, about: tuple[int, int, int, int], marked: bool) -> int:
@@ -296,8 +310,11 @@ class Batch:
 
     @property
     def key(self) -> int:
-        """Likewise the key of the kernels' random numbers."""
-        return int.from_bytes(blake2b(repr(self.seeds).encode(), digest_size=8).digest(), "little")
+        """Likewise the key of the kernels' random numbers; it grows by 1 with the last seed, which is the version."""
+        key = 0
+        for seed in self.seeds:
+            key = key * 0x9E3779B97F4A7C15 + seed
+        return key % 2**64
 
     @property
     def next_obs(self) -> Array:

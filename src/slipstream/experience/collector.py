@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import zip_longest
@@ -20,7 +21,7 @@ from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
 
-ENVIRONMENT = int(Counter.T_ENVIRONMENT)
+ENVIRONMENT, BEAT = int(Counter.T_ENVIRONMENT), int(Counter.BEAT)
 
 
 class Collector:
@@ -103,6 +104,8 @@ class Collector:
         r.state[:] = self.state
         self._open(obs_out)
         r.starts[0] = self.starts
+        r.terminated[:] = r.truncated[:] = r.starts[1:] = self.lost[:] = False
+        r.valid[:] = True
         state, obs = self.state, self.obs
         for t in range(len(r.action)):
             seen = r.obs[t] if self.stack == 1 else obs
@@ -128,29 +131,37 @@ class Collector:
             obs = step.obs
             obs_out[t + self.stack] = obs if self.stack == 1 else self._frames(obs)[:, -1]
             r.action[t], self.raw_reward[t] = action, step.reward
-            r.terminated[t], r.truncated[t] = step.terminated, step.truncated
-            r.valid[t], r.starts[t + 1] = step.valid, step.starts
-            if r.flip is not None:
-                r.flip[t] = step.flip
-            if r.kept_info is not None:
-                r.kept_info[t] = step.kept_info
-            self.lost[t] = False if step.lost is None else step.lost
             self.mask = step.mask
-            if step.success is not None:
-                self.success[t] = step.success
-            for name, (total, count) in (step.info or {}).items():
-                self.numbers.add(f"info/{name}", total, count)
-            if step.final is not None:
-                self._value_final(t, step, state)
-            if step.failures:
-                r.failures += step.failures
-            if step.over:
-                r.episodes += [(t, total, n, who, well) for total, n, who, well in step.over if np.isfinite(total)]
+            if not step.uneventful:
+                self._events(t, step, state)
         self.obs, self.starts, r.mask_after = obs.copy(), r.starts[-1].copy(), self.mask
         self.state = np.array(state)
         if self.raw is not None:
             norm.observations(self.raw[-1], out=r.obs[-1])
         self._finish(r)
+
+    def _events(self, t: int, step: Step, state: Array) -> None:
+        """Store what a step returned besides observations and rewards."""
+        r = self.rollout
+        r.terminated[t], r.truncated[t] = step.terminated, step.truncated
+        r.valid[t], r.starts[t + 1] = step.valid, step.starts
+        if r.flip is not None:
+            r.flip[t] = step.flip
+        if r.kept_info is not None:
+            r.kept_info[t] = step.kept_info
+        if step.lost is not None:
+            self.lost[t] = step.lost
+        if step.success is not None:
+            self.success[t] = step.success
+        if step.info:
+            for name, (total, count) in step.info.items():
+                self.numbers.add(f"info/{name}", total, count)
+        if step.final is not None:
+            self._value_final(t, step, state)
+        if step.failures:
+            r.failures += step.failures
+        if step.over:
+            r.episodes += [(t, total, n, who, well) for total, n, who, well in step.over if np.isfinite(total)]
 
     def _frames(self, obs: Array) -> Array:
         """Observations `[B, stack * channels, ...]` as `[B, stack, channels, ...]`."""
@@ -226,16 +237,18 @@ class Collector:
             self.returns += reward.sum(0)
             self.lengths += r.valid.sum(0)
             return
-        for t in range(len(ended)):
-            self.returns += reward[t]
-            self.lengths += r.valid[t]
-            for b in np.flatnonzero(ended[t]):
-                # an episode lost to a failure, or to NaN, is not counted
-                if (r.terminated[t, b] or r.truncated[t, b]) and np.isfinite(self.returns[b]):
-                    against = int(self.opponent[t, b])
-                    success = float(self.success[t, b])
-                    r.episodes.append((t, float(self.returns[b]), int(self.lengths[b]), against, success))
-                self.returns[b], self.lengths[b] = 0.0, 0
+        begun = np.zeros(len(self.returns), np.int64)  # the first timestep that is not yet counted
+        for t, b in np.argwhere(ended).tolist():
+            span, begun[b] = slice(begun[b], t + 1), t + 1
+            total = self.returns[b] + sum(reward[span, b].tolist())
+            # an episode lost to a failure, or to NaN, is not counted
+            if (r.terminated[t, b] or r.truncated[t, b]) and math.isfinite(total):
+                length = int(self.lengths[b]) + np.count_nonzero(r.valid[span, b])
+                r.episodes.append((t, float(total), int(length), int(self.opponent[t, b]), float(self.success[t, b])))
+            self.returns[b], self.lengths[b] = 0.0, 0
+        still_open = np.arange(len(ended))[:, None] >= begun
+        self.returns += np.where(still_open, reward, 0).sum(0, np.float64)
+        self.lengths += (r.valid & still_open).sum(0)
 
     def save(self) -> tuple[Json | None, dict[str, Array]]:
         """The state for a resume: the environment's values (None if unavailable), and arrays."""
@@ -292,8 +305,8 @@ def together(collectors: list[Collector], version: int, stopped: Callable[[], bo
     """
     counters = collectors[0].counters
     for _ in zip_longest(*(c.steps(version, overlap=len(collectors) > 1) for c in collectors)):
-        counters[Counter.BEAT] += 1
-        if counters[Counter.BEAT] % 16 == 0 and stopped():
+        counters[BEAT] += 1
+        if counters[BEAT] % 16 == 0 and stopped():
             return False
     return True
 

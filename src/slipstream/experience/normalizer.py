@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
+from slipstream.nets.kernels import library
 from slipstream.rollout import Array
 from slipstream.store.running_stats import (
     Vector,
@@ -37,7 +38,7 @@ class Normalizer:
 
         `invariant`: see `Run.unit_invariant`.
         """
-        self.invariant = invariant
+        self.invariant, self.kernels = invariant, library.loaded()
         self.mean_and_scale = invariant_mean_and_scale if invariant else mean_and_scale
         self.epsilon, self.alike = epsilon, alike
         self.features = int(np.prod(shape))
@@ -84,6 +85,12 @@ class Normalizer:
 
     def observations(self, raw: Array, out: Array, columns: Array | None = None) -> None:
         """Write normalized `raw [B, *shape]` to `out`. (`columns` is for many networks, see `Normalizers`.)"""
+        plain = (
+            raw.dtype == out.dtype == np.float32 and raw.ndim == 2 and raw.flags.c_contiguous and out.flags.c_contiguous
+        )
+        if plain and self.kernels:  # the same bits
+            self.kernels.standardize(raw, self.mean, self.scale, CLIP, out)
+            return
         np.subtract(raw, self.mean, out=out, casting="unsafe")
         out *= self.scale
         np.clip(out, -CLIP, CLIP, out=out)
@@ -117,13 +124,14 @@ class Normalizer:
 
 def of_returns(reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float) -> Vector:
     """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` continues."""
-    seen = []
-    for t in range(len(reward)):
+    seen = reward.astype(np.float64)
+    for t, ends in enumerate(np.count_nonzero(ended, 1).tolist()):
         discounted *= gamma
-        discounted += reward[t]
-        seen.append(discounted[valid[t]].copy())
-        discounted[ended[t]] = 0.0
-    return stats_of(np.concatenate(seen)[:, None])
+        discounted += seen[t]
+        seen[t] = discounted
+        if ends:
+            discounted[ended[t]] = 0.0
+    return stats_of(seen[valid][:, None])
 
 
 class Normalizers:

@@ -165,6 +165,7 @@ def initialize(
             memory[:8] = STORE_MAGIC
 
 
+CHECKSUM_EVERY = 100  # versions between checksums of the weights in the record
 MANY = 1024  # moments from which on it pays to see whether a slot has them already
 
 
@@ -200,6 +201,9 @@ class Store:
             self.replay = mapped(layout.apart, scattered=True), 0
         self.offers = at["offers"]
         self.slots = [Slot(memory, at["slots"] + i * layout.slot_bytes, layout) for i in range(layout.slots)]
+        self.all_slots = np.frombuffer(memory, np.uint8, layout.slots * layout.slot_bytes, at["slots"]).reshape(
+            layout.slots, -1
+        )
         # scalars of memoryviews, unlike NumPy's, cost next to nothing
         self.row = as_memoryview(self.rows[worker] if worker is not None else np.zeros(ROW))
         self.spans = Spans(self.row)
@@ -336,7 +340,7 @@ class Store:
         self.fence()
         self._words[TICK] = slot.numbers[TICK]
 
-    def note(self, slot: Slot, contributions: list[Contribution], every: int = 100) -> None:
+    def note(self, slot: Slot, contributions: list[Contribution], every: int = CHECKSUM_EVERY) -> None:
         """Write the entries of a tick to the record, if this run is recorded.
 
         Args:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from slipstream.algos.a3c import Hyperparameters as A3C
     from slipstream.algos.impala import Hyperparameters as Impala
 
-TERMS = ("policy_loss", "value_loss", "entropy", "explained_variance", "approx_kl", "clip_fraction")
+TERMS = ("loss", "policy_loss", "value_loss", "entropy", "explained_variance", "approx_kl", "clip_fraction")
 """What the kernel `policy_loss` reports."""
 
 
@@ -34,12 +34,12 @@ class RolloutPass:
         """Set the gradient of -A log pi(a|s) - beta H + c_v (target - V)^2 / 2; returns its terms."""
         net, value, terms = self.net, self.value[:-1], np.empty(len(TERMS))
         by_log_prob, by_entropy, by_value = self.log_prob, self.entropy, value.copy()
-        loss = net.library.policy_loss(
+        net.library.policy_loss(
             by_log_prob, by_entropy, by_value, None, None, value, advantage, target, np.ascontiguousarray(self.valid),
             standardize, 0.0, 0.0, beta, hyper.value_coefficient, terms,
         )  # fmt: skip
         net.backward(net.distribution.backward(self.kept, by_log_prob, by_entropy), by_value)
-        return {"loss": loss, **dict(zip(TERMS[:4], terms.tolist(), strict=False))}
+        return dict(zip(TERMS[:5], terms.tolist(), strict=False))
 
 
 def a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:

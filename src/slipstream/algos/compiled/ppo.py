@@ -6,9 +6,12 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.algos.compiled.policy_gradient import TERMS, RolloutPass
+from slipstream.algos.compiled.policy_gradient import TERMS as TERMS
+from slipstream.algos.compiled.policy_gradient import RolloutPass
 from slipstream.algos.compiled.returns import gae, vtrace
 from slipstream.algos.ppo import Hyperparameters, divided
+from slipstream.nets.kernels.layers import as_inputs
+from slipstream.nets.kernels.parameters import F32
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.rollout import Array, Rollout, stacked
 from slipstream.schedule import scheduled
@@ -39,30 +42,57 @@ def prepare_off_policy(hyper: Appo, net: CompiledPolicy, rollout: Rollout, rng: 
 
 
 def minibatch(data: Data, part: int) -> tuple[Data, Array]:
-    """The data and the columns of one minibatch; the loss's kernel reads its samples in place."""
-    columns = data["order"][part]
-    return data, columns if columns[-1] >= 0 else columns[columns >= 0]
+    """The data and the columns of one minibatch; the kernels read its samples in place."""
+    return data, data["order"][part]
+
+
+def with_float_actions(data: Data) -> Data:
+    """The data with actions and vector observations as the kernels take them."""
+    columns = data["valid"].shape
+    found = {"action": data["action"].astype(F32, copy=False).reshape(*columns, -1)}
+    return data | found | {"obs": as_inputs(data["obs"], data["valid"].size).reshape(*columns, -1)}
+
+
+def limits(hyper: Hyperparameters) -> Array:
+    """The values of `TERMS` above which the epochs stop; see `ppo.too_far`."""
+    most = {"approx_kl": 1.5 * hyper.target_kl} if hyper.target_kl > 0 else {}
+    return np.array([most.get(name, np.inf) for name in TERMS])
 
 
 def differentiate(
     hyper: Hyperparameters, net: CompiledPolicy, batch: tuple[Data, Array], steps: int, horizon: int
 ) -> dict[str, float]:
     """Set the gradient of one minibatch's loss; returns its terms."""
-    data, columns = batch
+    return dict(zip(TERMS, gradient(hyper, net, *batch, steps, horizon).tolist(), strict=True))
+
+
+def _taken(net: CompiledPolicy, array: Array, columns: Array) -> Array:
+    """`array[:, columns]`, where -1 is padding; by a kernel for rows of floats or flags of a feed-forward policy."""
+    if array.ndim != 3 or len(array) > 1 or array.dtype not in (F32, bool):
+        return array.take(columns, 1, mode="clip")
+    out = np.empty((len(columns), array.shape[2]), array.dtype)
+    (net.library.take if array.dtype == F32 else net.library.take_flags)(array, columns, out)
+    return out
+
+
+def gradient(
+    hyper: Hyperparameters, net: CompiledPolicy, data: Data, columns: Array, steps: int, horizon: int
+) -> Array:
+    """Set the gradient for these columns; returns `TERMS`. It can be recorded for data `with_float_actions`."""
     chosen, state, starts = columns, None, None
     if net.state_size:
-        T, B = data["valid"].shape
+        (T, B), columns = data["valid"].shape, columns[columns >= 0]
         chosen, state, starts = np.arange(T)[:, None] * B + columns, data["state"][columns], data["starts"][:, columns]
     if "places" in data:
-        obs = stacked(data["frames"], data["places"].take(columns, 1), planar=True)
+        obs = stacked(data["frames"], _taken(net, data["places"], columns), planar=True)
     else:
-        obs = data["obs"].take(columns, 1)
+        obs = _taken(net, data["obs"], columns)
     params, value = net.evaluate(obs, chosen.size, state, starts)
-    mask = data["mask"].take(columns, 1) if "mask" in data else None
-    log_prob, entropy, kept = net.distribution.evaluate(params, data["action"].take(columns, 1), mask)
+    mask = _taken(net, data["mask"], columns) if "mask" in data else None
+    log_prob, entropy, kept = net.distribution.evaluate(params, _taken(net, data["action"], columns), mask)
 
     end, terms = hyper.schedule_steps or horizon, np.empty(len(TERMS))
-    loss = net.library.policy_loss(
+    net.library.policy_loss(
         log_prob,  # these three become the loss's gradients
         entropy,
         value,
@@ -80,4 +110,4 @@ def differentiate(
         terms,
     )
     net.backward(net.distribution.backward(kept, log_prob, entropy), value)
-    return dict(zip(TERMS, terms.tolist(), strict=True), loss=loss)
+    return terms

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -16,9 +16,11 @@ from slipstream.rollout import Array, Batch
 if TYPE_CHECKING:
     from slipstream.algos.td3 import Hyperparameters as TD3
 
-CriticLoss = Callable[[Array, Array, Array, float], dict[str, float]]
-"""`(q, the target critics' values, the next actions' log-probabilities, alpha) -> terms`. It replaces the first rows of
-`q` by the gradient of the critics' loss."""
+TERMS = ("loss", "value_loss", "q_value", "explained_variance", "policy_loss", "entropy", "temperature")
+"""What the kernels of c/critic_losses.h report."""
+CriticLoss = Callable[[Array, Array, Array, Array], None]
+"""`(q, the target critics' values, the next actions' log-probabilities, terms)`: replaces the first rows of `q` by the
+gradient of the critics' loss."""
 
 
 def differentiate(
@@ -26,59 +28,68 @@ def differentiate(
     target: CompiledActorCritic,
 ) -> dict[str, float]:  # fmt: skip
     """Set the gradients of the critics, the actor and the temperature; returns the terms of their losses."""
+    return dict(zip(TERMS, gradient(hyper, net, batch, target).tolist(), strict=True))
 
-    def critic_loss(q: Array, later: Array, log_prob: Array, alpha: float) -> dict[str, float]:
-        if hyper.chosen:
-            later = later[batch.rng.choice(len(later), hyper.chosen, replace=False)]
-        return td_loss(hyper, net, batch, q, later, log_prob, alpha)
 
-    return differentiate_with(hyper, net, batch, target, critic_loss, average=bool(hyper.chosen))
+def taken(net: CompiledActorCritic, drawn: Batch, rows: Array, like: Batch) -> Batch:
+    """The transitions `rows` of `drawn`, taken by kernels so that this can be recorded; the rest is as in `like`."""
+    found = {}
+    for name in ("obs", "following", "action", "reward", "discount", "weight"):
+        array = vars(drawn)[name]
+        source = net.inputs(array) if name in ("obs", "following") else array.reshape(len(array), -1)
+        net.library.take(source, rows, out := np.empty((len(rows), source.shape[1]), F32))
+        found[name] = out if array.ndim > 1 else out.reshape(-1)
+    return replace(like, error=np.empty(len(rows), F32), **found)  # type: ignore[arg-type]
 
 
 def td_loss(
     hyper: Hyperparameters | TD3, net: CompiledActorCritic, batch: Batch, q: Array, later: Array,
-    log_prob: Array | None = None, alpha: float = 0.0,
-) -> dict[str, float]:  # fmt: skip
-    """The squared TD error of clipped double Q-learning, as a `CriticLoss`."""
-    terms = np.empty(2)
+    log_prob: Array | None, terms: Array,
+) -> None:  # fmt: skip
+    """The squared TD error of clipped double Q-learning; see `CriticLoss`."""
     arrays = batch.reward, batch.discount, batch.weight
-    loss = net.library.td_loss(q, later, log_prob, *arrays, alpha, *value_range(hyper), batch.error, terms)
-    return critic_terms(loss, terms)
+    net.library.td_loss(q, later, log_prob, *arrays, *value_range(hyper), batch.error, terms)
 
 
-def critic_terms(loss: float, terms: Array) -> dict[str, float]:
-    """The metrics of a kernel of c/critic_losses.h."""
-    q_value, explained = terms.tolist()
-    return {"loss": loss, "value_loss": loss, "q_value": q_value, "explained_variance": explained}
-
-
-def differentiate_with(
+def gradient(
     hyper: Hyperparameters, net: CompiledActorCritic, batch: Batch, target: CompiledActorCritic,
-    critic_loss: CriticLoss, average: bool,
-) -> dict[str, float]:  # fmt: skip
-    """As `differentiate` with any loss of the critics; the actor maximizes their minimum, or their `average`."""
-    assert net.log_temperature is not None
-    assert net.by_log_temperature is not None
-    library, n, features = net.library, batch.samples, net.features
-    alpha = hyper.temperature or hyper.initial_temperature * math.exp(min(net.log_temperature.item(), 700.0))
+    counter: Array | None = None, critic_loss: CriticLoss | None = None, average: bool = False,
+) -> Array:  # fmt: skip
+    """As `differentiate`, returning `TERMS`; this can be recorded unless target critics are `chosen`.
+
+    Args:
+        hyper: hyperparameters.
+        net: the online network.
+        batch: `N` transitions.
+        target: the target network.
+        counter: one integer that is added to the batch's key.
+        critic_loss: in place of `td_loss`.
+        average: the actor maximizes the critics' mean, not their minimum.
+    """
+    library, n, features, terms = net.library, batch.samples, net.features, np.zeros(len(TERMS))
+    learned = not hyper.temperature
+    library.temperature(net.log_temperature if learned else None, hyper.temperature or hyper.initial_temperature, terms)
     # (s', a') for the target critics, (s, a) for the critics' loss, and (s, a ~ pi) for the actor's
-    pairs = np.empty((3 * n, features + net.components), F32)
-    pairs[:n, :features] = net.inputs(batch.next_obs)
-    pairs[n : 2 * n, :features] = pairs[2 * n :, :features] = net.inputs(batch.obs)
+    pairs, obs = np.empty((3 * n, features + net.components), F32), net.inputs(batch.obs)
+    library.assign(net.inputs(batch.next_obs), False, pairs[:n, :features])
+    library.assign(obs, False, pairs[n : 2 * n, :features])
+    library.assign(obs, False, pairs[2 * n :, :features])
     params = net.actor.forward(pairs[: 2 * n, :features], keep=True)
-    action, spread, log_prob = net.distribution.squash(params, batch.key)
-    pairs[:n, features:], pairs[n : 2 * n, features:], pairs[2 * n :, features:] = action[:n], batch.action, action[n:]
+    action, spread, log_prob = net.distribution.squash(params, batch.key, counter)
+    library.assign(action[:n], False, pairs[:n, features:])
+    library.assign(batch.action, False, pairs[n : 2 * n, features:])
+    library.assign(action[n:], False, pairs[2 * n :, features:])
 
     later = target.q_values(pairs[:n])
     q = net.q_values(pairs[n:], keep=True)
-    terms = critic_loss(q, later, log_prob[:n], alpha)
-    objective = library.actor_objective(q, n, average)
+    if critic_loss is not None:
+        critic_loss(q, later, log_prob[:n], terms)
+    else:
+        later = later[batch.rng.choice(len(later), hyper.chosen, replace=False)] if hyper.chosen else later
+        td_loss(hyper, net, batch, q, later, log_prob[:n], terms)
+    wanted, by_log_temperature = wanted_entropy(hyper, net.components), net.by_log_temperature if learned else None
+    library.actor_loss(q, n, average or hyper.chosen > 0, log_prob[n:], wanted, by_log_temperature, terms)
     by_params = np.empty((n, params.shape[1]), F32)
-    library.squash_backward(params[n:], action[n:], spread[n:], net.learn(q, n), alpha / n, by_params)
+    library.squash_backward(params[n:], action[n:], spread[n:], net.learn(q, n), terms[-1:], by_params)
     net.actor.backward(by_params, n)
-
-    entropy = -float(np.add.reduce(log_prob[n:])) / n
-    if not hyper.temperature:
-        net.by_log_temperature[()] = entropy - wanted_entropy(hyper, net.components)
-    terms.update(policy_loss=objective - alpha * entropy, entropy=entropy, temperature=alpha)
     return terms

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.algos.compiled.sac import td_loss
+from slipstream.algos.compiled.sac import TERMS, td_loss
 from slipstream.algos.td3 import Hyperparameters, saturation
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.parameters import F32
@@ -21,21 +21,22 @@ def differentiate(
     library.normal(batch.key, noise)
     smoothed = tanh(target.actor.forward(next_obs)) + np.minimum(np.maximum(hyper.target_noise * noise, -most), most)
     later = target.q_values(np.concatenate([next_obs, np.minimum(np.maximum(smoothed, -1), 1)], 1))
-    pairs = np.concatenate([obs, batch.action], 1)
+    pairs, terms = np.concatenate([obs, batch.action], 1), np.zeros(len(TERMS))
     if batch.version % hyper.policy_every:
         q = net.q_values(pairs, keep=True)
-        terms = td_loss(hyper, net, batch, q, later)
+        td_loss(hyper, net, batch, q, later, None, terms)
         net.learn(q, n, critics=0)
-        return terms
+        return dict(zip(TERMS[:4], terms.tolist(), strict=False))
 
     outputs = net.actor.forward(obs, keep=True)
     action = tanh(outputs)
     q = net.q_values(np.concatenate([pairs, np.concatenate([obs, action], 1)]), keep=True, others=n)
-    terms = td_loss(hyper, net, batch, q, later)
-    policy_loss = library.actor_objective(q[:1], n, False)
+    td_loss(hyper, net, batch, q, later, None, terms)
+    library.actor_loss(q[:1], n, False, None, 0.0, None, terms)
+    found = dict(zip(TERMS[:5], terms.tolist(), strict=False))
     by_outputs = net.learn(q, n, critics=1) * (1 - action * action)
     if hyper.action_cost:
         by_outputs += np.float32(2 * hyper.action_cost / outputs.size) * outputs
-        policy_loss += hyper.action_cost * library.dot(outputs, outputs) / outputs.size
+        found["policy_loss"] += hyper.action_cost * library.dot(outputs, outputs) / outputs.size
     net.actor.backward(by_outputs)
-    return terms | {"policy_loss": policy_loss, "saturation": saturation(outputs)}
+    return found | {"saturation": saturation(outputs)}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.algos.compiled.sac import critic_terms, differentiate_with
+from slipstream.algos.compiled.sac import TERMS, gradient
 from slipstream.algos.sac import possible
 from slipstream.algos.tqc import Hyperparameters
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
@@ -17,12 +17,11 @@ def differentiate(
 ) -> dict[str, float]:  # fmt: skip
     """Set the gradients of the critics, the actor and the temperature; returns the terms of their losses."""
 
-    def critic_loss(q: Array, later: Array, log_prob: Array, alpha: float) -> dict[str, float]:
+    def critic_loss(q: Array, later: Array, log_prob: Array, terms: Array) -> None:
         pooled = np.sort(later.transpose(1, 0, 2).reshape(batch.samples, -1))
         kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
-        y = batch.reward[:, None] + batch.discount[:, None] * (kept - np.float32(alpha) * log_prob[:, None])
-        terms = np.empty(2)
-        loss = net.library.quantile_loss(q, np.ascontiguousarray(y), batch.weight, batch.error, terms)
-        return critic_terms(loss, terms)
+        y = batch.reward[:, None] + batch.discount[:, None] * (kept - np.float32(terms[-1]) * log_prob[:, None])
+        net.library.quantile_loss(q, np.ascontiguousarray(y), batch.weight, batch.error, terms)
 
-    return differentiate_with(hyper, net, batch, target, critic_loss, average=bool(hyper.mean_of_critics))
+    found = gradient(hyper, net, batch, target, critic_loss=critic_loss, average=bool(hyper.mean_of_critics))
+    return dict(zip(TERMS, found.tolist(), strict=True))

@@ -35,6 +35,7 @@ from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Slot, checksum
+from slipstream.store.parameters import CHECKSUM_EVERY as EVERY
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Kind, piecewise, plain, source_of
 from slipstream.training.assembly import store_contents
@@ -44,7 +45,6 @@ from slipstream.training.assembly.updates import make_optimizer
 from slipstream.training.assembly.user_objects import remembered, stored_user_objects, with_arguments
 from slipstream.training.workers.lifecycle import state_of
 
-EVERY = 100  # versions between checksums in the record (`Store.note`)
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
 ARITHMETIC = (
     "other versions of torch or NumPy, another kind of CPU, sparse matrix multiplication on one side only "

@@ -16,6 +16,7 @@ from gymnasium import spaces
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, image_like, small_layout
+from slipstream.nets.kernels import library
 from slipstream.rollout import Array
 
 WORDS = 64  # numbers that a text becomes
@@ -73,6 +74,12 @@ class Observations:
             why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
             raise ConfigError(f"env: observation{''.join(f'[{k!r}]' for k in path)} is not in {space}: {why}") from None
         return made
+
+    @cached_property
+    def as_is(self) -> tuple[int, ...] | None:
+        """The shape of arrays whose encoding is only a cast to float32; None if there are none."""
+        plain = isinstance(self.space, spaces.Box) and self.dtype == np.float32 and self._affine is None
+        return self.shape if plain else None
 
     @cached_property
     def _affine(self) -> Affine | None:
@@ -311,6 +318,10 @@ class Actions:
         space = self.space
         if self.parts:
             return self._decode_parts(raw)
+        if self._stretch is not None and raw.dtype == np.float32 and raw.ndim == 2:
+            stretch, low, high = self._stretch
+            stretch(np.ascontiguousarray(raw), low, high, values := np.empty(raw.shape, np.float32))
+            return values
         if isinstance(space, spaces.Discrete):
             return np.asarray(raw + space.start)
         lead = raw.shape[:-1]
@@ -325,6 +336,17 @@ class Actions:
         values = start + (np.minimum(np.maximum(raw, -1), 1) + 1) * 0.5 * span
         values = np.minimum(np.maximum(values if finite is None else np.where(finite, values, raw), low), high)
         return np.asarray(values.astype(space.dtype).reshape(*lead, *space.shape))
+
+    @cached_property
+    def _stretch(self) -> tuple[Callable[..., float], Array, Array] | None:
+        """For a bounded vector of float32: the kernel that decodes it with the same bits as NumPy, and its bounds."""
+        space, kernels = self.space, library.loaded()
+        if kernels and isinstance(space, spaces.Box) and space.dtype == np.float32 and len(space.shape) == 1:
+            return (kernels.stretch, space.low.copy(), space.high.copy()) if bounded(space).all() else None
+        return None
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if name != "_stretch"}  # a kernel has no pickle
 
     @cached_property
     def _range(self) -> tuple[Array | None, Array, Array]:

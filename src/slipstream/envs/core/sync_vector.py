@@ -166,7 +166,10 @@ class Copies:
         self.mask: Array | None = None
         self.infos = infos.Infos(copies)
         self.masked, self.asks = infos.masked(first.observation_space, self.head), infos.asks(first) is not None
+        self.discrete = self.head.choices > 0
         self.failures: list[str] = []  # not yet reported
+        # terminated, truncated, valid and starts of a step in which no episode ends or starts; these are read-only
+        self.uneventful = tuple(np.broadcast_to(flag, copies) for flag in (False, False, True, False))
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
@@ -188,13 +191,17 @@ class Copies:
         self._see(b, *result)
         self.ended[b] = False
 
+    def _masks(self, info: dict[str, Any]) -> bool:
+        """Whether actions are masked, now or earlier."""
+        return self.discrete and (self.masked or self.asks or self.mask is not None or infos.MASK in info)
+
     def _see(self, b: int, obs: Any, info: dict[str, Any], ended: bool = False, terminated: bool = False) -> None:
         try:
             self.obs[b] = self.encoder.encode(obs)  # copies: environments reuse their arrays
         except ConfigError:
             if not terminated:  # a terminal observation, often one step off the grid, has no value to learn
                 raise
-        if not self.head.choices or not (self.masked or self.asks or self.mask is not None or "action_mask" in info):
+        if not self._masks(info):
             return
         if self.mask is None:
             self.mask = np.ones((self.copies, self.head.outputs), bool)
@@ -212,55 +219,59 @@ class Copies:
 
     def step(self, action: Array) -> Step:
         """Step each environment, or reset it where its episode has ended; replace it where it raises."""
-        n = self.copies
-        reward = np.zeros(n, np.float32)
-        terminated, truncated = np.zeros(n, bool), np.zeros(n, bool)
-        valid, starts = ~self.ended, self.ended.copy()
-        chosen = self.decoder.decode(action)
-        for b in range(n):
+        chosen, rewards, events = self.decoder.decode(action), [], []
+        for b, ended in enumerate(self.ended.tolist()):
+            reward, terminated, truncated = 0.0, False, False
             try:
-                if self.ended[b]:
+                if ended:
                     self._begin(b)
                 else:
-                    reward[b], terminated[b], truncated[b] = self._step(b, chosen[b])
+                    reward, terminated, truncated = self._step(b, chosen[b])
             except Exception as e:
                 mend(self, b, e)
-                valid[b], starts[b], reward[b] = False, True, 0.0
-                terminated[b] = truncated[b] = False
-        self.ended = terminated | truncated
+                ended = True
+            rewards.append(reward)
+            if ended or terminated or truncated:
+                events.append((b, (terminated, truncated, not ended, ended)))
+        flags = self.uneventful
+        if events:
+            table = np.array(flags)
+            for b, own in events:
+                table[:, b] = own
+            flags, self.ended = tuple(table), table[0] | table[1]
+        obs, earned = self.obs.copy(), np.array(rewards, np.float32)
+        if not (events or self.infos.sums or self.failures) and self.mask is None and self.kept_info is None:
+            return Step(obs, earned, *flags, uneventful=True)  # type: ignore[misc,arg-type]
         mask = None if self.mask is None else self.mask.copy()
         failures, self.failures = tuple(self.failures), []
         said = self.infos.take()
         if self.kept_info is not None:
             said["kept_info"] = self.kept_info.rows
-        return Step(
-            obs=self.obs.copy(),
-            reward=reward,
-            terminated=terminated,
-            truncated=truncated,
-            valid=valid,
-            starts=starts,
-            final=None,
-            mask=mask,
-            failures=failures,
-            **said,
-        )
+        return Step(obs, earned, *flags, mask=mask, failures=failures, **said)  # type: ignore[misc,arg-type]
 
     def _step(self, b: int, action: object) -> tuple[float, bool, bool]:
-        if len(self.histories[b]) < HISTORY:
-            self.histories[b].append(action)
+        history = self.histories[b]
+        if len(history) < HISTORY:
+            history.append(action)
         result = self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
-        if not isinstance(result, tuple | list) or len(result) != 5:
+        if not isinstance(result, (tuple, list)) or len(result) != 5:
             returned = f"{len(result)} values" if isinstance(result, tuple | list) else type(result).__name__
             raise ConfigError(f"env: {OLD_API.format(f'step returned {returned}')}")
         obs, reward, terminated, truncated, info = result
-        earned = infos.as_reward(reward)
-        self._see(b, obs, info, bool(terminated or truncated), bool(terminated))
+        earned = reward if isinstance(reward, float) else infos.as_reward(reward)
+        terminated, truncated = bool(terminated), bool(truncated)
+        if type(obs) is np.ndarray and obs.shape == self.encoder.as_is and not self._masks(info):
+            try:
+                self.obs[b] = obs
+            except (ValueError, TypeError):  # `_see` names the cause
+                self._see(b, obs, info, terminated or truncated, terminated)
+        else:
+            self._see(b, obs, info, terminated or truncated, terminated)
         if self.kept_info is not None:
             self.kept_info.put(b, info)
         if info:
             self.infos.add(b, info)
-        return earned, bool(terminated), bool(truncated)
+        return earned, terminated, truncated
 
     def close(self) -> None:
         """Release what the environments hold."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from copy import copy
 from itertools import pairwise
 
 import numpy as np
@@ -37,13 +38,15 @@ class CompiledActorCritic:
         self, library: Library, shape: tuple[int, ...], head: Head, net: Net, critics: Critics,
         relative: RelativeGoals | None = None,
     ) -> None:  # fmt: skip
-        self.library, self.head, self.relative, self.features = library, head, relative, math.prod(shape)
+        self.library = library = copy(library)  # its own, for `Library.recording`
+        self.head, self.relative, self.features = head, relative, math.prod(shape)
+        self.recordable = relative is None  # kernels alone compute its gradient from observations of float32
         self.flat = flat = Parameters(library, shapes(self.features, head, net, critics))
         self.distribution, self.components = Distribution(library, head), head.action_shape[0]
         self.noisy, self.quantiles = bool(head.deviations), critics.quantiles
         self.initial_log_std = net.log_std if critics.noise is None else math.log(max(critics.noise, 1e-20))
-        self.log_temperature = None if self.noisy else flat.weight("log_temperature")
-        self.by_log_temperature = None if self.noisy else flat.grad("log_temperature")
+        self.log_temperature = None if self.noisy else flat.weight("log_temperature").reshape(1)
+        self.by_log_temperature = None if self.noisy else flat.grad("log_temperature").reshape(1)
         self.resting = ((0, flat.places["weights.0"].offset),)
         actor = plan_of(flat, "torso.", net.activation) + plan_of(flat, "pi.")
         self.actor = Layers(flat, [layer._replace(skip_zeros=bool(net.sparse)) for layer in actor])
@@ -108,11 +111,13 @@ class CompiledActorCritic:
         Returns the gradient of the other rows' actions, through the first `critics` Q-networks or all.
         """
         through = len(self.critics) if critics is None else critics
-        by_action = np.empty((through, by_q.shape[1] - learned, self.components), F32)
+        by_action: Array = np.empty((through or 1, by_q.shape[1] - learned, self.components), F32)
         for c, critic in enumerate(self.critics):
             if c < through:
                 critic.backward(by_q[c], 0, learned, by_action[c])
             else:
                 critic.backward(by_q[c, :learned])
-        total: Array = np.add.reduce(by_action, 0)
-        return total
+        total, *others = by_action
+        for other in others:
+            self.library.assign(other, True, total)
+        return np.asarray(total)

@@ -29,7 +29,7 @@ class Distribution:
         action = np.empty((len(params), self.components), F32)
         if kind == "noisy":
             return self._noisy(params, key, action)
-        self.library.sample(self.sizes, params, _rows(mask), key, action)
+        self.library.sample(self.sizes, params, None if mask is None else _rows(mask), key, action)
         if kind == "categorical":
             return action.astype(np.int64).reshape(-1)
         return action.astype(np.int64) if kind == "multi" else action
@@ -46,11 +46,11 @@ class Distribution:
         self.library.activate(ACTIVATIONS["tanh"], y)
         return y
 
-    def squash(self, params: Array, key: int) -> tuple[Array, Array, Array]:
-        """Reparameterized actions in (-1, 1), their scaled noise, and their log-probabilities."""
+    def squash(self, params: Array, key: int, counter: Array | None = None) -> tuple[Array, Array, Array]:
+        """Reparameterized actions in (-1, 1), their scaled noise and log-probabilities; `counter` adds to the key."""
         shape = len(params), self.components
         action, spread, log_prob = np.empty(shape, F32), np.empty(shape, F32), np.empty(shape[0], F32)
-        self.library.squash(params, key, action, spread, log_prob)
+        self.library.squash(params, key, counter, action, spread, log_prob)
         return action, spread, log_prob
 
     def evaluate(self, params: Array, action: Array, mask: Array | None = None) -> tuple[Array, Array, Array]:

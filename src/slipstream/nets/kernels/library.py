@@ -7,8 +7,9 @@ import os
 import platform
 import re
 import struct
-from collections.abc import Callable
-from functools import cache
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache, partial
 from types import ModuleType
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,8 @@ ARRAYS = {"float": "f", "double": "d", "bool": "?", "uint8_t": "B", "int32_t": "
 OTHERS = {"Input": "m", "Output": "m", "Index": "I", "Key": "I", "double": "D"}
 STATEMENT = re.compile(r"\s*(OPTIONAL )?(const )?(\w+) (.*?)(?: OF\((.*)\))?\s*")
 PARAMETER = struct.Struct("c??B4s")  # `Parameter` of module.c
-MATRIX_SLOTS = 5
+MATRIX_SLOTS, MOST_SLOTS, MOST_ARRAYS = 5, 48, 20
+Calls = list[tuple[Callable[..., float], tuple[object, ...]]]
 
 
 class Library:
@@ -30,12 +32,42 @@ class Library:
     def __init__(self, module: ModuleType, instruction_set: str) -> None:
         neon = instruction_set == "portable" and platform.machine().lower() in ("aarch64", "arm64")
         self.name = "neon" if neon else instruction_set
-        for name, declaration in module.declarations(instruction_set):
-            setattr(self, name, module.bind(instruction_set, name, parameters(declaration)))
+        self.repeat: Callable[[Calls], float] = module.repeat
+        self.kernels = {
+            name: module.bind(instruction_set, name, parameters(declaration))
+            for name, declaration in module.declarations(instruction_set)
+        }
+        vars(self).update(self.kernels)
+
+    def __reduce__(self) -> tuple[Callable[[], Library | None], tuple[()]]:
+        """Another process takes its own kernels, if it has any."""
+        return loaded, ()
+
+    def __copy__(self) -> Library:
+        made = object.__new__(Library)
+        vars(made).update(vars(self))
+        return made
+
+    @contextmanager
+    def recording(self, calls: Calls | None = None) -> Iterator[Calls]:
+        """Collect the calls of kernels for `repeat`, in place of making them; threads must not share this instance.
+
+        The recorded code may allocate and view arrays, but must compute with kernels alone.
+        """
+        calls = [] if calls is None else calls
+        vars(self).update({name: partial(_record, calls, kernel) for name, kernel in self.kernels.items()})
+        try:
+            yield calls
+        finally:
+            vars(self).update(self.kernels)
 
     if TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> Callable[..., float]: ...
+
+
+def _record(calls: Calls, kernel: Callable[..., float], *arguments: object) -> None:
+    calls.append((kernel, arguments))
 
 
 def parameters(declaration: str) -> bytes:
@@ -52,6 +84,8 @@ def parameters(declaration: str) -> bytes:
         found += [one] * len(names.split(","))
     first = sum(MATRIX_SLOTS if kind == "m" else 1 for kind, *_ in found)
     slots = {name: first + i for i, name in enumerate(re.findall(r"\w+", sizes)[1:])}
+    assert first + len(slots) <= MOST_SLOTS
+    assert sum(bool(shape) for *_, shape in found) <= MOST_ARRAYS
     return b"".join(
         PARAMETER.pack(kind.encode(), writable, optional, len(shape), bytes(slots[name] for name in shape))
         for kind, writable, optional, shape in found

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Array
 from slipstream.store.optimizer import Kind
@@ -24,8 +22,7 @@ class CompiledArithmetic:
     def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
         """The optimizer's step number `count`; `before` and `after` are the weights, then the moments."""
         if self.kind == "adam":
-            step_size, correction = rate / (1 - 0.9**count), 1 / math.sqrt(1 - 0.999**count)
-            self.library.adam(gradient, *before, *after, step_size, correction, self.epsilon)
+            self.library.adam(gradient, *before, *after, count, rate, self.epsilon)
         elif self.kind == "rmsprop":
             self.library.rmsprop(gradient, *before, *after, rate, self.decay, self.epsilon)
         else:

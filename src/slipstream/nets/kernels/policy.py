@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from copy import copy
 
 import numpy as np
 
@@ -49,11 +50,12 @@ class CompiledPolicy:
         relative: RelativeGoals | None = None,
     ) -> None:  # fmt: skip
         """`own`: with a centralized critic, the number of features that the actor sees."""
-        self.library, self.shape, self.head, self.relative = library, shape, head, relative
+        self.library = library = copy(library)  # its own, for `Library.recording`
+        self.shape, self.head, self.relative = shape, head, relative
         self.own, self.shared = own if net.critic == "central" else None, net.critic == "shared"
         self.flat = flat = Parameters(library, shapes(shape, head, net, self.own))
         self.initial_log_std, self.distribution = net.log_std, Distribution(library, head)
-        self.log_std = flat.weight("log_std") if head.deviations else None
+        self.log_std = flat.weight("log_std")[None] if head.deviations else None
         self.by_log_std = flat.grad("log_std") if head.deviations else None
         self.outputs, self.width = head.outputs, head.parameters
         images = net.torso != "mlp"
@@ -64,6 +66,9 @@ class CompiledPolicy:
         joined = not self.shared and self.lstm is None  # only the policy head reads the torso, so they are one chain
         self.torso = Layers(flat, hidden) if hidden and not joined else None
         self.pi = Layers(flat, (hidden if joined else []) + plan_of(flat, "pi."))
+        # whether kernels alone compute its gradient from observations of float32
+        self.recordable = not images and self.lstm is None and relative is None
+        self.direct = self.recordable and self.torso is None and self.own is None  # `pi` takes observations as they are
         self.v = Layers(flat, plan_of(flat, "value_torso.", net.activation) + plan_of(flat, "v."))
 
     def networks(self, obs: object) -> list[slice]:
@@ -96,11 +101,13 @@ class CompiledPolicy:
             return self.pi.forward(x, keep)
         params = np.empty((len(x), self.width), F32)
         self.pi.forward(x, keep, params[:, : self.outputs])
-        params[:, self.outputs :] = self.log_std
+        self.library.assign(self.log_std, False, params[:, self.outputs :])
         return params
 
     def act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         """Distribution parameters `[B, P]` of one step, and the next state."""
+        if self.direct and obs.ndim == 2 and obs.dtype is F32:
+            return self._parameters(obs, False), state
         x, after = self._features(obs, len(obs), state, starts, False)
         return self._parameters(x, False), state if after is None else after
 
@@ -133,7 +140,7 @@ class CompiledPolicy:
         """Set the gradients, given those of the first rows' parameters and values; `value` None: it is not used."""
         by_params = params if params.ndim == 2 else params.reshape(-1, params.shape[-1])
         if self.by_log_std is not None:
-            np.add.reduce(by_params[:, self.outputs :], 0, out=self.by_log_std)
+            self.library.sum_rows(by_params[:, self.outputs :], self.by_log_std)
             by_params = by_params[:, : self.outputs]
         by_value = None if value is None else value.reshape(-1, 1)
         bare = self.torso is None and self.lstm is None  # the heads' chains begin at the observations
@@ -144,7 +151,7 @@ class CompiledPolicy:
             return
         grad = self.pi.through(by_params)
         if by_value is not None and self.shared:
-            grad += self.v.through(by_value)
+            self.library.assign(self.v.through(by_value), True, grad)
         if self.lstm is not None:
             grad = self.lstm.backward(grad)
         if self.torso is not None and self.convolutions is not None:

@@ -28,6 +28,7 @@ from slipstream.training.assembly.pipeline import make_source
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.workers.bursts import bursts_of
 from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.lifecycle import pause, write_state
 
@@ -108,6 +109,7 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
     run, source, gradients, snapshot = learner.context.run, learner.source, learner.gradients, learner.policy.snapshot
     torch_threads(run.split.threads)
     rule, row, control = make_rule(run, store, learner.env), store.row, store.control
+    burst = bursts_of(gradients, store, source)
     while not control[Word.STOP]:
         begun = perf_counter()
         rule.pull(snapshot)
@@ -123,6 +125,7 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
         if contribution is None:
             continue
         rule.push(contribution)
+        burst()
         if not gradients.left:
             begun = perf_counter()
             source.release()

@@ -20,6 +20,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
+from slipstream.training.workers.bursts import bursts_of
 from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.lifecycle import pause, write_state
 
@@ -82,6 +83,7 @@ def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:
     def stopped() -> bool:
         return bool(control[Word.STOP])
 
+    burst = bursts_of(worker.gradients, store)
     while True:
         begun = perf_counter()
         rule.pull(snapshot)
@@ -102,5 +104,6 @@ def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:
         if rollout is not None:
             worker.actor.report(rollout, store)
         rule.push(contribution)
+        burst()
     rule.leave()
     row[Counter.PHASE] = Phase.LEFT

@@ -16,18 +16,22 @@
 #include "policy_losses.h"
 #include "critic_losses.h"
 #include "optimizers.h"
+#include "store.h"
 
 #define ENTRY(name) {#name, name##_declaration, name##_entry}
 
 const Kernel TABLE[] = {
-    ENTRY(dot), ENTRY(standardize), ENTRY(orthonormalize), ENTRY(product),
+    ENTRY(dot), ENTRY(standardize), ENTRY(stretch),
+    ENTRY(assign), ENTRY(sum_rows), ENTRY(take), ENTRY(take_flags), ENTRY(orthonormalize), ENTRY(product),
     ENTRY(activate), ENTRY(relu_backward), ENTRY(layers_forward), ENTRY(layers_backward),
     ENTRY(lstm_forward), ENTRY(lstm_backward),
     ENTRY(compare_pixels), ENTRY(select_windows), ENTRY(gather_pixels), ENTRY(gather_windows), ENTRY(scatter_windows),
     ENTRY(gather_maps), ENTRY(scatter_maps),
     ENTRY(normal), ENTRY(uniform),
     ENTRY(sample), ENTRY(evaluate), ENTRY(evaluate_backward), ENTRY(squash), ENTRY(squash_backward),
-    ENTRY(vtrace), ENTRY(policy_loss), ENTRY(td_loss), ENTRY(quantile_loss), ENTRY(actor_objective),
+    ENTRY(vtrace), ENTRY(policy_loss), ENTRY(td_loss), ENTRY(quantile_loss), ENTRY(actor_loss),
+    ENTRY(temperature),
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
+    ENTRY(pull), ENTRY(commit),
     {NULL, NULL, NULL},
 };

@@ -4,13 +4,27 @@
  * are of the batch's actions, and the others of the policy's.
  */
 
-enum { Q_VALUE, Q_EXPLAINED_VARIANCE, CRITIC_TERMS };
+/* The terms of an update. TEMPERATURE is alpha, which the other kernels read there. */
+enum { TD_LOSS, TD_VALUE_LOSS, Q_VALUE, Q_EXPLAINED, ACTOR_LOSS, ACTOR_ENTROPY, TEMPERATURE, CRITIC_TERMS };
 
-/* Returns the mean of w (Q_i - y)^2 / 2, summed over the critics, for y = R + discount (min_j Q'_j - alpha log pi),
+static Result report(double *terms, double loss, double q_value, Moments errors, Moments targets) {
+    terms[TD_LOSS] = terms[TD_VALUE_LOSS] = loss;
+    terms[Q_VALUE] = q_value, terms[Q_EXPLAINED] = explained_variance(errors, targets);
+    return DONE;
+}
+
+/* alpha = scale exp(log_temperature), or scale alone */
+KERNEL(temperature, OPTIONAL const float *log_temperature OF(O); double scale; double *terms OF(K); Size O, K) {
+    REQUIRE(a.K == CRITIC_TERMS);
+    a.terms[TEMPERATURE] = (float)(a.O ? a.scale * exponential(*a.log_temperature) : a.scale);
+    return DONE;
+}
+
+/* The mean of w (Q_i - y)^2 / 2, summed over the critics, for y = R + discount (min_j Q'_j - alpha log pi),
  * where the minimum over the target critics' values `later` is clipped to [low, high]. `error` gets the TD errors.
  */
 KERNEL(td_loss, float *q OF(C, R, Q); const float *later OF(D, N, Q); OPTIONAL const float *log_prob OF(N);
-       const float *reward, *discount, *weight OF(N); double alpha, low, high; float *error OF(N);
+       const float *reward, *discount, *weight OF(N); double low, high; float *error OF(N);
        double *terms OF(K); Size C, R, Q, D, N, K) {
     REQUIRE(a.Q == 1 && a.N <= a.R && a.D > 0 && a.K == CRITIC_TERMS);
     Moments errors = {0}, targets = {0};
@@ -21,7 +35,7 @@ KERNEL(td_loss, float *q OF(C, R, Q); const float *later OF(D, N, Q); OPTIONAL c
             const float other = a.later[d * a.N + i];
             value = other < value || other != other ? other : value;
         }
-        const float cost = a.log_prob ? (float)a.alpha * a.log_prob[i] : 0, share = a.weight[i] / a.N;
+        const float cost = a.log_prob ? (float)a.terms[TEMPERATURE] * a.log_prob[i] : 0, share = a.weight[i] / a.N;
         const float y = fmaf(a.discount[i], clamp(value, a.low, a.high) - cost, a.reward[i]);
         FOR(c, a.C) {
             float *q = a.q + c * a.R + i, apart = *q - y;
@@ -31,8 +45,7 @@ KERNEL(td_loss, float *q OF(C, R, Q); const float *later OF(D, N, Q); OPTIONAL c
         }
         a.error[i] = size / a.C;
     }
-    a.terms[Q_VALUE] = total / (a.C * a.N), a.terms[Q_EXPLAINED_VARIANCE] = explained_variance(errors, targets);
-    return VALUE(loss);
+    return report(a.terms, loss, total / (a.C * a.N), errors, targets);
 }
 
 /* As `td_loss` for the quantile Huber loss of TQC, with target samples `y`. */
@@ -67,13 +80,15 @@ KERNEL(quantile_loss, float *q OF(C, R, Q); const float *y OF(N, M); const float
         }
     }
     free(room);
-    a.terms[Q_VALUE] = total / (a.C * a.N), a.terms[Q_EXPLAINED_VARIANCE] = explained_variance(errors, targets);
-    return VALUE(loss);
+    return report(a.terms, loss, total / (a.C * a.N), errors, targets);
 }
 
-/* Returns the mean of -Q over the rows from `first` on, Q being the critics' minimum or their `average`. */
-KERNEL(actor_objective, float *q OF(C, R, Q); Index first, average; Size C, R, Q) {
-    REQUIRE(a.first >= 0 && a.first < a.R && a.C > 0);
+/* The mean of alpha log pi - Q over the rows from `first` on, Q being the critics' minimum or their `average`. The gradient of
+ * the temperature's loss is the entropy less `wanted_entropy`.
+ */
+KERNEL(actor_loss, float *q OF(C, R, Q); Index first, average; OPTIONAL const float *log_prob OF(N);
+       double wanted_entropy; OPTIONAL float *by_log_temperature OF(O); double *terms OF(K); Size C, R, Q, N, O, K) {
+    REQUIRE(a.first >= 0 && a.first < a.R && a.C > 0 && a.K == CRITIC_TERMS);
     const float share = -1.f / ((a.R - a.first) * a.Q * (a.average ? a.C : 1));
     double total = 0;
     for (Index i = a.first; i < a.R; i++) {
@@ -88,5 +103,10 @@ KERNEL(actor_objective, float *q OF(C, R, Q); Index first, average; Size C, R, Q
         total += a.average ? all : minimum;
         FOR(c, a.C) FOR(k, a.Q) a.q[(c * a.R + i) * a.Q + k] = a.average || c == lowest ? share : 0;
     }
-    return VALUE(total * share);
+    double entropy = 0;
+    FOR(i, a.N) entropy -= a.log_prob[i];
+    if (a.N) entropy /= a.N;
+    if (a.O) *a.by_log_temperature = entropy - a.wanted_entropy;
+    a.terms[ACTOR_ENTROPY] = entropy, a.terms[ACTOR_LOSS] = total * share - a.terms[TEMPERATURE] * entropy;
+    return DONE;
 }

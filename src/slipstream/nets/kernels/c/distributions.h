@@ -98,17 +98,17 @@ KERNEL(evaluate_backward, const float *kept OF(N, K); const float *by_log_prob, 
 }
 
 /* Reparameterized samples tanh(mean + std noise) and their log-probabilities (Haarnoja et al. 2018, appendix C).
- * `spread` gets std noise.
+ * `spread` gets std noise. A `counter` is added to the key.
  */
-KERNEL(squash, const float *params OF(N, P); Key key; float *action, *spread OF(N, A); float *log_prob OF(N);
-       Size N, P, A) {
+KERNEL(squash, const float *params OF(N, P); Key key; OPTIONAL const int64_t *counter OF(O);
+       float *action, *spread OF(N, A); float *log_prob OF(N); Size N, P, O, A) {
     REQUIRE(a.P == 2 * a.A);
     const Index n = a.N * a.A;
     float *restrict terms = allocate(n), *restrict action = a.action, *restrict spread = a.spread;
     if (!terms) return NO_MEMORY;
     copy((Matrix){(float *)a.params, a.N, a.A, a.P, 1}, row_major(action, a.N, a.A));
     copy((Matrix){(float *)a.params + a.A, a.N, a.A, a.P, 1}, row_major(terms, a.N, a.A));
-    fill_normal(a.key, spread, n);
+    fill_normal(a.key + (a.O ? *a.counter : 0), spread, n);
     FOR(i, n) {
         const float noise = spread[i], log_std = clamp(terms[i], LOWEST_LOG_STD, HIGHEST_LOG_STD);
         spread[i] = exponential(log_std) * noise;
@@ -125,11 +125,11 @@ KERNEL(squash, const float *params OF(N, P); Key key; float *action, *spread OF(
     return DONE;
 }
 
-/* The gradient of the parameters, from that of the actions and `by_log_prob`, which is the same for all rows. */
+/* The gradient of the parameters, from that of the actions, for a loss with the mean of alpha log pi. */
 KERNEL(squash_backward, const float *params OF(N, P); const float *action, *spread, *by_action OF(N, A);
-       double by_log_prob; float *by_params OF(N, P); Size N, P, A) {
-    REQUIRE(a.P == 2 * a.A);
-    const float weight = a.by_log_prob;
+       const double *alpha OF(O); float *by_params OF(N, P); Size N, P, A, O) {
+    REQUIRE(a.P == 2 * a.A && a.O == 1);
+    const float weight = *a.alpha / a.N;
     FOR(i, a.N) FOR(j, a.A) {
         const float action = a.action[i * a.A + j], log_std = a.params[i * a.P + a.A + j];
         const float by_raw = fmaf(a.by_action[i * a.A + j], fmaf(-action, action, 1), 2 * weight * action);

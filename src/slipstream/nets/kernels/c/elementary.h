@@ -48,6 +48,15 @@ INLINE float logarithm(float x) {
     return fmaf(n, LOG_2, s * series) + (x - x);
 }
 
+/* Continuous actions: the raw sample, clipped to [-1, 1] and stretched to [low, high]. */
+KERNEL(stretch, const float *x OF(N, F); const float *low, *high OF(F); float *out OF(N, F); Size N, F) {
+    FOR(i, a.N) FOR(j, a.F) {
+        const float fraction = (clamp(a.x[i * a.F + j], -1, 1) + 1) * 0.5f;
+        a.out[i * a.F + j] = clamp(a.low[j] + fraction * (a.high[j] - a.low[j]), a.low[j], a.high[j]);
+    }
+    return DONE;
+}
+
 /* Observation normalization: (x - mean) scale, clipped. */
 KERNEL(standardize, const float *x OF(N, F); const float *mean, *scale OF(F); double bound; float *out OF(N, F);
        Size N, F) {

@@ -12,6 +12,9 @@
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
+#include <time.h>
+#include <unistd.h>
 
 typedef int64_t Index, Size;
 typedef uint64_t Key; /* selects a stream of random numbers */
@@ -25,6 +28,7 @@ typedef struct {
 typedef struct {
     const char *error; /* raised as a ValueError */
     double value;      /* returned otherwise */
+    bool stop;         /* ends a `repeat` */
 } Result;
 
 typedef struct {
@@ -36,11 +40,12 @@ _Static_assert(sizeof(void *) == 8, "each argument takes eight bytes");
 
 #define OF(...)
 #define OPTIONAL /* None arrives as NULL */
-#define DONE ((Result){NULL, 0})
-#define VALUE(x) ((Result){NULL, (x)})
-#define NO_MEMORY ((Result){"", 0})
+#define DONE ((Result){.value = 0})
+#define STOP ((Result){.stop = true})
+#define VALUE(x) ((Result){.value = (x)})
+#define NO_MEMORY ((Result){.error = ""})
 #define REQUIRE(condition) \
-    if (!(condition)) return (Result){"requires " #condition, 0}
+    if (!(condition)) return (Result){.error = "requires " #condition}
 
 #define KERNEL(name, ...) \
     typedef struct { __VA_ARGS__; } name##_arguments; \

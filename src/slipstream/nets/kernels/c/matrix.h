@@ -1,4 +1,4 @@
-/* Views of strided matrices, copies between layouts, and orthogonal initialization. */
+/* Views of strided matrices, copies between layouts, selection of rows, and orthogonal initialization. */
 
 INLINE Matrix row_major(const float *at, Index rows, Index columns) {
     return (Matrix){(float *)at, rows, columns, columns, 1};
@@ -70,7 +70,41 @@ static void add_rows(Matrix m, float *restrict sums) {
         FOR(i, m.rows) EACH(v, 4) held[v] += load(m.at + i * m.down + j + v * LANES);
         EACH(v, 4) store(sums + j + v * LANES, held[v]);
     }
-    FOR(i, m.rows) for (Index k = j; k < m.columns; k++) sums[k] += m.at[i * m.down + k];
+    if (j < m.columns) FOR(i, m.rows) for (Index k = j; k < m.columns; k++) sums[k] += m.at[i * m.down + k];
+}
+
+/* out = x, or out += x with `add`. A single row of x is repeated. */
+KERNEL(assign, Input x OF(R, N); Index add; Output out OF(M, N); Size R, N, M) {
+    REQUIRE(a.R == a.M || a.R == 1);
+    if (a.R == 1) a.x.rows = a.M, a.x.down = 0;
+    if (!a.add) copy(a.x, a.out);
+    else FOR(i, a.M) FOR(j, a.N) a.out.at[i * a.out.down + j * a.out.across] += a.x.at[i * a.x.down + j * a.x.across];
+    return DONE;
+}
+
+KERNEL(sum_rows, Input x OF(M, N); float *sums OF(N); Size M, N) {
+    REQUIRE(a.x.across == 1 || a.N == 1);
+    memset(a.sums, 0, a.N * sizeof(float));
+    add_rows(a.x, a.sums);
+    return DONE;
+}
+
+/* out = x[rows]. A row of -1 is padding, and gets the first. */
+KERNEL(take, const float *x OF(S, F); const int64_t *rows OF(N); float *out OF(N, F); Size S, F, N) {
+    FOR(i, a.N) {
+        const Index row = a.rows[i] < 0 ? 0 : a.rows[i];
+        REQUIRE(row < a.S);
+        FOR(j, a.F) a.out[i * a.F + j] = a.x[row * a.F + j];
+    }
+    return DONE;
+}
+
+KERNEL(take_flags, const bool *x OF(S, F); const int64_t *rows OF(N); bool *out OF(N, F); Size S, F, N) {
+    FOR(i, a.N) {
+        REQUIRE(a.rows[i] < a.S && a.S > 0);
+        memcpy(a.out + i * a.F, a.x + (a.rows[i] < 0 ? 0 : a.rows[i]) * a.F, a.F);
+    }
+    return DONE;
 }
 
 /* Make the rows orthonormal, by modified Gram-Schmidt. */

@@ -6,7 +6,8 @@
 
 extern const Kernel portable_kernels[], avx2_kernels[], avx512_kernels[];
 
-enum { MOST_SLOTS = 64, MOST_AXES = 4, LONG_CALL = 1 << 14 /* bytes of arrays from which the GIL is released */ };
+enum { MOST_SLOTS = 48, MOST_ARRAYS = 20, MOST_AXES = 4 };
+enum { LONG_CALL = 1 << 14 }; /* bytes of arrays from which the GIL is released */
 
 /* One argument, as `library.py` packs it. */
 typedef struct {
@@ -60,40 +61,97 @@ static const char *take_array(const Parameter *p, const Py_buffer *view, Slot *s
     return NULL;
 }
 
-static PyObject *call(PyObject *self, PyObject *const *arguments, Py_ssize_t count) {
+/* A call whose arrays are held and checked. */
+typedef struct {
+    const Kernel *kernel;
+    Py_ssize_t held, bytes;
+    Slot slots[MOST_SLOTS];
+    Py_buffer views[MOST_ARRAYS];
+} Call;
+
+/* False with an exception if the arguments do not fit. Either way the call is to be released. */
+static bool prepare(Call *c, PyObject *self, PyObject *const *arguments, Py_ssize_t count) {
     const Binding *b = (const Binding *)PyBytes_AsString(self);
-    const char *name = b->kernel->name;
+    const char *name = (c->kernel = b->kernel)->name;
+    Slot *slot = memset(c->slots, 0, sizeof c->slots);
+    c->held = c->bytes = 0;
     if (count != b->count) return PyErr_Format(PyExc_TypeError, "%s takes %zd arguments", name, b->count);
-    Slot slots[MOST_SLOTS] = {0}, *slot = slots;
-    Py_buffer views[MOST_SLOTS];
-    Py_ssize_t held = 0, bytes = 0;
-    FOR(i, count) FOR(axis, b->parameters[i].axes) slots[b->parameters[i].extents[axis]].integer = -1;
-    for (Py_ssize_t i = 0; i < count && !PyErr_Occurred(); i++) {
+    FOR(i, count) FOR(axis, b->parameters[i].axes) c->slots[b->parameters[i].extents[axis]].integer = -1;
+    for (Py_ssize_t i = 0; i < count; i++) {
         const Parameter *p = b->parameters + i;
         if (p->type == 'I') {
             slot->integer = (Index)PyLong_AsUnsignedLongLongMask(arguments[i]);
+            if (slot->integer == -1 && PyErr_Occurred()) return false;
         } else if (p->type == 'D') {
             slot->real = PyFloat_AsDouble(arguments[i]);
+            if (slot->real == -1 && PyErr_Occurred()) return false;
         } else if (!p->optional || arguments[i] != Py_None) {
-            if (PyObject_GetBuffer(arguments[i], views + held, p->writable ? PyBUF_RECORDS : PyBUF_RECORDS_RO)) break;
-            bytes += views[held].len;
-            const char *wrong = take_array(p, views + held++, slot, slots);
-            if (wrong) PyErr_Format(PyExc_ValueError, "%s: argument %zd %s", name, i + 1, wrong);
+            Py_buffer *view = c->views + c->held;
+            if (PyObject_GetBuffer(arguments[i], view, p->writable ? PyBUF_RECORDS : PyBUF_RECORDS_RO)) return false;
+            c->held++, c->bytes += view->len;
+            const char *wrong = take_array(p, view, slot, c->slots);
+            if (wrong) return PyErr_Format(PyExc_ValueError, "%s: argument %zd %s", name, i + 1, wrong);
         }
         slot += p->type == 'm' ? sizeof(Matrix) / sizeof(Slot) : 1;
     }
-    Result result = DONE;
-    if (!PyErr_Occurred()) {
-        for (; slot < slots + MOST_SLOTS; slot++) /* Sizes of absent arrays */
-            if (slot->integer < 0) slot->integer = 0;
-        PyThreadState *thread = bytes >= LONG_CALL ? PyEval_SaveThread() : NULL;
-        result = b->kernel->run(slots);
+    for (; slot < c->slots + MOST_SLOTS; slot++) /* Sizes of absent arrays */
+        if (slot->integer < 0) slot->integer = 0;
+    return true;
+}
+
+static void release(Call *c) { FOR(i, c->held) PyBuffer_Release(c->views + i); }
+
+static PyObject *returned(const Call *c, Result result) {
+    if (!result.error) return PyFloat_FromDouble(result.value);
+    return *result.error ? PyErr_Format(PyExc_ValueError, "%s %s", c->kernel->name, result.error) : PyErr_NoMemory();
+}
+
+static PyObject *call(PyObject *self, PyObject *const *arguments, Py_ssize_t count) {
+    Call c;
+    PyObject *found = NULL;
+    if (prepare(&c, self, arguments, count)) {
+        PyThreadState *thread = c.bytes >= LONG_CALL ? PyEval_SaveThread() : NULL;
+        const Result result = c.kernel->run(c.slots);
         if (thread) PyEval_RestoreThread(thread);
-        if (result.error && !*result.error) PyErr_NoMemory();
-        else if (result.error) PyErr_Format(PyExc_ValueError, "%s %s", name, result.error);
+        found = returned(&c, result);
     }
-    FOR(i, held) PyBuffer_Release(views + i);
-    return PyErr_Occurred() ? NULL : PyFloat_FromDouble(result.value);
+    release(&c);
+    return found;
+}
+
+static bool prepare_pair(Call *c, PyObject *pair) {
+    PyObject *function, *tuple, *arguments[MOST_SLOTS];
+    if (!PyArg_ParseTuple(pair, "OO!", &function, &PyTuple_Type, &tuple)) return false;
+    if (!PyCFunction_Check(function) || PyCFunction_GetFunction(function) != (PyCFunction)(void (*)(void))call)
+        return PyErr_Format(PyExc_TypeError, "repeat takes kernels");
+    const Py_ssize_t count = PyTuple_Size(tuple);
+    for (Py_ssize_t i = 0; i < count && i < MOST_SLOTS; i++) arguments[i] = PyTuple_GetItem(tuple, i);
+    return prepare(c, PyCFunction_GetSelf(function), arguments, count);
+}
+
+/* repeat([(kernel, arguments), ...]): make these calls again and again, without the GIL, until a kernel stops */
+static PyObject *repeat(PyObject *Py_UNUSED(module), PyObject *list) {
+    const Py_ssize_t count = PyList_Size(list);
+    if (count < 1) return PyErr_Format(PyExc_TypeError, "repeat takes a list of calls");
+    Call *calls = malloc(count * sizeof(Call)), *c = calls;
+    if (!calls) return PyErr_NoMemory();
+    Py_ssize_t begun = 0;
+    bool ready = true;
+    for (; ready && begun < count; begun++) {
+        calls[begun].held = 0;
+        ready = prepare_pair(calls + begun, PyList_GetItem(list, begun));
+    }
+    PyObject *found = NULL;
+    if (ready) {
+        PyThreadState *thread = PyEval_SaveThread();
+        Result result;
+        while (result = c->kernel->run(c->slots), !result.error && !result.stop) c = calls + (c - calls + 1) % count;
+        PyEval_RestoreThread(thread);
+        found = returned(c, result);
+    }
+    FOR(i, begun) release(calls + i);
+    free(calls);
+    return found;
 }
 
 /* declarations(set) -> [(name, declaration)], empty if this CPU lacks the instruction set */
@@ -128,7 +186,8 @@ static PyObject *bind(PyObject *Py_UNUSED(module), PyObject *arguments) {
 
 PyMODINIT_FUNC PyInit__native(void) {
     static PyMethodDef functions[] = {
-        {"declarations", declarations, METH_VARARGS, NULL}, {"bind", bind, METH_VARARGS, NULL}, {NULL, NULL, 0, NULL},
+        {"declarations", declarations, METH_VARARGS, NULL}, {"bind", bind, METH_VARARGS, NULL},
+        {"repeat", repeat, METH_O, NULL}, {NULL, NULL, 0, NULL},
     };
     static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "_native", .m_methods = functions};
     return PyModule_Create(&definition);

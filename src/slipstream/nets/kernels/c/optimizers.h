@@ -11,10 +11,19 @@
 /* The moments of dead units would decay to denormal numbers, which are slow; CPUs flush those in different ways. */
 INLINE float flushed(float x) { return fabsf(x) < 1e-32f ? 0 : x; }
 
-/* `step_size` is the learning rate / (1 - beta1^t), and `correction` is 1 / sqrt(1 - beta2^t). */
+static double power(double base, Index exponent) {
+    double found = 1;
+    for (; exponent > 0; exponent /= 2, base = base < 1e-20 ? 0 : base * base)
+        if (exponent % 2) found *= base;
+    return found;
+}
+
+/* Step number `count`, with betas of 0.9 and 0.999. */
 KERNEL(adam, const float *gradient, *weights, *mean, *square OF(N); float *new_weights, *new_mean, *new_square OF(N);
-       double step_size, correction, epsilon; Size N) {
-    const float step_size = a.step_size, correction = a.correction, epsilon = a.epsilon;
+       double count, rate, epsilon; Size N) {
+    REQUIRE(a.count >= 1 && a.count < 1e18);
+    const float step_size = a.rate / (1 - power(0.9, a.count)), correction = 1 / sqrt(1 - power(0.999, a.count));
+    const float epsilon = a.epsilon;
     INDEPENDENT FOR(i, a.N) {
         const float g = a.gradient[i], mean = flushed(fmaf(0.1f, g - a.mean[i], a.mean[i]));
         const float square = flushed(fmaf(0.001f * g, g, 0.999f * a.square[i]));

@@ -19,13 +19,13 @@ INLINE double explained_variance(Moments errors, Moments targets) {
     return variance(targets) > 0 ? 1 - variance(errors) / variance(targets) : NAN;
 }
 
-enum { POLICY_LOSS, VALUE_LOSS, ENTROPY, EXPLAINED_VARIANCE, APPROX_KL, CLIP_FRACTION, POLICY_TERMS };
+enum { LOSS, POLICY_LOSS, VALUE_LOSS, ENTROPY, EXPLAINED_VARIANCE, APPROX_KL, CLIP_FRACTION, POLICY_TERMS };
 
-/* Returns the loss, the mean over the valid ones of N samples, and sets its `terms`. `log_prob`, `entropy` and `value`
- * are replaced by the loss's gradients with respect to them.
+/* Sets the `terms` of the loss, a mean over the valid ones of N samples. `log_prob`, `entropy` and `value` are
+ * replaced by the loss's gradients with respect to them.
  *
- * The samples are the `chosen` ones of a rollout's S, or all. With `old_log_prob` the policy loss is PPO's, else
- * -A log pi(a|s).
+ * The samples are the `chosen` ones of a rollout's S (-1 is padding), or all. With `old_log_prob` the policy loss is
+ * PPO's, else -A log pi(a|s).
  */
 KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int64_t *chosen OF(N);
        OPTIONAL const float *old_log_prob OF(S); const float *old_value, *advantage, *target OF(S);
@@ -35,8 +35,8 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
     Moments advantages = {0}, errors = {0}, targets = {0};
     FOR(i, a.N) {
         const Index s = a.chosen ? a.chosen[i] : i;
-        REQUIRE(s >= 0 && s < a.S);
-        if (!a.valid[s]) continue;
+        REQUIRE(s < a.S);
+        if (s < 0 || !a.valid[s]) continue;
         observe(&advantages, a.advantage[s]);
         observe(&targets, a.target[s]);
         observe(&errors, a.target[s] - a.old_value[s]);
@@ -48,7 +48,7 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
     double sums[POLICY_TERMS] = {0};
     FOR(i, a.N) {
         const Index s = a.chosen ? a.chosen[i] : i;
-        if (!a.valid[s]) {
+        if (s < 0 || !a.valid[s]) {
             a.log_prob[i] = a.entropy[i] = a.value[i] = 0;
             continue;
         }
@@ -74,5 +74,6 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
     }
     FOR(k, POLICY_TERMS) a.terms[k] = sums[k] * weight;
     a.terms[EXPLAINED_VARIANCE] = explained_variance(errors, targets);
-    return VALUE(a.terms[POLICY_LOSS] - (float)a.beta * a.terms[ENTROPY] + a.value_coefficient * a.terms[VALUE_LOSS]);
+    a.terms[LOSS] = a.terms[POLICY_LOSS] - (float)a.beta * a.terms[ENTROPY] + a.value_coefficient * a.terms[VALUE_LOSS];
+    return DONE;
 }

@@ -1,0 +1,181 @@
+"""Bursts: successive updates of a small network in one call of the kernels, without Python between them.
+
+For such a network an update's bookkeeping in Python takes several times as long as its arithmetic. A burst records the
+kernel calls of one gradient, and repeats them between the kernels `pull` and `commit`. Each update is still one
+transaction with one entry in the record, and has the bits that the Python path gives; deterministic replay takes that
+path. A burst makes only ordinary updates. It ends before one that counts environment steps, needs a checksum, is not
+finite or stops PPO's epochs, and at any request of the parent.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from time import perf_counter
+from typing import Any
+
+import numpy as np
+
+from slipstream.algos.compiled import ppo, sac
+from slipstream.config.run import Rule
+from slipstream.experience.replay_buffer.batches import ReplayBatches
+from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.library import Calls
+from slipstream.nets.kernels.policy import CompiledPolicy
+from slipstream.rollout import Array, fingerprints
+from slipstream.store import recording
+from slipstream.store.counters import STALENESS_BINS, Counter, Phase
+from slipstream.store.layout import Header, Word
+from slipstream.store.parameters import CHECKSUM_EVERY, Store
+from slipstream.training.assembly.updates import weight_decay
+from slipstream.training.workers.gradients import Gradients
+
+BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, TERMS = range(7)  # columns of the log, as in c/store.h
+PHASES = Counter.T_PULL, Counter.T_GRADIENT, Counter.T_WAIT, Counter.T_APPLY  # between its times
+SHORTEST = 3  # updates from which a burst pays for its preparation
+LARGEST = 300_000  # weights; for more, Python's part is small, and a burst would delay the heartbeat
+
+
+@dataclass
+class Program:
+    """The recorded calls that compute a gradient from the samples in `rows`, and the terms that they set."""
+
+    calls: Calls
+    rows: Array
+    names: tuple[str, ...]  # the first is the loss
+    terms: Array
+    limits: Array  # of the terms, above which an update is not ordinary
+
+
+class Bursts:
+    """Makes the bursts of one worker or learner."""
+
+    def __init__(self, gradients: Gradients, store: Store) -> None:
+        self.gradients, self.store, self.context = gradients, store, gradients.context
+        self.net: Any = gradients.policy.network
+        self.snapshot, self.run = gradients.policy.snapshot, gradients.context.run
+        self.program: Program | None = None
+        self.recorded_for: tuple[object, int] = None, 0  # the experience and the steps that the program holds
+        self.watched = np.array([[Word.STOP, 0], [Word.SAMPLE_WANTED, 0], [Word.PAUSE, 0]], np.int64)
+
+    def of_minibatches(self) -> None:
+        """Learn from PPO's next minibatches; the last, which counts the rollout's steps, is left."""
+        g, steps = self.gradients, self.store.current.steps
+        if g.left <= SHORTEST or not all(g.valid) or steps >= self.run.total_steps:
+            return
+        order = g.data["order"][-g.left : -1]
+        if self.recorded_for[0] is not g.data or self.recorded_for[1] != steps:
+            rows, hyper = np.zeros(order.shape[1], np.int64), self.run.algo
+            data = ppo.with_float_actions(g.data)
+            with self.net.library.recording() as calls:
+                terms = ppo.gradient(hyper, self.net, data, rows, steps, self.run.total_steps)
+            self.program, self.recorded_for = Program(calls, rows, ppo.TERMS, terms, ppo.limits(hyper)), (g.data, steps)
+        g.left -= self._run(order, steps, rollouts=self.context.rollouts - 1)
+
+    def of_replay(self, source: ReplayBatches) -> None:
+        """Learn from SAC's batches that have been sampled already, as far as the replay ratio allows."""
+        allowed = source.limiter.ahead() if source.limiter.per_insert else 4 * SHORTEST
+        (version, steps), n = self.store.progress(), source.each
+        count = min(int(allowed), (len(source.places[0]) - source.used) // n)
+        if count < SHORTEST or source.new or steps >= self.run.total_steps:
+            return
+        drawn, order = source.drawn, np.arange(source.used, source.used + count * n).reshape(count, n)
+        if self.recorded_for[0] is not drawn:
+            rows, batch = np.zeros(n, np.int64), replace(drawn.cut(slice(n)), seeds=(*source.seeds, 0))
+            counter = self.snapshot.header[Header.VERSION : Header.VERSION + 1]
+            target: Any = self.gradients.policy.target
+            with self.net.library.recording() as calls, target.library.recording(calls):
+                batch = sac.taken(self.net, drawn, rows, batch)
+                terms = sac.gradient(self.run.algo, self.net, batch, target, counter)
+            self.program = Program(calls, rows, sac.TERMS, terms, np.full(len(terms), np.inf))
+            self.recorded_for = drawn, 0
+        marks = fingerprints(drawn, source.used, n, count)
+        done = self._run(order, steps, self.context.rollouts + np.arange(count), marks, version + count)
+        source.used += done * n
+        self.context.rollouts += done
+        self.context.row[Counter.ROLLOUTS] += done
+
+    def _run(
+        self, order: Array, steps: int, rollouts: Array | int, marks: list[int] | int = 0, until: int = 2**62
+    ) -> int:
+        """Make updates from the rows of `order` while they are ordinary, up to version `until`; returns how many."""
+        store, snapshot, context, program, hyper = self.store, self.snapshot, self.context, self.program, self.run.algo
+        assert program is not None
+        version, library, control = store.current.version, self.net.library, store.control
+        until = min(until, version + CHECKSUM_EVERY - 1 - version % CHECKSUM_EVERY)
+        entries = np.zeros(len(order), recording.ENTRY)
+        entries["rollout"], entries["fingerprint"], entries["kind"] = rollouts, marks, recording.Kind.APPLIED
+        entries["worker"], entries["incarnation"] = context.index, context.incarnation
+        done, log = np.zeros(1, np.int64), np.empty((len(order), TERMS + len(program.terms)))
+        tick, holder = (control[word : word + 1] for word in (Word.TICK, Word.HOLDER))
+        self.watched[2, 1] = context.row[Counter.PAUSED]
+        pull = (
+            store.all_slots, tick, control, self.watched, steps, snapshot.header, snapshot.weights, snapshot.target,
+            order, program.rows, done, log,
+        )  # fmt: skip
+        rate = self.gradients.learning.algorithm.learning_rate(hyper, steps, horizon=self.run.total_steps)
+        commit = (
+            store.all_slots, tick, holder, context.index, store.lock.fd, store.recorder.fd if store.recorder else -1,
+            recording.HEADER, snapshot.header, self.gradients.policy.gradient, program.terms, program.limits,
+            self.net.resting[0][1] if self.net.resting else 0, until, hyper.max_gradient_norm, rate, hyper.epsilon,
+            0.0 if snapshot.target is None else hyper.tau, entries.view(np.uint8).reshape(len(order), -1), done, log,
+        )  # fmt: skip
+        context.row[Counter.PHASE], snapshot.held, begun = Phase.GRADIENT, -1, perf_counter()
+        library.repeat([(library.pull, pull), *program.calls, (library.commit, commit)])
+        count = int(done[0])
+        if count:
+            self._book(entries[:count], log[:count], begun)
+        return count
+
+    def _book(self, entries: Array, log: Array, begun: float) -> None:
+        """Count the updates of a burst as the Python path counts each."""
+        assert self.program is not None
+        row, count, size = self.context.row, len(log), self.snapshot.weights.nbytes
+        log[:, :STALENESS] -= log[0, BEGUN]
+        sums, norms, most = np.add.reduce(log).tolist(), entries["norm"].tolist(), self.run.algo.max_gradient_norm
+        clipped = [min(norm, most) for norm in norms] if most > 0 else norms
+        for counter, amount in (
+            (Counter.READS, count), (Counter.UPDATES, count), (Counter.LEARNED, count), (Counter.BEAT, count),
+            (Counter.BYTES_DOWN, count * size), (Counter.BYTES_UP, count * size),
+            (Counter.BYTES, count * (size + self.store.all_slots.shape[1])), (Counter.STALENESS, sums[STALENESS]),
+            (Counter.LOSS, sums[TERMS]), (Counter.GRADIENT_NORM, sum(norms)),
+            (Counter.GRADIENT_NORM_CLIPPED, sum(clipped)), (Counter.CLIPPED, sum(0 < most < norm for norm in norms)),
+            *((phase, sums[i + 1] - sums[i]) for i, phase in enumerate(PHASES)),
+        ):  # fmt: skip
+            row[counter] += amount
+        row[Counter.NONFINITE_IN_A_ROW], row[Counter.PULLED] = 0, self.snapshot.version
+        for staleness, times in enumerate(np.bincount(log[:, STALENESS].astype(np.int64)).tolist()):
+            row[Counter.HISTOGRAM + min(staleness, STALENESS_BINS - 1)] += times
+        row[Counter.STALENESS_MAX] = max(row[Counter.STALENESS_MAX], staleness)
+        for column, name in enumerate(self.program.names[1:], TERMS + 1):
+            if math.isfinite(sums[column]):
+                self.context.numbers.add(name, sums[column], count)
+            elif (finite := np.isfinite(log[:, column])).any():
+                self.context.numbers.add(name, float(log[finite, column].sum()), int(finite.sum()))
+        if (ring := self.context.spans.ring) is not None:
+            times = (log[:, :STALENESS] + begun).tolist()
+            for at, made, stale in zip(times, entries["version"].tolist(), log[:, STALENESS].tolist(), strict=True):
+                pulled = made - 1 - int(stale)
+                for i, about in enumerate([(pulled, 0), (pulled, 0), (0, 0), (made, int(stale))]):
+                    ring.write(PHASES[i], at[i], at[i + 1], *about)
+
+
+def bursts_of(gradients: Gradients, store: Store, source: object = None) -> Callable[[], None]:
+    """What to call after an update to follow it with a burst; it does nothing where the run has none."""
+    run, net = gradients.context.run, gradients.policy.network
+    locked = run.update == "lock" or (run.update == "sync" and run.worker_count == 1)
+    plain = (
+        run.algo.optimizer == "adam"
+        and run.rule == Rule()
+        and not (run.cluster or run.check_reads or weight_decay(run))
+    )
+    if locked and plain and len(gradients.policy.gradient) <= LARGEST:
+        if isinstance(net, CompiledPolicy) and net.recordable and run.algorithm in ("ppo", "appo"):
+            return Bursts(gradients, store).of_minibatches
+        if isinstance(net, CompiledActorCritic) and net.recordable and isinstance(source, ReplayBatches):
+            as_sampled = source.sampler.blind and not store.layout.moments  # no priorities, normalization or bonus
+            if run.algorithm == "sac" and as_sampled and not run.algo.chosen and run.algo.tau < 1:
+                return partial(Bursts(gradients, store).of_replay, source)
+    return lambda: None
