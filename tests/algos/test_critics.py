@@ -11,6 +11,7 @@ import pytest
 import torch
 from goal_envs import Reach
 from gymnasium import spaces
+from kernels import needs_kernels as compiled
 
 import slipstream as ss
 from slipstream.algos import sac, td3, tqc
@@ -25,7 +26,6 @@ from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
 
 N, SEEN, ACTIONS = 32, 5, 2
-compiled = pytest.mark.skipif(bool(sparse_backprop.MISSING), reason=sparse_backprop.MISSING)
 
 
 def network(algorithm: Any, hyper: Any, activation: str = "relu", hidden: tuple[int, ...] = (16, 16)) -> Any:

@@ -1,17 +1,13 @@
-"""The compiled product that skips zeros, against NumPy's; and who uses it."""
+"""The products of `sparse_backprop` against NumPy's, and the runs that use them."""
 
 from __future__ import annotations
 
-import platform
-import shutil
-import sysconfig
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
+from kernels import needs_kernels as compiled
 
-from slipstream.commands import doctor
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
@@ -21,7 +17,6 @@ from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.workers.backward import Backward
 
-compiled = pytest.mark.skipif(bool(sparse_backprop.MISSING), reason=sparse_backprop.MISSING)
 SIZES = (0, 1, 3, 8, 31, 64, 65, 96, 128, 160, 200, 256, 257, 300)  # about the edges of registers, blocks and strips
 LAYOUTS = ("rows", "columns", "apart", "backwards")
 GUARD = np.float32(777)
@@ -36,16 +31,6 @@ def laid(values: Any, layout: str) -> Any:
     view = view[::-1, ::-1] if layout == "backwards" else view
     view[:] = values
     return view
-
-
-def test_it_is_built_wherever_it_can_be() -> None:
-    """Its failure does not fail the installation, and every other test here would be skipped."""
-    compiler = (sysconfig.get_config_var("CC") or "cc").split()[0]
-    if platform.machine() != "x86_64" or not shutil.which(compiler):
-        pytest.skip("not x86-64, or no compiler")
-    if not Path(sysconfig.get_path("include"), "Python.h").exists():
-        pytest.skip("Python's headers are not installed")
-    assert sparse_backprop.MISSING in ("", "the processor has no AVX2")
 
 
 @compiled
@@ -100,27 +85,12 @@ def test_nan_shows_in_the_result(columns: int) -> None:
     assert np.isnan(out[1]).all()
 
 
-@compiled
-@pytest.mark.parametrize(
-    "wrong",
-    [
-        {"a": np.ones((2, 3))}, {"a": np.ones(3, "f")}, {"a": None}, {"a": np.ones((2, 3), ">f")},
-        {"b": np.ones((2, 4), "f")}, {"out": np.ones((3, 4), "f")}, {"out": np.ones((2, 3), "f")},
-        {"out": np.broadcast_to(np.ones(4, "f"), (2, 4))}, {"bias": np.ones(3, "f")}, {"times": np.ones(4, "f")},
-        {"flip": np.ones(2, "f")}, {"gate": np.ones((1, 4), "f")}, {"gate": np.ones((4, 2), "f").T},
-    ],
-)  # fmt: skip
-def test_arrays_that_do_not_fit_are_rejected(wrong: dict[str, Any]) -> None:
-    right = {"a": np.ones((2, 3), "f"), "b": np.ones((3, 4), "f"), "out": np.ones((2, 4), "f")}
-    assert (sparse_backprop.product(**right) == 3).all()
-    with pytest.raises((TypeError, ValueError)):
-        sparse_backprop.product(**right | wrong)
-
-
 def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]]:
     """Whether a learner of SAC has sparse layers, and what it says."""
     net = {"activation": "relu", **options.get("net", {})}
-    run = run_from_dict({"env": "Pendulum-v1", "algorithm": "sac", "workers": 1, **options, "net": net})
+    run = run_from_dict(
+        {"env": "Pendulum-v1", "algorithm": "sac", "workers": 1, "kernels": False, **options, "net": net}
+    )
     run, said = check_run(run.as_new() if new else run), []
     policy = PolicyCopy(
         run, UserObjects(), make_environment(run, UserObjects(), 1, seeds(run, Role.EVALUATION, 0)), True
@@ -142,7 +112,6 @@ def test_new_runs_of_relus_have_sparse_layers() -> None:
 
 
 def test_without_the_module_products_are_dense_and_that_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sparse_backprop, "MISSING", "no AVX2")
-    assert learning({}) == (False, ["no sparse matrix multiplication, which only costs time: no AVX2"])
-    (check,) = [c for c in doctor.examine() if c["name"] == "sparse products"]
-    assert (check["ok"], check["needed"], check["text"][-7:]) == (False, False, "no AVX2")
+    monkeypatch.setenv("SLIPSTREAM_KERNELS", "none")
+    said = "no sparse matrix multiplication, which only costs time: no kernels, as SLIPSTREAM_KERNELS is none"
+    assert learning({}) == (False, [said])

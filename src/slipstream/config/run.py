@@ -109,7 +109,8 @@ class Run:
     kernels: bool | None = on_in_new_runs()
     """Compute the optimizer, and the networks that they cover, with compiled kernels; otherwise with torch."""
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
-    """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, else float32."""
+    """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, unless the compiled kernels
+    cover the network and most of each image is background."""
     compile: bool = False
     """Compile the learner's network with torch.compile."""
     device: str = "cpu"

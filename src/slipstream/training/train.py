@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -21,6 +22,7 @@ from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
 from slipstream.training.segments import Segments, changed, on_cluster, with_best_workers
 from slipstream.training.session.configure import chosen, configure, request_of
+from slipstream.training.session.precision import with_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
 from slipstream.watch import notify as notifying
@@ -126,6 +128,8 @@ def begin(
     settings = without_aliases(settings)
     name, objects = request_of(env, torso, settings, options)
     made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
+    measured, why = with_precision(made.run, objects, launcher)
+    made = dataclasses.replace(made, run=measured, reasons=(*made.reasons, *why))
     ready = check_run(on_cluster(made.run))
     if ready.workers == "auto":
         ready = with_best_workers(ready, objects)

@@ -31,6 +31,7 @@ from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, shell_word
 from slipstream.experience.replay_buffer.buffer import apart, refill
+from slipstream.nets.kernels import library
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
 from slipstream.store.contribution import Contribution
@@ -47,9 +48,8 @@ from slipstream.training.workers.lifecycle import state_of
 
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
 ARITHMETIC = (
-    "other versions of torch or NumPy, another kind of CPU, sparse matrix multiplication on one side only "
-    "(slipstream doctor), "
-    "or changed code of the network or the loss"
+    "changed code of the network or the loss; where torch computes them, other versions of torch or NumPy, another "
+    "kind of CPU, or compiled kernels on one side only (slipstream doctor)"
 )
 
 
@@ -158,7 +158,8 @@ def replay(
             raise ConfigError(f"from: what worker {worker} did for that update was before {first.path.name}")
         aim = Aim(entry, one_update.Look(entries[entry], debug), None if dump is None else Path(dump))
     begun, spent = time.perf_counter(), time.process_time()
-    with one_thread(), tempfile.TemporaryDirectory() as scratch:
+    compiled = all(part["parts"].get("compiled") for part in parts)
+    with one_thread(needs_torch=not compiled), tempfile.TemporaryDirectory() as scratch:
         done = _Replayer(directory, parts, objects, Path(scratch), entries).execute(until_update, first, aim)
     return replace(done, seconds=time.perf_counter() - begun, cpu_seconds=time.process_time() - spent)
 
@@ -188,6 +189,20 @@ def _checkpoint(directory: Path, name: str | os.PathLike[str]) -> Path:
     raise ConfigError(
         f"from: {directory} has no checkpoint {name}; it has {', '.join(p.name for p in there) or 'none'}"
     )
+
+
+def _with_recorded_kernels(run: Run, parts: Json) -> Run:
+    """The options of a segment, without the kernels if its machine had none.
+
+    Raises:
+        ConfigError: it was computed by kernels, and this machine has none.
+    """
+    if not parts.get("kernels"):
+        return replace(run, kernels=run.kernels and False)
+    if isinstance(why := library.find(), str):
+        portable = f"; {library.VARIABLE}=portable runs them on any CPU" if "lacks" in why else ""
+        raise ConfigError(f"this run was computed by compiled kernels, and here are none: {why}{portable}")
+    return run
 
 
 class _Replayer:
@@ -296,7 +311,7 @@ class _Replayer:
     def _enter(self, index: int) -> Run:
         """Switch to a segment's options and environment, which a resume may have replaced."""
         part, self.part = self.parts[index], index
-        run, env = run_from_dict(part["config"]), self.newest.env
+        run, env = _with_recorded_kernels(run_from_dict(part["config"]), part["parts"]), self.newest.env
         place, newest = (p.get("given", {}).get("env") for p in (part, self.parts[-1]))
         if "env" not in part.get("callables", ()) and newest is not None:
             with suppress(ConfigError):  # if the id no longer exists, the user's object replaces it

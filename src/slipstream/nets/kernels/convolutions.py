@@ -60,6 +60,16 @@ class Convolutions:
         """Observations `[N, *shape]` as contiguous `[N, channels, height, width]`."""
         return np.ascontiguousarray(obs.transpose(0, 3, 1, 2) if self.channels_last else obs)
 
+    def set_background(self, obs: Array) -> None:
+        """Make each pixel's median over observations `[N, *shape]` the background."""
+        self.background[:] = np.rint(np.median(self.planar(obs), 0))
+
+    def density(self, obs: Array) -> float:
+        """The fraction of the first layer's windows that these observations have to compute."""
+        self.forward(obs, keep=True)
+        assert self.kept is not None
+        return float(np.mean(self.kept[2][0].rows >= len(obs)))
+
     def forward(self, obs: Array, keep: bool = False) -> Array:
         """Features `[N, channels * height * width]` of observations `[N, *shape]`."""
         if len(obs) > PART and not keep:

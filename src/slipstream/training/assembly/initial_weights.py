@@ -8,9 +8,11 @@ import numpy as np
 
 from slipstream.config.run import Run
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment
 from slipstream.training.assembly.architecture import weights_seed
 from slipstream.training.assembly.network import Compiled, FlatNetwork
+
+BACKGROUND_STEPS = 100
 
 
 @dataclass(frozen=True)
@@ -22,15 +24,40 @@ class Traits:
     decaying: tuple[tuple[int, int], ...]
 
 
+def _seen(run: Run, network: Compiled, env: Environment) -> Array:
+    """Observations of random play; an episode's first frame is often a title screen that no later one resembles.
+
+    An environment that exists once, which may be a robot, is only reset.
+    """
+    rng, (obs, mask) = np.random.default_rng(weights_seed(run)), env.reset()
+    seen, uniform = [obs], np.zeros((len(obs), env.head.parameters), np.float32)
+    for t in range(0 if run.exclusive else BACKGROUND_STEPS):
+        step = env.step(network.distribution.sample(uniform, rng, mask))
+        mask = step.mask
+        if t % 2:
+            seen.append(step.obs.copy())
+    return np.concatenate(seen)
+
+
+def density(run: Run, network: Compiled, env: Environment) -> float:
+    """The fraction of the first convolution's windows that differ from the background in random play; 0 for an MLP."""
+    if not isinstance(network, CompiledPolicy) or network.convolutions is None:
+        return 0.0
+    seen = _seen(run, network, env)
+    if run.net.background:
+        network.convolutions.set_background(seen)
+    return network.convolutions.density(seen)
+
+
 def initialize(run: Run, flat: FlatNetwork, env: Environment) -> Traits:
-    """Fill the weights; a CNN's background comes from the first observations of an episode."""
+    """Fill the weights; a CNN's background comes from the first observations."""
     network = flat.network
     background = not run.normalize_observations and any(piece.name.endswith("background") for piece in flat.pieces)
     if isinstance(network, Compiled):
         network.flat.initialize(weights_seed(run), network.initial_log_std)
         convolutions = network.convolutions if isinstance(network, CompiledPolicy) else None
         if convolutions is not None and background:
-            convolutions.background[:] = np.rint(convolutions.planar(env.reset()[0]).mean(0))
+            convolutions.set_background(_seen(run, network, env))
         decaying = tuple((piece.offset, piece.end) for piece in flat.pieces if piece.decays)
         return Traits(mlp=convolutions is None, images=convolutions is not None, decaying=decaying)
 

@@ -22,6 +22,7 @@ from slipstream.config.values import Json, flat, nested
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
+from slipstream.nets.kernels import library
 from slipstream.training.assembly.user_objects import separated, user_objects_of
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
@@ -114,13 +115,16 @@ def configure(
     first = separated(first, objects)
     constrained, reasons = _constraints(first, objects, asked if base is None else {**vars(first), **asked}, asked)
     first = replace(first, **constrained).as_new()
+    lacking = library.find() if asked.get("kernels") else None
+    warnings = (f"kernels: True cannot take effect, as {lacking}",) if isinstance(lacking, str) else ()
     if base is not None or known:
-        return Configuration(first, tuple(reasons))
+        return Configuration(first, tuple(reasons), warnings)
     asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
     limit = registry.family_of(objects.env or first.env).copies
     plain = replace(first, copies=min(first.copies, limit or first.copies), observation_offset=(), observation_scale=())
     facts = examine(plain, objects) if examine is not None else probe.facts(plain, objects, launcher)
-    return _derived(first, replace(facts, most_copies=limit), asked | constrained, objects, reasons)
+    made = _derived(first, replace(facts, most_copies=limit), asked | constrained, objects, reasons)
+    return replace(made, warnings=made.warnings + warnings)
 
 
 def uses_preset(name: str, algorithm: object) -> bool:

@@ -6,6 +6,7 @@ import dataclasses
 import json
 import tempfile
 import time
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +17,7 @@ from gymnasium import spaces
 from slipstream.config.defaults import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs import random_play
 from slipstream.envs.core.goals import outermost
 from slipstream.envs.core.spaces import bounded, leaves
@@ -135,19 +137,16 @@ def examine(run: Run, objects: UserObjects, file: Path) -> None:
         write(played, independence(run, objects).conflict)
 
 
-def facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> Facts:
-    """The facts of a run's environment. The environment is closed again when this returns.
-
-    Raises:
-        ConfigError: it cannot be trained as it is.
-        RunFailed: it cannot be made.
-    """
+def in_worker(
+    job: Callable[[Run, UserObjects, Path], None], run: Run, objects: UserObjects, launcher: Launcher | None
+) -> tuple[Json, list[str]]:
+    """What a job in a worker process wrote last to its file, and a warning if it failed after that."""
     with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
         room = Path(place)
         file, failed = room / "facts.json", []
         pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
         try:
-            pool.start(0, examine, run, objects, file)
+            pool.start(0, job, run, objects, file)
             wait_for(pool, room, run.limits.hang_seconds, lambda: None)
         except RunFailed as e:
             if not file.exists():  # a step that raises, crashes or hangs is left to training, which restarts workers
@@ -155,7 +154,17 @@ def facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> F
             failed = [f"random play before training did not finish: {str(e).splitlines()[0]}"]
         finally:
             pool.close(keep=True)
-        values = json.loads(file.read_text(encoding="utf-8"))
+        return json.loads(file.read_text(encoding="utf-8")), failed
+
+
+def facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> Facts:
+    """The facts of a run's environment. The environment is closed again when this returns.
+
+    Raises:
+        ConfigError: it cannot be trained as it is.
+        RunFailed: it cannot be made.
+    """
+    values, failed = in_worker(examine, run, objects, launcher)
     values["warnings"] += failed
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     return Facts(**values)

@@ -65,7 +65,6 @@ class Evaluation:
         return asdict(self)
 
 
-@one_thread()
 def evaluate(
     run: str | os.PathLike[str] | Policy, episodes: Any = None, *, deterministic: bool = True, copies: int = 16,
     seed: int | None = None, max_episode_steps: int = 100_000, env: Any = None,
@@ -110,17 +109,18 @@ def evaluate(
         options, objects = policy.run, policy.objects
     episodes = int(episodes or registry.family_of(objects.env or options.env).episodes)
     options = options if seed is None else run_from_dict({"seed": seed}, options)
-    return measure(
-        policy,
-        options,
-        episodes,
-        deterministic=deterministic,
-        copies=copies,
-        max_episode_steps=max_episode_steps,
-        run=str(place),
-        save=save,
-        objects=objects,
-    )
+    with one_thread(needs_torch=not policy.compiled):
+        return measure(
+            policy,
+            options,
+            episodes,
+            deterministic=deterministic,
+            copies=copies,
+            max_episode_steps=max_episode_steps,
+            run=str(place),
+            save=save,
+            objects=objects,
+        )
 
 
 def measure(

@@ -4,6 +4,8 @@
  * for all positions of image n that see only background. A window is (image, top, left); top is -1 for those rows.
  */
 
+enum { WIDEST_WINDOW = 16 };
+
 typedef struct {
     int32_t image, top, left;
 } Window;
@@ -79,9 +81,15 @@ KERNEL(select_windows, const uint8_t *changed OF(N, H, W); Index side, stride; u
     return VALUE(count);
 }
 
-INLINE void gather_line(const uint8_t *restrict pixels, const float *restrict ground, float mean, float *restrict to,
-                        const Index side) {
-    FOR(x, side) to[x] = ((float)pixels[x] - ground[x] - mean) * (1.f / 255);
+INLINE void gather_square(const uint8_t *image, const float *ground, Index width, float mean, float *restrict to,
+                          const Index side) {
+    uint8_t pixels[WIDEST_WINDOW * WIDEST_WINDOW]; /* side by side, so that their conversion is vectorized */
+    FOR(y, side) memcpy(pixels + y * side, image + y * width, side);
+    FOR(y, side) {
+        if (side % LANES) memcpy(to + y * side, ground + y * width, side * sizeof(float));
+        else FOR(v, side / LANES) store(to + y * side + v * LANES, load(ground + y * width + v * LANES));
+    }
+    FOR(i, side * side) to[i] = ((float)pixels[i] - to[i] - mean) * (1.f / 255);
 }
 
 /* The windows of the first layer as rows (channel, y, x): (pixel - background - mean) / 255. */
@@ -90,17 +98,17 @@ KERNEL(gather_pixels, const uint8_t *images OF(N, C, H, W); const float *backgro
        Size N, C, H, W, R, F, K) {
     const Window *windows = (const Window *)a.windows;
     REQUIRE(a.F == 3 && windows_fit(windows, a.R, a.side, a.N, a.H, a.W) && a.K == a.C * a.side * a.side);
+    REQUIRE(a.side <= WIDEST_WINDOW);
     float *to = a.patches;
-    for (const Window *w = windows; w < windows + a.R; w++) FOR(c, a.C) {
-        const float mean = a.mean[w->image * a.C + c];
-        const uint8_t *image = a.images + w->image * a.C * a.H * a.W;
-        for (Index y = 0; y < a.side; y++, to += a.side) {
-            const Index at = (c * a.H + w->top + y) * a.W + w->left;
-            if (w->top < 0) FOR(x, a.side) to[x] = (0 - mean) * (1.f / 255);
-            else if (a.side == 8) gather_line(image + at, a.background + at, mean, to, 8);
-            else gather_line(image + at, a.background + at, mean, to, a.side);
+    for (const Window *w = windows; w < windows + a.R; w++)
+        for (Index c = 0; c < a.C; c++, to += a.side * a.side) {
+            const float mean = a.mean[w->image * a.C + c];
+            const uint8_t *image = a.images + w->image * a.C * a.H * a.W;
+            const Index at = (c * a.H + w->top) * a.W + w->left;
+            if (w->top < 0) FOR(i, a.side * a.side) to[i] = (0 - mean) * (1.f / 255);
+            else if (a.side == 8) gather_square(image + at, a.background + at, a.W, mean, to, 8);
+            else gather_square(image + at, a.background + at, a.W, mean, to, a.side);
         }
-    }
     return DONE;
 }
 

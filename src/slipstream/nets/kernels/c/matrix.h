@@ -4,6 +4,10 @@ INLINE Matrix row_major(const float *at, Index rows, Index columns) {
     return (Matrix){(float *)at, rows, columns, columns, 1};
 }
 
+INLINE Matrix repeated(const float *row, Index rows, Index columns) {
+    return (Matrix){(float *)row, rows, columns, 0, 1};
+}
+
 INLINE Matrix transposed(Matrix m) { return (Matrix){m.at, m.columns, m.rows, m.across, m.down}; }
 
 /* At most `rows` by `columns` elements, from (row, column) on. An absent matrix stays absent. */
@@ -12,7 +16,7 @@ INLINE Matrix block(Matrix m, Index row, Index rows, Index column, Index columns
     return (Matrix){at, least(rows, m.rows - row), least(columns, m.columns - column), m.down, m.across};
 }
 
-typedef float Four __attribute__((vector_size(16), aligned(4), may_alias));
+typedef float Four __attribute__((vector_size(16), aligned(4)));
 #ifdef __clang__
 #define SHUFFLE __builtin_shufflevector
 #else

@@ -12,53 +12,70 @@ enum {
     SPARSE_BELOW = LANES < 16 ? 70 : 40 /* per cent of nonzeros in `a` below which skipping is faster */
 };
 
-/* A tile whose sums stay in registers. Where `a` has fewer rows, its last is computed again and not stored. */
-INLINE void dense_tile(Matrix a, Matrix b, Matrix start, Matrix out, const int rows, const int vectors) {
+static const float ZEROS[SIDE];
+
+/* A tile whose sums stay in registers. Where `a` has fewer rows, its last is computed again. */
+INLINE void dense_tile(const Matrix *a, const Matrix *b, const Matrix *start, const Matrix *out, Index first,
+                       const int rows, const int vectors) {
     Vector sums[8][PANEL / LANES];
     Index row[8];
+    const Index last = a->rows - 1, across = a->across, down = b->down;
     EACH(i, rows) {
-        const Index r = least(i, a.rows - 1);
-        row[i] = r * a.down;
-        EACH(v, vectors) sums[i][v] = start.at ? load(start.at + r * start.down + v * LANES) : splat(0);
+        row[i] = least(first + i, last) * a->down;
+        EACH(v, vectors) sums[i][v] = load(start->at + least(first + i, last) * start->down + v * LANES);
     }
-    const float *factors = a.at, *terms = b.at;
-    for (Index left = a.columns; left; left--, factors += a.across, terms += b.down) {
+    const float *factors = a->at, *terms = b->at;
+    Index left = a->columns;
+    do {
         Vector term[PANEL / LANES];
         EACH(v, vectors) term[v] = load(terms + v * LANES);
         EACH(i, rows) {
             const Vector factor = splat(factors[row[i]]);
             EACH(v, vectors) sums[i][v] = vector_fma(factor, term[v], sums[i][v]);
         }
-    }
-    EACH(i, rows) if (i < a.rows) EACH(v, vectors) store(out.at + i * out.down + v * LANES, sums[i][v]);
+        factors += across, terms += down;
+    } while (--left);
+    float *const to = out->at;
+    const Index to_down = out->down;
+    EACH(i, rows) EACH(v, vectors) store(to + least(first + i, last) * to_down + v * LANES, sums[i][v]);
 }
+
+/* Each shape is a function of its own, or the compiler runs out of registers. */
+#define TILE(name, rows, vectors) \
+    static __attribute__((noinline)) Index name(const Matrix *a, const Matrix *b, const Matrix *start, \
+                                                const Matrix *out, Index first) { \
+        dense_tile(a, b, start, out, first, rows, vectors); \
+        return rows; \
+    }
+TILE(narrow_tile, 8, 1)
+TILE(tall_tile, 6, PANEL / LANES)
+TILE(short_tile, 4, PANEL / LANES)
 
 /* `start` and `out` are row-major, and their rows are whole vectors. */
 static void multiply_dense(Matrix a, Matrix b, Matrix start, Matrix out) {
     float room[DEPTH * PANEL] ALIGNED;
-    for (Index k = 0; k == 0 || k < a.columns; k += DEPTH, start = out)
+    for (Index k = 0; k < a.columns; k += DEPTH, start = out)
         for (Index j = 0, width; j < out.columns; j += width) {
             width = out.columns - j >= PANEL ? PANEL : LANES;
             Matrix panel = block(b, k, DEPTH, j, width);
             const bool cached = b.down <= SIDE || a.rows <= 8; /* far-apart rows compete for few sets of the cache */
             if (b.across != 1 || panel.columns < width || !cached) panel = pack(panel, width, room);
-            for (Index i = 0, rows; i < a.rows; i += rows) {
-                const Index left = a.rows - i;
-                rows = width < PANEL ? 8 : left > 4 && left != 7 && left != 8 ? 6 : 4;
-                const Matrix factors = block(a, i, rows, k, DEPTH);
-                const Matrix from = block(start, i, rows, j, width), to = block(out, i, rows, j, width);
-                if (rows == 8) dense_tile(factors, panel, from, to, 8, 1);
-                else if (rows == 6) dense_tile(factors, panel, from, to, 6, PANEL / LANES);
-                else dense_tile(factors, panel, from, to, 4, PANEL / LANES);
-            }
+            const Matrix factors = block(a, 0, a.rows, k, DEPTH), to = block(out, 0, a.rows, j, width);
+            const Matrix from = start.at ? block(start, 0, a.rows, j, width) : repeated(ZEROS, a.rows, width);
+            for (Index i = 0, left; (left = a.rows - i) > 0;)
+                if (width < PANEL) i += narrow_tile(&factors, &panel, &from, &to, i);
+                else if (left > 8 || left == 5 || left == 6) i += tall_tile(&factors, &panel, &from, &to, i);
+                else i += short_tile(&factors, &panel, &from, &to, i);
         }
 }
 
 /* Each row of the result adds those rows of the block `b` for which its `bits` are set. */
-static void sparse_block(Matrix a, const uint64_t *bits, const float *b, Matrix start, Matrix out) {
+static __attribute__((noinline)) void sparse_block(Matrix a, const uint64_t *bits, const float *b, Matrix start,
+                                                   Matrix out) {
+    if (!start.at) start = repeated(ZEROS, a.rows, SIDE);
     FOR(i, a.rows) {
         Vector sums[SIDE / LANES];
-        EACH(v, SIDE / LANES) sums[v] = start.at ? load(start.at + i * start.down + v * LANES) : splat(0);
+        EACH(v, SIDE / LANES) sums[v] = load(start.at + i * start.down + v * LANES);
         const float *factors = a.at + i * a.down;
         for (uint64_t left = bits[i]; left; left &= left - 1) {
             const uint64_t k = __builtin_ctzll(left);
@@ -77,15 +94,18 @@ static void multiply_sparse(Matrix a, Matrix b, Matrix start, Matrix out) {
     uint64_t bits[STRIP];
     for (Index i = 0; i < a.rows; i += STRIP)
         for (Index k = 0; k < a.columns; k += SIDE) {
-            const Matrix factors = pack(block(a, i, STRIP, k, SIDE), SIDE, strip);
+            Matrix factors = block(a, i, STRIP, k, SIDE);
+            if (a.across != 1 || a.down != SIDE || factors.columns < SIDE) factors = pack(factors, SIDE, strip);
             FOR(r, factors.rows) {
-                bits[r] = 0;
-                EACH(v, SIDE / LANES) bits[r] |= nonzero_bits(load(strip + r * SIDE + v * LANES)) << v * LANES;
+                uint64_t found = 0;
+                EACH(v, SIDE / LANES) found |= nonzero_bits(load(factors.at + r * SIDE + v * LANES)) << v * LANES;
+                bits[r] = found;
             }
             for (Index j = 0; j < out.columns; j += SIDE) {
                 const Matrix to = block(out, i, STRIP, j, SIDE);
-                pack(block(b, k, SIDE, j, SIDE), SIDE, terms);
-                sparse_block(factors, bits, terms, k ? to : block(start, i, STRIP, j, SIDE), to);
+                Matrix rows = block(b, k, SIDE, j, SIDE);
+                if (b.across != 1 || b.down != SIDE || rows.rows < SIDE) rows = pack(rows, SIDE, terms);
+                sparse_block(factors, bits, rows.at, k ? to : block(start, i, STRIP, j, SIDE), to);
             }
         }
 }
@@ -105,6 +125,7 @@ static bool is_sparse(Matrix a) {
 /* Any layouts. `start` may be absent, `out` itself, or one row with `down` 0. False without memory. */
 static bool multiply(Matrix a, Matrix b, Matrix start, Matrix out, bool skip_zeros) {
     if (!out.rows || !out.columns) return true;
+    if (!a.columns) a = repeated(ZEROS, out.rows, 1), b = (Matrix){(float *)ZEROS, 1, out.columns, 0, 0};
     if (b.across != 1 && a.rows <= 32 && 2 * a.rows < b.columns) { /* transposing a few rows costs less than `b` */
         const Matrix first = transposed(b);
         b = transposed(a), a = first, start = transposed(start), out = transposed(out);
@@ -127,10 +148,6 @@ static bool multiply(Matrix a, Matrix b, Matrix start, Matrix out, bool skip_zer
 }
 
 static const Matrix ABSENT;
-
-INLINE Matrix repeated(const float *row, Index rows, Index columns) {
-    return (Matrix){(float *)row, rows, columns, 0, 1};
-}
 
 /* out = x y + bias, or out += x y with `add`. `out` shares no memory with the others. */
 KERNEL(product, Input x OF(M, K); Input y OF(K, N); OPTIONAL const float *bias OF(N); Index add; Output out OF(M, N);

@@ -1,6 +1,7 @@
 /* The vector type of the products, and sums whose order does not depend on its width. */
 
-typedef float Vector __attribute__((vector_size(4 * LANES), aligned(4), may_alias));
+typedef float Vector __attribute__((vector_size(4 * LANES)));
+typedef float Unaligned __attribute__((vector_size(4 * LANES), aligned(4)));
 
 #ifdef __clang__
 #define EACH(i, n) _Pragma("clang loop unroll(full)") for (int i = 0; i < (n); i++)
@@ -10,8 +11,8 @@ typedef float Vector __attribute__((vector_size(4 * LANES), aligned(4), may_alia
 
 INLINE Index least(Index a, Index b) { return a < b ? a : b; }
 INLINE Index round_up(Index n, Index step) { return (n + step - 1) / step * step; }
-INLINE Vector load(const float *at) { return *(const Vector *)at; }
-INLINE void store(float *at, Vector x) { *(Vector *)at = x; }
+INLINE Vector load(const float *at) { return *(const Unaligned *)at; }
+INLINE void store(float *at, Vector x) { *(Unaligned *)at = x; }
 INLINE Vector splat(float x) { return x - (Vector){0}; }
 
 /* a b + c, rounded once */

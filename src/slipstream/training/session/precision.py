@@ -1,0 +1,44 @@
+"""`precision: auto` on a CPU with bfloat16: the kernels in float32, or torch in bfloat16, by the images' density."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+from slipstream.config import machine
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, seeds
+from slipstream.store.checkpoint import write_file
+from slipstream.training.assembly.environment import make_environment
+from slipstream.training.processes.launcher import Launcher
+from slipstream.training.session import probe
+
+DENSE = 0.5  # the fraction of changed windows above which the convolutions on differences save too little
+
+
+def measure(run: Run, objects: UserObjects, file: Path) -> None:
+    """In a worker process: write the images' density, or null where the kernels do not cover the network."""
+    from slipstream.envs.description import describe
+    from slipstream.training.assembly import compute_path, initial_weights
+    from slipstream.training.assembly.network import compiled_network
+
+    with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
+        path = compute_path.choose(run, objects, described := describe(env))
+        density = (
+            None if isinstance(path, str) else initial_weights.density(run, compiled_network(path, run, described), env)
+        )
+    write_file(file, json.dumps({"density": density}).encode())
+
+
+def with_precision(run: Run, objects: UserObjects, launcher: Launcher | None) -> tuple[Run, tuple[str, ...]]:
+    """The run with `precision: auto` decided where that takes a measurement, and the reason."""
+    if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.native_bfloat16():
+        return run, ()
+    density = probe.in_worker(measure, run, objects, launcher)[0]["density"]
+    if density is None:
+        return run, ()
+    precision = "bfloat16" if density > DENSE else "float32"
+    why = f"precision {precision}: {density:.0%} of the first convolution's windows differ from the background"
+    return replace(run, precision=precision), (why,) if density else ()  # type: ignore[arg-type]
