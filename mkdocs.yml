@@ -57,5 +57,6 @@ nav:
       - reference/options.md
       - reference/api.md
       - reference/platforms.md
+      - reference/kernels.md
       - reference/architecture.md
       - results.md

@@ -7,7 +7,7 @@ import platform
 import statistics
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
@@ -56,6 +56,11 @@ def timed(sides: dict[str, Callable[[], Any]], repeats: int, seconds: float) -> 
 def spread(values: list[float]) -> dict[str, float]:
     """Median, least and greatest."""
     return {"median": statistics.median(values), "min": min(values), "max": max(values)}
+
+
+def median_and_range(values: Sequence[float], form: str) -> str:
+    """`median (least to greatest)`, each in a format such as `.2f`."""
+    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
 
 
 def cpu() -> str:

@@ -18,7 +18,6 @@ from typing import Any
 
 from benchmarks.common.watching import logged_span, watched
 from slipstream.config.checks import check_run
-from slipstream.config.registry import find_algorithm
 from slipstream.config.seeding import Role, seeds
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
@@ -106,30 +105,29 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
     from slipstream.config.run import UserObjects
     from slipstream.training.assembly.environment import make_environment
     from slipstream.training.assembly.pipeline import make_collector
-    from slipstream.training.workers.backward import Backward
+    from slipstream.training.workers.gradients import make_backward
 
     torch.set_num_threads(1)
     run = check_run(train_options([game, *options])[0].as_new())
     env = make_environment(run, UserObjects(), run.columns, seeds(run, Role.ENVIRONMENT, 0, 0))
     policy = PolicyCopy(run, UserObjects(), env, learns=True)
     gradient = policy.gradient
-    learning = Backward(run, policy.network, None, lambda *_, **__: None)
     context = WorkerContext(run, UserObjects(), 0, 0, np.zeros(512), lambda *_, **__: None, Path())
-    collector = make_collector(context, policy, env)
+    collector, learning = make_collector(context, policy, env), make_backward(context, policy)
     collector.collect(0, lambda: False)
     rollout, rng = collector.rollout, np.random.default_rng(0)
     action = rollout.action[0].copy()
     T, B = rollout.reward.shape
 
     def learn() -> None:
-        algorithm = find_algorithm(run.algorithm)
+        algorithm = learning.algorithm
         batches: Any = [rollout]
         if algorithm.prepare is not None:
             data = algorithm.prepare(run.algo, learning.network(), rollout, rng)
             batches = (algorithm.minibatch(data, i) for i in range(len(data["order"])))
         for batch in batches:
             gradient[:] = 0
-            learning.differentiate(batch, 0)
+            learning.gradient(batch, 0, dict, (0,))
 
     found = {
         "environment": core_seconds(lambda: env.step(action), B, seconds),

@@ -11,11 +11,12 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import statistics
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
+
+from benchmarks.common.figures import median_and_range
 
 OURS = Path(__file__).resolve().parents[2]
 
@@ -50,7 +51,7 @@ def main() -> None:
     theirs, ours = zip(*turns, strict=True)
     ratios = [this / other for other, this in turns]
     for name, found, form in (("the other", theirs, ",.0f"), ("this", ours, ",.0f"), ("ratio", ratios, ".2f")):
-        print(f"{name}: {statistics.median(found):{form}} ({min(found):{form}} to {max(found):{form}})")
+        print(f"{name}: {median_and_range(found, form)}")
 
 
 if __name__ == "__main__":

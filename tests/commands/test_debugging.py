@@ -74,7 +74,7 @@ def test_a_debugger_stops_in_the_loss(
     monkeypatch.setattr("sys.stdin", io.StringIO("p 'shape', rollout.reward.shape\nc\n"))
     assert cli.run(command) == 0
     said = capsys.readouterr().out
-    assert "algos/a3c.py" in said
+    assert "algos/a3c.py" in said or "algos/compiled/policy_gradient.py" in said
     assert "('shape', (4, 4))" in said
     assert "worker 0 (start 0), its rollout" in said
     monkeypatch.setattr("sys.stdin", io.StringIO("q\n"))

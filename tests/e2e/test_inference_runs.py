@@ -133,7 +133,7 @@ def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.Mo
     run = run_from_dict({"algorithm": "dqn", "device": "cuda:1"})
     with closing(make_environment(run, UserObjects(), 1, np.random.SeedSequence(0))) as env:
         PolicyCopy(run, UserObjects(), env, learns=True)
-    assert calls == ["cuda:1", *["pin"] * 4]  # weights and gradients of the online and the target network
+    assert calls == ["cuda:1", "pin", "pin"] * 2  # weights and gradients of the online and the target network
 
 
 def test_without_a_gpu_one_line_says_so(tmp_path: Path) -> None:

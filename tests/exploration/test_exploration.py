@@ -303,7 +303,7 @@ def test_every_kind_of_algorithm_uses_the_intrinsic_reward(algorithm: str, explo
     lines = [json.loads(line) for line in (tmp_path / "r" / "metrics.jsonl").read_text().splitlines()]
     assert max(m.get("exploration_bonus", 0) for m in lines) > 0
     assert env != "CartPole-v1" or all(m["return_interval"] >= 1 for m in lines if "return_interval" in m)
-    ss.resume(run, total_steps=500, show="none")
+    ss.resume(run, total_steps=run.steps + 100, show="none")  # actors may have been some rollouts ahead
     assert ss.replay(tmp_path / "r").identical
 
 

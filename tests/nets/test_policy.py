@@ -21,7 +21,8 @@ from slipstream.nets import blas
 from slipstream.nets.acting import forward_for, numpy_forward, torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.numpy_backprop import derivative_of
-from slipstream.nets.policy import ALIGN, Policy, flatten, initialize, pieces
+from slipstream.nets.pieces import ALIGN
+from slipstream.nets.policy import Policy, flatten, initialize, pieces
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.torch_network import make_network
 

@@ -211,7 +211,7 @@ def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: 
 
 def test_a_run_of_one_worker_matches_the_oracle(tmp_path: Path, oracle: Any) -> None:
     updates, model = oracle
-    result = ss.train("CartPole-v1", run=tmp_path / "one", show="none", **same_run())
+    result = ss.train("CartPole-v1", run=tmp_path / "one", show="none", kernels=False, **same_run())  # as the oracle
     entries = recording.read(tmp_path / "one" / "schedule.bin")
     assert len(entries) == len(updates) == result.updates
     assert entries["steps"].tolist() == [u.steps for u in updates]

@@ -14,9 +14,12 @@ if TYPE_CHECKING:
 Group = TypeVar("Group", bound="DataclassInstance")
 
 
-def on_in_new_runs() -> Any:
-    """A compatibility switch: `Run.as_new` turns it on, and a stored run without it computes as when it was stored."""
-    return field(default=None, kw_only=True, metadata={"compatibility": True})
+def on_in_new_runs(documented: bool = False) -> Any:
+    """A compatibility switch: `Run.as_new` turns it on, and a stored run without it computes as when it was stored.
+
+    Help and the reference leave it out unless it is `documented`.
+    """
+    return field(default=None, kw_only=True, metadata={"compatibility": True, "documented": documented})
 
 
 def switched_on(options: Group) -> Group:

@@ -74,7 +74,7 @@ def options_in(group: object, prefix: str = "") -> Iterator[Option]:
     hints, texts = typing.get_type_hints(cls), descriptions(cls)
     for field in dataclasses.fields(group):  # type: ignore[arg-type]
         value = vars(group)[field.name]
-        if not dataclasses.is_dataclass(value) and not field.metadata.get("compatibility"):
+        if not dataclasses.is_dataclass(value) and field.metadata.get("documented", True):
             yield Option(prefix + field.name, kind_of(hints[field.name]), value, texts.get(field.name, ""))
 
 

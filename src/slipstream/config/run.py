@@ -106,8 +106,9 @@ class Run:
     """Record a timeline of every worker, for `slipstream trace`."""
     check_reads: bool = False
     """Verify a checksum of the weights at every read."""
-    kernels: bool | None = on_in_new_runs()
-    """Compute the optimizer, and the networks that they cover, with compiled kernels; otherwise with torch."""
+    kernels: bool | None = on_in_new_runs(documented=True)
+    """Compute the optimizer, and the networks that they cover, with compiled kernels rather than torch. Default: yes in
+    new runs."""
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
     """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, unless the compiled kernels
     cover the network and most of each image is background."""

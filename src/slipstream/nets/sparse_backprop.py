@@ -33,13 +33,18 @@ def product(
     """
     kernels = library.loaded()
     assert kernels is not None
+    result = out if out.flags.c_contiguous or not relu else np.empty(out.shape, np.float32)
     if times is not None and bias is not None:
-        kernels.product(times[:, None], bias[None], None, False, out)
-    kernels.product(a, b, bias if times is None else None, times is not None, out)
+        kernels.product(times[:, None], bias[None], None, False, result)
+        kernels.product(a, b, None, True, result)
+    else:
+        kernels.product(a, b, None if bias is None else np.ascontiguousarray(bias), False, result)
     if relu:
-        kernels.activate(ACTIVATIONS["relu"], out)
-    if gate is not None:
-        out *= (gate > 0) if flip is None else (gate > 0) != (flip != 0)
+        kernels.activate(ACTIVATIONS["relu"], result)
+    if gate is not None:  # NaN leaves it open
+        result *= ~(gate <= 0) if flip is None else (gate <= 0) == (flip != 0)
+    if result is not out:
+        out[:] = result
     return out
 
 

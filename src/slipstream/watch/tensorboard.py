@@ -136,7 +136,8 @@ class Events:
         good = flat[np.isfinite(flat)]
         made = [self.Summary.Value(tag=f"{tag}_not_finite", simple_value=float(len(flat) - len(good)))]
         if len(good):
-            counts, edges = np.histogram(good, bins=30)
+            margin = max(0.5, 1e-6 * abs(good[0])) if good.min() == good.max() else 0  # NumPy's 0.5 is lost beside 1e18
+            counts, edges = np.histogram(good, bins=30, range=(good.min() - margin, good.max() + margin))
             histo = self.Histogram(
                 min=good.min(), max=good.max(), num=len(good), sum=good.sum(), sum_squares=(good**2).sum(),
                 bucket_limit=edges[1:].tolist(), bucket=counts.tolist(),

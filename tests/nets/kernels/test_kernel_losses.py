@@ -8,48 +8,32 @@ from typing import Any
 
 import numpy as np
 import pytest
-from kernels import assert_same_gradients, floats, kernels, needs_kernels, share_weights
+from kernels import (
+    HEADS,
+    WIDTH,
+    assert_same_gradients,
+    floats,
+    kernels,
+    needs_kernels,
+    random_batch,
+    random_rollout,
+    share_weights,
+)
 
 from slipstream import returns
 from slipstream.algos.compiled import compiled
 from slipstream.algos.compiled import returns as compiled_returns
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net
-from slipstream.nets import distributions
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.policy import Policy
 from slipstream.nets.relative_goals import RelativeGoals
-from slipstream.rollout import Batch, Rollout
+from slipstream.rollout import Batch
 
 pytestmark = needs_kernels
-HEADS = [Head("categorical", (5,)), Head("gaussian", (1, 1, 1)), Head("multi", (2, 4)), Head("mixed", (3,), 2)]
-WIDTH = 6
-
-
-def random_rollout(rng: np.random.Generator, head: Head, state: int = 0) -> Rollout:
-    """With episode ends, resets, waiting agents, opponents' turns, masks and bonuses, each by chance."""
-    T, B = int(rng.choice([2, 5, 16])), int(rng.choice([3, 8]))
-
-    def flags(share: float, steps: int = T) -> np.ndarray:
-        return rng.random((steps, B)) < share
-
-    mask = rng.random((T, B, head.outputs)) < 0.7 if head.choices and rng.random() < 0.5 else None
-    if mask is not None:
-        mask[..., np.cumsum(head.sizes) - 1] = True
-    params = floats(rng, T, B, head.parameters) / 4
-    action = distributions.sample(head, params, rng, mask)
-    valid = flags(rng.choice([0.7, 1.0]))
-    valid[0] = True
-    return Rollout(
-        obs=floats(rng, T + 1, B, WIDTH), action=action, reward=floats(rng, T, B), terminated=flags(0.1),
-        truncated=flags(0.1), valid=valid, starts=flags(0.3, T + 1), bootstrap=floats(rng, T, B),
-        has_bootstrap=flags(0.1), state=floats(rng, B, state), mask=mask, samples=int(valid.sum()),
-        flip=flags(0.5) if rng.random() < 0.3 else None, bonus=floats(rng, T, B) if rng.random() < 0.3 else None,
-        log_prob=distributions.log_prob(head, params, action, mask).astype(np.float32),
-    )  # fmt: skip
 
 
 def policies(head: Head, seed: int, core: str = "none") -> tuple[CompiledPolicy, Policy, np.ndarray]:
@@ -111,15 +95,6 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
         data[key] = data[key] + floats(rng, *data[key].shape) / 4
     batches = compiled(algorithm).minibatch(data, 1), algorithm.minibatch(data, 1)
     check(name, hyper, (ours, batches[0]), (module, batches[1]), gradient)
-
-
-def random_batch(rng: np.random.Generator, action: np.ndarray, choices: int) -> Batch:
-    n = len(action)
-    return Batch(
-        obs=floats(rng, n, WIDTH), action=action, reward=floats(rng, n), following=floats(rng, n, WIDTH),
-        discount=np.float32(0.9) * (rng.random(n) < 0.8), mask=np.ones((n, choices), bool),
-        weight=rng.random(n, np.float32), error=np.zeros(n, np.float32), seeds=(int(rng.integers(99)), 1),
-    )  # fmt: skip
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -74,7 +74,8 @@ static void add_rows(Matrix m, float *restrict sums) {
         FOR(i, m.rows) EACH(v, 4) held[v] += load(m.at + i * m.down + j + v * LANES);
         EACH(v, 4) store(sums + j + v * LANES, held[v]);
     }
-    if (j < m.columns) FOR(i, m.rows) for (Index k = j; k < m.columns; k++) sums[k] += m.at[i * m.down + k];
+    const Index left = m.columns % (4 * LANES);
+    if (left) FOR(i, m.rows) FOR(k, left) sums[j + k] += m.at[i * m.down + j + k];
 }
 
 /* out = x, or out += x with `add`. A single row of x is repeated. */

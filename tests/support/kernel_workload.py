@@ -1,0 +1,92 @@
+"""Runs the kernels over seeded random shapes, without torch, and prints a digest of all results."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import sha256
+
+import numpy as np
+from kernels import HEADS, WIDTH, floats, kernels, random_batch, random_rollout
+
+from slipstream.algos.compiled import compiled
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Net
+from slipstream.nets.distributions import Head
+from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.library import Library
+from slipstream.nets.kernels.optimizer import CompiledArithmetic
+from slipstream.nets.kernels.policy import CompiledPolicy
+
+
+def products(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    for _ in range(60):
+        m, k, n = rng.choice([0, 1, 3, 7, 16, 33, 64, 100, 130, 257], 3)
+        x, y, out = (np.array(floats(rng, *s), order="CF"[rng.integers(2)]) for s in ((m, k), (k, n), (m, n)))
+        x *= rng.random(x.shape) < rng.choice([0.2, 0.55, 1])
+        library.product(x, y, None, rng.random() < 0.5, out)
+        yield out
+
+
+def policy_gradients(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    for i in range(12):
+        hidden = tuple(rng.choice([5, 64, 70], 2).tolist())
+        net = Net(
+            torso="mlp", hidden=hidden, activation=["tanh", "relu", "silu"][i % 3],
+            critic=["shared", "separate"][i % 2], core="lstm" if i > 7 else "none", core_size=20,
+        )  # fmt: skip
+        policy = CompiledPolicy(library, (WIDTH,), HEADS[i % 4], net)
+        algorithm = compiled(find_algorithm(["ppo", "impala"][i // 4 % 2]))
+        policy.flat.initialize(i, 0.0)
+        hyper, batch = algorithm.Hyperparameters(entropy=0.1), random_rollout(rng, policy.head, policy.state_size)
+        batch.log_prob = -rng.random(batch.reward.shape, np.float32)  # NumPy's exp and log depend on the CPU
+        params, _ = policy.act(batch.obs[0], batch.state, batch.starts[0])
+        batch.action[:] = policy.distribution.sample(params, rng)
+        batch.mask = None if batch.mask is None else np.ones_like(batch.mask)
+        if algorithm.prepare is not None:
+            batch = algorithm.minibatch(algorithm.prepare(hyper, policy, batch, rng), 3)
+        yield np.array([*algorithm.differentiate(hyper, policy, batch, 0, 1).values()])
+        yield policy.flat.gradient
+
+
+def critics(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    for i, name in enumerate(2 * ["sac", "td3", "tqc"]):
+        algorithm, head = compiled(find_algorithm(name)), Head("noisy" if name == "td3" else "squashed", (1, 1, 1))
+        hyper, net = algorithm.Hyperparameters(layer_norm=i > 2), Net(hidden=(70, 64), activation="relu", sparse=True)
+        online, target = (CompiledActorCritic(library, (WIDTH,), head, net, algorithm.critics(hyper)) for _ in range(2))
+        online.flat.initialize(i, 0.0)
+        target.flat.initialize(9, 0.0)
+        batch = random_batch(rng, floats(rng, 37, 3), 0)
+        yield np.array([*algorithm.differentiate(hyper, online, batch, 0, 1, target).values()])
+        kind, weights = ["adam", "rmsprop", "sgd"][i % 3], online.flat.weights
+        arithmetic, state = (
+            CompiledArithmetic(library, kind, 1e-5, 0.9),
+            [weights, *np.zeros((2 - i % 3, len(weights)), "f")],
+        )
+        arithmetic.step(online.flat.gradient, state, state, 3, 0.01)
+        arithmetic.polyak(weights, target.flat.weights, target.flat.weights, 0.1)
+        yield target.flat.weights
+
+
+def convolutions(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    for torso, changed in (("nips", 0.002), ("nature", 1)):
+        policy = CompiledPolicy(library, (2, 37, 45), HEADS[0], Net(torso=torso, critic="shared", background=True))
+        policy.flat.weights[:] = floats(rng, len(policy.flat.weights)) / 20
+        policy.flat.weight("torso.background")[:] = 0
+        obs = rng.integers(256, size=(5, 2, 37, 45), dtype=np.uint8) * (rng.random((5, 2, 37, 45)) < changed)
+        yield policy.forward(obs)[0]
+        policy.backward(floats(rng, 3, 5), floats(rng, 3))
+        yield policy.flat.gradient
+
+
+def digests(library: Library) -> dict[str, str]:
+    """Of each kind of work; adding 0 makes one zero of the two."""
+    found = {}
+    for work in (products, policy_gradients, critics, convolutions):
+        results = [np.nan_to_num(array) + 0 for array in work(library, np.random.default_rng(0))]
+        assert sum(map(np.count_nonzero, results)) > 1000
+        found[work.__name__] = sha256(b"".join(array.tobytes() for array in results)).hexdigest()[:16]
+    return found
+
+
+if __name__ == "__main__":
+    print(digests(kernels()))

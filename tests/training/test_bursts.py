@@ -1,0 +1,99 @@
+"""Bursts make the updates, the record and the counters of the Python path."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from kernels import needs_kernels
+
+import slipstream as ss
+from slipstream.store import recording
+from slipstream.training.workers import bursts
+
+pytestmark = needs_kernels
+SMALL: dict[str, Any] = {
+    "backend": "thread",
+    "show": "none",
+    "net": {"hidden": [16, 16]},
+    "watch": {"checkpoint_every": 0},
+}
+PPO: dict[str, Any] = {"algorithm": "ppo", "copies": 3, "total_steps": 1000, "preset": False}
+EPOCHS = {"rollout_steps": 70, "epochs": 8, "minibatches": 8, "learning_rate": 3e-3}  # minibatches of unequal sizes
+
+
+@pytest.fixture
+def made(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The length of each burst."""
+    lengths, book = [], bursts.Bursts._book
+
+    def counted(self: bursts.Bursts, entries: Any, *more: Any) -> None:
+        lengths.append(len(entries))
+        book(self, entries, *more)
+
+    monkeypatch.setattr(bursts.Bursts, "_book", counted)
+    return lengths
+
+
+@pytest.mark.parametrize(
+    ("env", "algo"),
+    [
+        ("Pendulum-v1", {}),
+        ("Taxi-v4", {"entropy": 0.01, "clip_schedule": "linear"}),
+        ("CartPole-v1", {"target_kl": 0.004}),
+    ],
+)
+def test_one_worker_gives_the_same_record_and_metrics(
+    env: str, algo: dict[str, Any], made: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    options = SMALL | PPO | {"workers": 1, "algo": EPOCHS | algo, "trace": True}
+    results = [ss.train(env, run=tmp_path / "fast", **options)]
+    assert sum(made) > results[0].updates / 2
+    monkeypatch.setattr(bursts, "LARGEST", 0)
+    results.append(ss.train(env, run=tmp_path / "slow", **options))
+    fast, slow = (recording.read(tmp_path / name / "schedule.bin") for name in ("fast", "slow"))
+    assert fast.tobytes() == slow.tobytes()
+    assert np.count_nonzero(fast["checksum"]) == len(fast) // 100
+    for key in ("loss", "approx_kl", "gradient_norm", "clipped_share", "explained_variance"):
+        assert total(tmp_path / "fast", key) == pytest.approx(total(tmp_path / "slow", key), rel=0.05, abs=1e-3)
+
+
+def total(run: Path, key: str) -> float:
+    """The mean of a metric over all updates, to within the updates between two counters' reads."""
+    lines = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
+    counts = np.diff([0, *(line["updates"] for line in lines)])
+    return float(np.average([line.get(key) or 0 for line in lines], weights=counts))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        PPO | {"workers": 3, "update": "lock", "algo": EPOCHS, "total_steps": 4000},
+        PPO | {"algorithm": "appo", "workers": 2, "algo": EPOCHS, "split": {"max_lag": 1000}},
+        {"algorithm": "sac", "total_steps": 700, "replay": {"start": 50, "batch": 16, "learners": 2}},
+    ],
+    ids=["ppo", "appo", "sac"],
+)
+def test_asynchronous_bursts_replay_on_the_python_path(
+    options: dict[str, Any], made: list[int], tmp_path: Path
+) -> None:
+    result = ss.train("Pendulum-v1", run=tmp_path / "r", **SMALL | options)
+    assert sum(made) > result.updates / 5
+    assert ss.replay(tmp_path / "r").updates == result.updates
+
+
+def test_sac_keeps_its_replay_ratio(made: list[int], tmp_path: Path) -> None:
+    replay = {"start": 100, "batch": 16, "learners": 2, "updates_per_step": 2.0}
+    result = ss.train("Pendulum-v1", run=tmp_path / "r", algorithm="sac", total_steps=500, replay=replay, **SMALL)
+    assert made
+    assert 2 * (result.steps - 100) - 100 <= result.updates <= 2 * (result.steps - 100) + 2
+
+
+def test_a_gradient_that_is_not_finite_is_left_to_python(made: list[int], tmp_path: Path) -> None:
+    algo = EPOCHS | {"learning_rate": 1e18, "max_gradient_norm": 0.0}
+    with pytest.raises(ss.RunFailed, match="gradients in a row were not finite"):
+        ss.train("Pendulum-v1", run=tmp_path / "r", workers=1, algo=algo, **SMALL | PPO)
+    assert np.isfinite(ss.load(tmp_path / "r").network.pi.weight.detach().numpy()).all()
