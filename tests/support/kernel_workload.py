@@ -51,7 +51,7 @@ def policy_gradients(library: Library, rng: np.random.Generator) -> Iterator[np.
 def critics(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
     for i, name in enumerate(2 * ["sac", "td3", "tqc"]):
         algorithm, head = compiled(find_algorithm(name)), Head("noisy" if name == "td3" else "squashed", (1, 1, 1))
-        hyper, net = algorithm.Hyperparameters(layer_norm=i > 2), Net(hidden=(70, 64), activation="relu", sparse=True)
+        hyper, net = algorithm.Hyperparameters(layer_norm=i > 2), Net(hidden=(70, 130), activation="relu", sparse=True)
         online, target = (CompiledActorCritic(library, (WIDTH,), head, net, algorithm.critics(hyper)) for _ in range(2))
         online.flat.initialize(i, 0.0)
         target.flat.initialize(9, 0.0)

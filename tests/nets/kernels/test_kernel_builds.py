@@ -21,7 +21,7 @@ PACKAGE = Path(slipstream.__file__).parent
 EXPECTED = {
     "products": "c3e365f9075c8470",
     "policy_gradients": "2182afd22b0f098a",
-    "critics": "8e39eb1d760b158c",
+    "critics": "e81be59277b1a09d",
     "convolutions": "b1cc0e79170071ba",
 }
 """A change of these changes the results of recorded runs, whose deterministic replay must then be kept by a switch."""

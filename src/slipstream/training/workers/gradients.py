@@ -143,7 +143,7 @@ class Gradients:
         """Fill the gradient, clipped to the global norm; False if it is not finite."""
         context, gradient = self.context, self.policy.gradient
         hyper, row, algorithm = context.run.algo, context.row, self.learning.algorithm
-        gradient.fill(0)
+        gradient.view(np.uint8).fill(0)  # bytes are filled by memset, which is faster
         if not rows:
             return True  # nothing but resets: a gradient of 0
         snapshot = self.policy.snapshot

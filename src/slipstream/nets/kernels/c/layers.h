@@ -110,6 +110,35 @@ KERNEL(layers_forward, const int64_t *plan OF(L, F); const float *weights OF(W);
     return done ? DONE : NO_MEMORY;
 }
 
+/* The backward products of a ReLU layer under a single output, such as a Q-network's last hidden layer.
+ *
+ * Its gradient g is by_output_i weight_j where unit j is active in row i. Most of these units are nearly always active
+ * or nearly never. So g is split into the outer product for the usual state of each unit and the sparse exceptions,
+ * which overwrite it. Sets `dw` [inputs, units] from the rows of `seen`, and `next`.
+ */
+static bool through_usual_units(Matrix g, const float *active, Matrix by_output, const float *weight, Matrix seen,
+                                Matrix back, Matrix dw, Matrix next) {
+    enum { SAMPLE = 32 };
+    const Index units = g.columns, inputs = seen.columns, sampled = least(g.rows, SAMPLE);
+    float *restrict usual = calloc(units + 2 * inputs, sizeof(float));
+    if (!usual) return false;
+    FOR(i, sampled) FOR(j, units) usual[j] += active[i * units + j] > 0;
+    FOR(j, units) usual[j] = 2 * usual[j] > sampled ? weight[j] : 0;
+    FOR(i, g.rows) {
+        const float factor = by_output.at[i * by_output.down];
+        FOR(j, units) g.at[i * units + j] -= factor * usual[j];
+    }
+    const Matrix row = row_major(usual, 1, units), by_usual = transposed(dw);
+    const Matrix weighted = row_major(usual + units, 1, inputs), common = row_major(usual + units + inputs, 1, inputs);
+    const bool done = multiply(transposed(block(by_output, 0, seen.rows, 0, 1)), seen, ABSENT, weighted, false) &&
+                      multiply(transposed(weighted), row, ABSENT, dw, false) &&
+                      multiply(transposed(block(g, 0, seen.rows, 0, units)), seen, by_usual, by_usual, true) &&
+                      multiply(row, back, ABSENT, common, false) && multiply(by_output, common, ABSENT, next, false) &&
+                      multiply(g, back, next, next, true);
+    free(usual);
+    return done;
+}
+
 /* Backpropagate `by_outputs`, the gradient of the M rows from `first` on of the last forward pass.
  *
  * The weights' gradients are set from the first `learned` of these rows. `by_inputs` gets the gradient of the last J
@@ -141,21 +170,24 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
         const Matrix inputs = i ? row_major(a.memory + end - kept_size(l - 1, a.N), a.N, l->inputs) : a.x;
         const Matrix seen = block(inputs, a.first, a.learned, 0, l->inputs), own = block(g, 0, a.learned, 0, O);
         const Matrix dw = weights_of(l, a.gradient), back = transposed(weights_of(l, a.weights));
-        /* vectors run along the rows of the weights as they are stored, unless these are short */
-        if (l->inputs_first ? O >= LANES : l->inputs < LANES)
-            done = multiply(transposed(seen), own, ABSENT, dw, l->skip_zeros);
-        else done = multiply(transposed(own), seen, ABSENT, transposed(dw), l->skip_zeros);
+        const Matrix next = row_major(g.at == room ? room + half : room, a.M, l->inputs);
         memset(a.gradient + l->bias, 0, O * sizeof(float));
         add_rows(own, a.gradient + l->bias);
-
-        if (i) {
-            const Matrix next = row_major(g.at == room ? room + half : room, a.M, l->inputs);
-            done &= multiply(g, back, ABSENT, next, l->skip_zeros);
-            g = next;
-        } else if (a.by_inputs.at) {
-            const Matrix last_rows = block(g, a.M - a.J, a.J, 0, O);
-            done &= multiply(last_rows, block(back, 0, O, a.I - a.C, a.C), ABSENT, a.by_inputs, l->skip_zeros);
+        const bool under_one_output = i && i == a.L - 2 && a.O == 1 && l[1].activation == IDENTITY && !l[1].layer_norm;
+        if (under_one_output && l->activation == RELU && !l->layer_norm && l->skip_zeros && O >= 2 * SIDE) {
+            const float *weight = a.weights + l[1].weight;
+            done = through_usual_units(g, kept.outputs + skipped, a.by_outputs, weight, seen, back, dw, next);
+        } else {
+            /* vectors run along the rows of the weights as they are stored, unless these are short */
+            if (l->inputs_first ? O >= LANES : l->inputs < LANES)
+                done = multiply(transposed(seen), own, ABSENT, dw, l->skip_zeros);
+            else done = multiply(transposed(own), seen, ABSENT, transposed(dw), l->skip_zeros);
+            if (i) done &= multiply(g, back, ABSENT, next, l->skip_zeros);
+            else if (a.by_inputs.at)
+                done &= multiply(block(g, a.M - a.J, a.J, 0, O), block(back, 0, O, a.I - a.C, a.C), ABSENT, a.by_inputs,
+                                 l->skip_zeros);
         }
+        g = next;
     }
     free(room);
     return done ? DONE : NO_MEMORY;
