@@ -7,9 +7,12 @@ where it was.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Literal
 
-Shape = Literal["constant", "linear", "cosine"]
+Shape = tuple[float, ...] | Literal["constant", "linear", "cosine"]
+"""A tuple holds factors at evenly spaced steps from 0 to the horizon, between which the value is interpolated."""
+POINTS = 100  # intervals at which a function is sampled
 
 
 def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
@@ -17,16 +20,34 @@ def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
 
     Args:
         initial: value at step 0.
-        shape: `constant`, or `linear` / `cosine` decay to 0 at `horizon`.
+        shape: `constant`, `linear` or `cosine` decay to 0 at `horizon`, or factors.
         steps: environment steps taken by all workers together.
         horizon: steps at which a decaying schedule reaches 0; it stays there.
     """
     if shape == "constant":
         return initial
     left = max(0.0, 1.0 - steps / max(1, horizon))
+    if isinstance(shape, tuple):
+        at = (1.0 - left) * (len(shape) - 1)
+        before, after = shape[int(at)], shape[min(int(at) + 1, len(shape) - 1)]
+        return initial * (before + (after - before) * (at - int(at)))
     if shape == "linear":
         return initial * left
     return initial * 0.5 * (1.0 + math.cos(math.pi * (1.0 - left)))
+
+
+def sampled(function: Callable[[float], float], points: int = POINTS) -> tuple[float, Shape]:
+    """The value and shape of a function of the remaining fraction of training, which falls from 1 to 0.
+
+    A run stores the samples, so it can be resumed and replayed without the function.
+    """
+    values = [float(function(1 - i / points)) for i in range(points + 1)]
+    most = max(values)
+    if most == min(values):
+        return most, "constant"
+    if all(math.isclose(v, most * (1 - i / points), abs_tol=1e-9 * most) for i, v in enumerate(values)):
+        return most, "linear"
+    return most, tuple(v / (most or 1) for v in values)
 
 
 def learning_rate(hyper: object, steps: int, horizon: int) -> float:

@@ -9,89 +9,19 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import gymnasium as gym
 import numpy as np
 import pytest
 import torch
-from gymnasium import spaces
-from helpers import open_store
+from random_runs import Arm, Choice, Parts, run_of
 
 import slipstream as ss
 from slipstream.commands import cli
-from slipstream.commands.export.export import KINDS
 from slipstream.commands.export.verify import differences
-from slipstream.config.checks import check_run
-from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
-from slipstream.store.checkpoint import save_checkpoint
-from slipstream.store.layout import Header
-from slipstream.training.assembly import store_contents
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-WITHOUT_EXTRA = [k for k in KINDS if k != "onnx"]
-
-
-class Parts(gym.Env):
-    """Observations and actions of every kind; an action that is not the space's own ends the test."""
-
-    observation_space = spaces.Dict(
-        {
-            "where": spaces.Discrete(3, start=-1),
-            "how": spaces.Tuple((spaces.MultiDiscrete([2, 4], start=[1, 0]), spaces.Box(-1, 1, (2, 2), np.float64))),
-            "eye": spaces.Box(0, 255, (3, 2), np.uint8),
-            "flags": spaces.MultiBinary(3),
-        }
-    )
-    action_space = spaces.MultiDiscrete([3, 2], start=[5, -1])
-
-    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
-        super().reset(seed=seed)
-        self.observation_space.seed(seed)
-        return self.observation_space.sample(), {}
-
-    def step(self, action: Any) -> Any:
-        assert self.action_space.contains(action), action
-        return self.observation_space.sample(), 0.0, bool(self.np_random.random() < 0.1), False, {}
-
-
-class Choice(Parts):
-    """One choice that does not begin at 0, with masks."""
-
-    observation_space = spaces.Discrete(4, start=2)
-    action_space = spaces.Discrete(3, start=7)
-
-    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
-        return super().reset(seed=seed)[0], {"action_mask": np.array([1, 0, 1], np.int8)}
-
-    def step(self, action: Any) -> Any:
-        assert action != 8, "not allowed"
-        return *super().step(action)[:4], {"action_mask": np.array([1, 0, 1], np.int8)}
-
-
-class Arm(Parts):
-    """Components with and without bounds, in float64, whose 0.1 is not float32's."""
-
-    observation_space = spaces.Box(-np.inf, np.inf, (3,), np.float64)
-    action_space = spaces.Box(np.array([-0.1, -np.inf, 0]), np.array([0.3, np.inf, np.inf]), dtype=np.float64)
-
-
-def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Path:
-    """A run with a checkpoint of random weights and statistics: nothing was trained."""
-    run = check_run(run_from_dict({"env": env, "workers": 1, **settings}))
-    layout, weights, parts = store_contents.layout(run, UserObjects(maker))
-    directory.mkdir()
-    rng, spread = np.random.default_rng(0), 0.2 if len(weights) < 100_000 else 0.02
-    with open_store(directory, layout, weights) as store:
-        slot = store.slots[0]
-        slot.weights[:] += rng.normal(0, spread, len(weights)).astype(np.float32)
-        slot.header[Header.STEPS] = 7
-        if layout.moments:
-            n = len(slot.moments) // 2
-            slot.moments[:] = [10, *rng.normal(0, 0.1, n), *rng.uniform(1, 20, n)]
-        save_checkpoint(directory, slot, {"config": run_to_dict(run), "parts": parts, "incarnations": {}}, [], 1)
-    return directory
+WITHOUT_EXTRA = ["torchscript", "torch.export", "numpy"]
 
 
 CRITICS = {"env_kwargs": {"max_episode_steps": 20}, "net": {"activation": "silu"}, "replay": {"capacity": 10_000}}
@@ -157,13 +87,10 @@ def test_what_is_too_different_is_not_kept(tmp_path: Path, capsys: pytest.Captur
 def test_a_wrong_choice_is_found() -> None:
     """As from an action that is not counted from its start; equal choices may go either way."""
     head = Head("multi", (2, 3))
-    one = [[np.array([[0.0, 0.5, 1.0, 1.0, 0.2]], np.float32), np.zeros(1), np.array([[1, 0]]), np.zeros((1, 0))]]
-    other = [[*one[0][:2], np.array([[1, 1]]), one[0][3]]]
-    assert differences(head, one, other)["action"] == 0
-    other[0][2] = np.array([[0, 0]])
-    assert differences(head, one, other)["action"] == 0.5
-    other[0][2] = np.array([1, 0])  # without its row
-    assert differences(head, one, other)["action"] == np.inf
+    one = {"parameters": np.array([[[0.0, 0.5, 1.0, 1.0, 0.2]]], np.float32), "action": np.array([[[1, 0]]])}
+    assert differences(head, one, {"action": np.array([[[1, 1]]])})["action"] == 0
+    assert differences(head, one, {"action": np.array([[[0, 0]]])})["action"] == 0.5
+    assert differences(head, one, {"action": np.array([[1, 0]])})["action"] == np.inf  # without its row
 
 
 @pytest.mark.parametrize(
@@ -208,3 +135,24 @@ def test_the_example_in_numpy_acts_as_the_policy_does(case: str, tmp_path: Path)
     with np.load(ss.export(run, "numpy").file) as file:
         seen = np.random.default_rng(0).normal(size=(50, len(file["mean"]))).astype(np.float32)
         np.testing.assert_allclose(act(dict(file), seen), [policy.act(one) for one in seen], atol=1e-4)
+
+
+@pytest.mark.parametrize(
+    ("env", "settings", "kind", "files"),
+    [
+        ("simple_spread_v4", {"agent_id": True, "net": {"critic": "central"}}, "torchscript", 1),
+        ("simple_spread_v4", {"net": {"core": "lstm"}, "policies": "per-agent"}, "torchscript", 3),
+        ("simple_speaker_listener_v4", {"policies": "per-agent", "normalize_observations": True}, "numpy", 2),
+        ("simple_adversary_v3", {"policies": "per-kind", "env_kwargs": {"continuous_actions": True}}, "numpy", 2),
+    ],
+)
+def test_a_team_gives_a_file_for_each_network(
+    env: str, settings: dict[str, Any], kind: str, files: int, tmp_path: Path
+) -> None:
+    pytest.importorskip("mpe2", reason="needs the extra pettingzoo")
+    run = ss.train(f"pettingzoo:mpe/{env}", run=tmp_path / "r", total_steps=300, workers=1, show="none", **settings)
+    made = ss.export(run, kind)
+    assert made.difference <= 1e-5
+    assert sorted(map(Path, made.files)) == sorted((tmp_path / "r/exports").iterdir())
+    assert len(made.files) == files
+    assert sorted(agent for agents in made.files.values() for agent in agents) == sorted(ss.load(run).env.names)

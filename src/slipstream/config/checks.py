@@ -313,6 +313,8 @@ def check_run(run: Run) -> Run:
         raise ConfigError(
             f"check_reads: true is for weights that all share; under {run.update} each worker has its own"
         )
+    if run.init and run.hierarchy.lower:
+        raise ConfigError("init and hierarchy.lower both give the low-level policy its weights; use one of them")
     precision = run.precision
     if precision == "auto":
         precision = "bfloat16" if native_bfloat16() and run.device == "cpu" else "float32"
@@ -334,6 +336,7 @@ def check_resumed(old: Run, new: Run) -> None:
     same = dataclasses.replace(old, replay=dataclasses.replace(old.replay, **may_change))
     for fixed in (
         "env", "algorithm", "net", "normalize_observations", "normalize_rewards", "reward_scale", "seed", "replay",
+        "init",
         "policies", "agent_id", "explore", "hierarchy", "unit_invariant", "observation_offset", "observation_scale",
     ):  # fmt: skip
         now, was = getattr(new, fixed), getattr(same, fixed)

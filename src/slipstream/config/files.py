@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import os
 import typing
 from contextlib import suppress
+from numbers import Real
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +17,9 @@ from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, Json, coerce, flat, overlay, without_aliases
 from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError
+from slipstream.schedule import sampled
 
+SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_schedule", "entropy": "entropy_schedule"}
 FORMAT = 3
 """Of run directories; all up to it are read.
 
@@ -34,9 +38,25 @@ def run_from_dict(values: Json, base: Run | None = None) -> Run:
     algorithm = coerce(values.get("algorithm", base.algorithm), str, "algorithm")
     values = {**values, "algorithm": whole_name(algorithm)}
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
+    if isinstance(values.get("algo"), dict):
+        values["algo"] = _with_sampled_schedules(values["algo"])
     hyper = hyperparameters(algorithm)
     algo = base.algo if type(base.algo) is hyper else hyper()
     return typing.cast(Run, overlay(dataclasses.replace(base, algo=algo), values, ""))
+
+
+def _with_sampled_schedules(algo: Json) -> Json:
+    """Hyperparameters with each function of the remaining progress as a value and its schedule."""
+    found = dict(algo)
+    for name, schedule in SCHEDULES.items():
+        if callable(algo.get(name)):
+            found[name], found[schedule] = sampled(algo[name])
+        factors = found.get(schedule)
+        if isinstance(factors, list | tuple) and not (
+            factors and all(isinstance(f, Real) and 0 <= float(f) < math.inf for f in factors)
+        ):
+            raise ConfigError(f"algo.{schedule}: its factors must be finite numbers, none negative, at least one")
+    return found
 
 
 def run_to_dict(run: Run) -> Json:

@@ -57,6 +57,8 @@ class Run:
     """Append a one-hot agent id to each observation of a multi-agent environment."""
     seed: int = 0
     """The seed from which all other seeds are derived."""
+    init: str = field(default="", kw_only=True)
+    """A run, checkpoint, policy file or Stable-Baselines3 zip whose weights and normalization this run starts from."""
     total_steps: int = 1_000_000
     """Environment steps to train for, over all workers."""
     time_limit: int = field(default=0, kw_only=True)

@@ -88,7 +88,7 @@ class Progress:
         return self.context.best_evaluation
 
     def policy(self) -> Policy:
-        """A copy of the current policy. Its first use in a process imports torch."""
+        """A copy of the current policy."""
         from slipstream.training.trained.policy import Policy
 
         run, objects = self.context.run, self.context.objects

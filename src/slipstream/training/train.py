@@ -14,7 +14,7 @@ from slipstream.config.files import load_config, save_config
 from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, without_aliases
 from slipstream.envs.core import instances
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, shell_word
 from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import stored_user_objects, write_user_objects
 from slipstream.training.callbacks import Callback, Callbacks
@@ -169,6 +169,13 @@ def resume(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
+    if directory.is_file() or (directory / "state.json").exists():
+        home = checkpoint.home(directory)
+        run_of_it = f"`slipstream resume {shell_word(home)}` continues its run, and " if home != directory else ""
+        raise ConfigError(
+            f"{directory} is one policy or checkpoint, not a run; {run_of_it}"
+            f"`slipstream train ENV --init {shell_word(directory)}` starts a new run from it"
+        )
     if not (directory / "population.json").exists():
         checkpoint.newest(directory)  # else there is nothing to continue from, whatever the options
     old = load_config(directory / "config.yaml")

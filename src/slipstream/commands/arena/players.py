@@ -18,7 +18,6 @@ from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, p
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.rollout import Array
-from slipstream.store.checkpoint import is_policy
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy, load
 
@@ -70,9 +69,11 @@ def loaded(spec: str) -> Policy:
         ConfigError: there is none.
     """
     spec, _ = parted(spec)
-    if not Path(spec).is_dir() and not is_policy(Path(spec)):
+    if not Path(spec).exists():
         hint = "".join(f" Did you mean {n!r}?" for n in nearest(spec, PROGRAMS, 1))
-        raise ConfigError(f"players: {spec!r} is neither a run directory nor one of {', '.join(PROGRAMS)}.{hint}")
+        raise ConfigError(
+            f"players: {spec!r} is neither a run directory, a policy file nor one of {', '.join(PROGRAMS)}.{hint}"
+        )
     return load(spec)
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -15,6 +16,7 @@ from slipstream.commands.json_output import put
 from slipstream.config.machine import one_thread
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
+from slipstream.store.policy_file import SUFFIX
 from slipstream.version import __version__
 
 if TYPE_CHECKING:
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
     from slipstream.config.run import UserObjects
     from slipstream.training.trained.policy import Policy
 
-KINDS = ("onnx", "torchscript", "torch.export", "numpy")
+KINDS = ("onnx", "torchscript", "torch.export", "numpy", "c", "policy")
 OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 
@@ -36,6 +38,7 @@ class Export:
         outputs: names of what it gives.
         observations: of the real environment, with which it was compared with the original.
         difference: the largest there was; of each output in `differences`.
+        files: of a multi-agent policy, each network's file and its agents; `file` is the first.
     """
 
     file: str
@@ -51,6 +54,7 @@ class Export:
     differences: dict[str, float]
     tolerance: float
     bytes: int
+    files: dict[str, list[str]] = field(default_factory=dict)
 
     def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
@@ -65,11 +69,11 @@ def export(
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
     The file includes normalization. For a batch of raw observations it returns the distribution parameters, the value
-    and the deterministic action in the environment's units.
+    and the deterministic action in the environment's units. A multi-agent policy gives one file for each network.
 
     Args:
-        run: a run directory, a checkpoint in it, or the result of `train`.
-        format: `onnx`, `torchscript`, `torch.export` or `numpy`.
+        run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
+        format: `onnx`, `torchscript`, `torch.export`, `numpy` or `c`; `policy` is the file of `Policy.save`.
         out: the file; default `exports/<env>-step<steps>` with the format's suffix in the run directory.
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
         env: the environment's factory, for a run trained with a callable.
@@ -84,15 +88,19 @@ def export(
         raise unknown("format", format, KINDS)
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
-    from slipstream.commands.export import formats
     from slipstream.training.trained.policy import beside, load
+
+    if format == "policy":
+        policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+        return _saved(run, policy, Path(out) if out is not None else beside(Path(run), policy, "exports", SUFFIX))
+    from slipstream.commands.export import formats
 
     kind = formats.check(format)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
-    if policy.description.team is not None:
-        raise ConfigError(f"{run}: multi-agent policies are not exported; `slipstream.load` gives one that acts")
-    if policy.env.decoder.parts:
-        raise ConfigError(f"{run}: actions of Dict and Tuple spaces are not exported; `slipstream.load` gives them")
+    if policy.run.hierarchy.every:
+        raise ConfigError(f"{run}: a hierarchical policy keeps subgoals between steps; only the format policy takes it")
+    if any(decoder.parts for decoder in (policy.env.decoders if policy.description.team else [policy.env.decoder])):
+        raise ConfigError(f"{run}: actions of Dict and Tuple spaces are not exported; the format policy takes them")
     file = Path(out) if out is not None else beside(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")
@@ -103,54 +111,82 @@ def export(
     return _proved(run, format, policy, policy.objects, file, tolerance)
 
 
+def _saved(run: Any, policy: Policy, file: Path) -> Export:
+    """A policy file holds the weights themselves, so it needs no environment to be verified."""
+    policy.save(file)
+    return Export(
+        str(file), "policy", str(Path(run)), policy.checkpoint.name, policy.steps, inputs=[], outputs=[],
+        observations=0, episodes=0, difference=0.0, differences={}, tolerance=0.0, bytes=file.stat().st_size,
+    )  # fmt: skip
+
+
 @one_thread()
 def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: Path, tolerance: float) -> Export:
-    """Write to a temporary name, verify the file, and only then rename it."""
+    """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.commands.export import formats, verify
     from slipstream.commands.export.standalone import Standalone
+    from slipstream.commands.export.subjects import subjects
 
-    kind, temporary = formats.FORMATS[format], file.with_name(f".{os.getpid()}.{file.name}")
-    seen = verify.experience(policy, objects, OBSERVATIONS)
-    standalone = Standalone(policy, seen.mask is not None)
+    kind, played = formats.FORMATS[format], verify.experience(policy, objects, OBSERVATIONS)
+    made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
+    found: dict[str, float] = {}
     try:
-        formats.write(kind, format, standalone, temporary, describe(policy, standalone))
-        found = verify.differences(
-            standalone.head, verify.original(policy, seen), verify.exported(standalone, kind.read(temporary), seen)
-        )
+        for i, subject in enumerate(subjects(policy)):
+            label = re.sub(r"[^A-Za-z0-9_-]+", "-", subject.name)
+            own = file.with_name(f"{file.stem}.{label}{file.suffix}") if subject.name else file
+            own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
+            seen = verify.of_subject(played, subject, policy.description.agents)
+            seen = seen if subject.head.choices else replace(seen, mask=None)
+            standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
+            temporary = own.with_name(f".{os.getpid()}.{own.name}")
+            made[own] = temporary, standalone, list(subject.agents.values())
+            about = (
+                describe(policy, standalone)
+                | {"name": own.stem}
+                | ({"agents": subject.agents} if subject.agents else {})
+            )
+            formats.write(kind, format, standalone, temporary, about)
+            theirs = verify.exported(standalone, kind.read(temporary, standalone), seen)
+            for name, gap in verify.differences(subject.head, verify.original(policy, subject, seen), theirs).items():
+                found[name] = max(gap, found.get(name, 0.0))
         worst = max(found, key=lambda name: found[name])
         if not found[worst] <= tolerance:
             raise RunFailed(
                 f"the exported policy differs from the original by {found[worst]:.2g} ({worst}), more than the "
                 f"tolerance of {tolerance:g}; no file was written"
             )
-        os.replace(temporary, file)
+        for own, (temporary, *_) in made.items():
+            os.replace(temporary, own)
     finally:
-        temporary.unlink(missing_ok=True)
+        for temporary, *_ in made.values():
+            temporary.unlink(missing_ok=True)
+    first, (_, standalone, _) = next(iter(made.items()))
     return Export(
-        file=str(file),
+        file=str(first),
         format=format,
         run=str(Path(run)),
         checkpoint=policy.checkpoint.name,
         steps=policy.steps,
         inputs=[asdict(i) for i in standalone.inputs],
         outputs=standalone.outputs,
-        observations=seen.starts.size,
-        episodes=int(seen.starts.sum()),
+        observations=played.starts.size,
+        episodes=int(played.starts.sum()),
         difference=found[worst],
         differences=found,
         tolerance=tolerance,
-        bytes=file.stat().st_size,
+        bytes=first.stat().st_size,
+        files={str(own): agents for own, (*_, agents) in made.items() if agents},
     )
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
     """The metadata stored with the file."""
-    n = policy.normalizer
+    statistics = {"mean": standalone.mean.tolist(), "scale": standalone.scale.tolist()}
     drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}
     drawn |= dict.fromkeys(("squashed", "noisy"), "means before the tanh, log standard deviations")
     return {
         "slipstream": __version__,
-        "run": policy.checkpoint.resolve().parents[1].name,
+        "run": policy.checkpoint.name if policy.file else policy.checkpoint.resolve().parents[1].name,
         "env": policy.run.env,
         "algorithm": policy.run.algorithm,
         "steps": policy.steps,
@@ -160,7 +196,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),
         "parameters": "values of actions" if standalone.by_value else drawn[standalone.head.kind],
-        "normalization": {"mean": n.mean.tolist(), "scale": n.scale.tolist()} if n.obs else None,
+        "normalization": statistics if standalone.normalized else None,
         **({"offset": e.offset, "scale": e.scale} if (e := standalone.encoder).offset else {}),
     }
 
@@ -170,9 +206,9 @@ class Options:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original."""
 
     run: RunPath
-    """A run directory, or a checkpoint in it."""
-    format: Literal["onnx", "torchscript", "torch.export", "numpy"] = "onnx"
-    """File format; numpy supports feed-forward MLPs only."""
+    """A run directory, a checkpoint in it, or a policy file."""
+    format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy"] = "onnx"
+    """File format. numpy supports feed-forward MLPs, c also LSTMs; policy is the file that Slipstream itself loads."""
     out: str | None = None
     """The file; default: exports/<env>-step<steps> with the format's suffix in the run directory."""
     tolerance: float = TOLERANCE
@@ -191,6 +227,10 @@ def command(arguments: list[str]) -> int:
         put(e.to_dict())
         return 0
     print(f"{e.file}: {e.bytes / 1024:,.0f} KiB, {e.format}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
+    if e.format == "policy":
+        return 0
+    for file, agents in e.files.items():
+        print(f"  {file} is for {', '.join(agents[:8])}{', ...' if len(agents) > 8 else ''}")
     for i in e.inputs:
         print(f"  takes  {i['name']:<12} {i['dtype']} {['rows', *i['shape']]}".replace("'", ""))
     print(f"  gives  {', '.join(e.outputs)}")

@@ -18,7 +18,8 @@ from gymnasium import spaces
 from torch import Tensor, nn
 from torch.torch_version import TorchVersion
 
-from slipstream.commands.export.standalone import Standalone
+from slipstream.commands.export import c_header
+from slipstream.commands.export.standalone import Standalone, dueling_layer
 from slipstream.config import telemetry
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -41,13 +42,15 @@ class Format:
         suffix: of its name.
         needs: packages of the extra `export` that it needs.
         write: writes a policy and its metadata.
-        read: a file as a function from its inputs to its outputs.
+        read: a file of a policy as a function from its inputs to its outputs.
+        value: whether the value is among them.
     """
 
     suffix: str
     needs: tuple[str, ...]
     write: Callable[[Standalone, Path, Json], None]
-    read: Callable[[Path], Callable[[Arrays], Arrays]]
+    read: Callable[[Path, Standalone], Callable[[Arrays], Arrays]]
+    value: bool = True
 
 
 def check(name: str) -> Format:
@@ -144,7 +147,7 @@ def _trace_onnx(standalone: Standalone, path: Path, names: list[str], metadata: 
     onnx.save(model, path)
 
 
-def _read_onnx(path: Path) -> Callable[[Arrays], Arrays]:
+def _read_onnx(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]:
     import onnxruntime
 
     options: Any = onnxruntime.SessionOptions()
@@ -166,10 +169,10 @@ def _write_script(standalone: Standalone, path: Path, about: Json) -> None:
         jit.save(traced, str(path), _extra_files={"metadata.json": json.dumps(about)})
 
 
-def _tensors(load: Callable[[Path], Callable[..., Any]]) -> Callable[[Path], Callable[[Arrays], Arrays]]:
+def _tensors(load: Callable[[Path], Callable[..., Any]]) -> Callable[[Path, Standalone], Callable[[Arrays], Arrays]]:
     """The reader of a format whose files are loaded as a module."""
 
-    def read(path: Path) -> Callable[[Arrays], Arrays]:
+    def read(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]:
         module = load(path)
 
         def run(arrays: Arrays) -> Arrays:
@@ -221,13 +224,13 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
         factor = np.array(standalone.encoder.scale or 1.0)
         made["mean"], made["scale"] = standalone.encoder.offset + made["mean"] / factor, made["scale"] * factor
-    last = _dueling(net) if standalone.dueling else net.pi
+    last = dueling_layer(net) if standalone.dueling else net.pi
     made |= _layers("policy", [*torso.layers, last])
     if isinstance(net, ActorCritic):
         made["layer_norm"] = net.critics.layer_norm
         for i, (w, b) in enumerate(zip(net.weights, net.biases, strict=True)):
             made[f"critics.{i}.weight"], made[f"critics.{i}.bias"] = w.numpy(), b.numpy()
-    elif not standalone.by_value:
+    elif not standalone.by_value and standalone.has_value:
         made |= _layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
     if net.deviations is not None:
         made["log_std"] = net.deviations.numpy()
@@ -243,15 +246,7 @@ def _layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
     return made
 
 
-def _dueling(net: Any) -> nn.Linear:
-    """V + A - mean A as one layer."""
-    layer = nn.Linear(net.pi.in_features, net.pi.out_features).requires_grad_(False)
-    for out, a, v in ((layer.weight, net.pi.weight, net.v.weight), (layer.bias, net.pi.bias, net.v.bias)):
-        out.copy_(v + a - a.mean(0, keepdim=True))
-    return layer
-
-
-def _read_numpy(path: Path) -> Callable[[Arrays], Arrays]:
+def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]:
     """As examples/run_numpy.py does it, and with values."""
     with np.load(path) as opened:
         f = dict(opened)
@@ -286,7 +281,7 @@ def _read_numpy(path: Path) -> Callable[[Arrays], Arrays]:
             value = network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"])).mean(-1).min(0)
         else:
             value = network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
-        return [params, value, action]
+        return [params, *([value] if standalone.has_value else []), action]
 
     return run
 
@@ -296,4 +291,5 @@ FORMATS = {
     "torchscript": Format(".pt", (), _write_script, _tensors(_load_script)),
     "torch.export": Format(".pt2", (), _write_export, _tensors(lambda path: torch.export.load(path).module())),
     "numpy": Format(".npz", (), _write_numpy, _read_numpy),
+    "c": Format(".h", (), c_header.write, c_header.read, value=False),
 }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -13,6 +12,7 @@ import torch
 from gymnasium import spaces
 from torch import Tensor, nn
 
+from slipstream.commands.export.subjects import Subject, subjects
 from slipstream.envs.core.spaces import (
     Affine,
     Observations,
@@ -118,13 +118,13 @@ class Standalone(nn.Module):
     low: Tensor
     high: Tensor
 
-    def __init__(self, policy: Policy, masks: bool) -> None:
-        """`masks`: whether the environment has action masks."""
+    def __init__(self, policy: Policy, masks: bool, subject: Subject | None = None, value: bool = True) -> None:
+        """`masks`: whether the environment has action masks. `subject`: of a team; `value`: it is an output."""
         super().__init__()
-        env: Any = policy.env
-        self.encoder, self.shape, self.head = env.encoder, env.shape, env.head
-        self.space = env.encoder.space
-        self.network = copy.deepcopy(policy.network).requires_grad_(False)  # a copy with its own storage
+        subject = subject or subjects(policy)[0]
+        self.encoder, self.shape, self.head = subject.encoder, subject.encoder.shape, subject.head
+        self.space, self.has_value = subject.encoder.space, value and subject.has_value
+        self.network = subject.network.requires_grad_(False)
         self.network.spread = None  # for learning only
         for part in self.network.modules():
             if isinstance(part, LSTM):
@@ -146,13 +146,19 @@ class Standalone(nn.Module):
             self.inputs.append(Input("mask", (self.head.outputs,), "bool"))
         if self.memory:
             self.inputs += [Input("state", (self.network.state_size,), "float32"), Input("starts", (), "bool")]
-        self.outputs = ["parameters", "value", "action", *(["state_after"] if self.memory else [])]
-        self.normalized = policy.normalizer.obs
-        self.register_buffer("mean", torch.from_numpy(policy.normalizer.mean.copy()))
-        self.register_buffer("scale", torch.from_numpy(policy.normalizer.scale.copy()))
-        self.action_space = env.decoder.space
-        for name, value in affine(self.action_space).items():
-            self.register_buffer(name, torch.from_numpy(value))
+        self.outputs = [
+            "parameters",
+            *(["value"] if self.has_value else []),
+            "action",
+            *(["state_after"] if self.memory else []),
+        ]
+        self.normalized = subject.statistics is not None
+        mean, scale = subject.statistics or (np.zeros(self.shape, np.float32), np.ones(self.shape, np.float32))
+        self.register_buffer("mean", torch.from_numpy(mean.copy()))
+        self.register_buffer("scale", torch.from_numpy(scale.copy()))
+        self.action_space: Any = subject.decoder.space
+        for name, array in affine(self.action_space).items():
+            self.register_buffer(name, torch.from_numpy(array))
 
     def forward(self, *arrays: Tensor) -> tuple[Tensor, ...]:
         """One step of `B` rows."""
@@ -177,7 +183,7 @@ class Standalone(nn.Module):
             params = torch.where(mask, params, MASKED)
         if self.by_value:
             value = params.amax(-1)
-        return (params, value, self._act(params), *([state] if self.memory else []))
+        return (params, *([value] if self.has_value else []), self._act(params), *([state] if self.memory else []))
 
     def _act(self, params: Tensor) -> Tensor:
         kind = torch.from_numpy(np.zeros(0, self.action_space.dtype)).dtype
@@ -191,6 +197,14 @@ class Standalone(nn.Module):
         else:
             return params.argmax(-1) + self.start
         return chosen.to(kind).reshape(-1, *self.action_space.shape)
+
+
+def dueling_layer(net: Any) -> nn.Linear:
+    """V + A - mean A as one layer."""
+    layer = nn.Linear(net.pi.in_features, net.pi.out_features).requires_grad_(False)
+    for out, a, v in ((layer.weight, net.pi.weight, net.v.weight), (layer.bias, net.pi.bias, net.v.bias)):
+        out.copy_(v + a - a.mean(0, keepdim=True))
+    return layer
 
 
 def affine(space: Space) -> dict[str, Array]:

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 from gymnasium import spaces
 
 from slipstream.commands.export.standalone import Standalone, affines, apart
+from slipstream.commands.export.subjects import Subject
 from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import decoded, nested
+from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
-from slipstream.nets.acting import forward_for
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy, opened
@@ -31,21 +32,23 @@ class Experience:
     obs: Array  # [T, B, *shape], encoded, not normalized
     mask: Array | None  # [T, B, actions]
     starts: Array  # [T, B]
+    present: Array  # [T, B], False where an agent is absent
 
 
 def experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
     """At least `steps` observations, collected with sampled actions across resets."""
     rows = opened(policy, policy.run, objects, COPIES)
-    seen, masks, starts = [], [], []
-    copies = rows.copies
-    begins, length = np.ones(copies, bool), np.arange(copies) * (LONGEST // copies)
+    seen, masks, starts, present = [], [], [], []
+    copies = rows.copies * rows.agents
+    begins, length = np.ones(copies, bool), np.arange(copies) // rows.agents * (LONGEST // rows.copies)
     with closing(rows):
         policy.reset()
         obs, mask = rows.reset()
-        for _ in range(-(-steps // copies)):
+        for _ in range(max(-(-steps // copies), LONGEST + 2 if rows.agents > 1 else 0)):
             seen.append(obs.copy())
             masks.append(mask)
             starts.append(begins)
+            present.append(rows.present.reshape(-1).copy() if isinstance(rows, Agents) else np.ones(copies, bool))
             step = rows.step(policy.choose(obs, False, mask))
             obs, mask, begins = step.obs, step.mask, step.starts.copy()
             length = np.where(begins, 0, length + 1)
@@ -56,36 +59,55 @@ def experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
                     rows.replace(b)
     known = next((m for m in masks if m is not None), None)  # the first one need not come with the reset
     allowed = None if known is None else np.stack([np.ones_like(known) if m is None else m for m in masks])
-    return Experience(np.stack(seen), allowed, np.stack(starts))
+    return Experience(np.stack(seen), allowed, np.stack(starts), np.stack(present))
 
 
-def original(policy: Policy, e: Experience) -> list[list[Array]]:
-    """Parameters, values, actions and state after each step, by the code that acts in training and evaluation."""
-    env: Any = policy.env
-    act, value = forward_for(policy.network)
-    state = np.zeros((e.starts.shape[1], policy.network.state_size), np.float32)
-    made = []
+def of_subject(e: Experience, subject: Subject, agents: int) -> Experience:
+    """The columns of a network's agents; an absent agent, whose row is no observation, gets another one's."""
+    if not subject.agents:
+        return e
+    mine = np.isin(np.arange(e.starts.shape[1]) % agents, list(subject.agents))
+    obs, present = e.obs[:, mine], e.present[:, mine]
+    if not present.any():
+        raise RunFailed(f"no agent of {', '.join(subject.agents.values())} appeared, so its network cannot be verified")
+    obs[~present] = obs[present][0]
+    return Experience(obs, None if e.mask is None else e.mask[:, mine], e.starts[:, mine], present)
+
+
+Outputs = dict[str, Array]  # by name, each [T, B, ...]
+
+
+def _stacked(steps: list[dict[str, Array]]) -> Outputs:
+    return {name: np.stack([step[name] for step in steps]) for name in steps[0]}
+
+
+def original(policy: Policy, subject: Subject, e: Experience) -> Outputs:
+    """Parameters, values, actions and states, by the code that acts in training and evaluation."""
+    state = np.zeros((e.starts.shape[1], policy.state_size), np.float32)
+    made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
     for t, (rows, starts) in enumerate(zip(e.obs, e.starts, strict=True)):
         seen = rows
         if policy.normalizer.obs:
             seen = np.zeros(rows.shape, np.float32)
-            policy.normalizer.observations(rows, out=seen)
-        mask = None if e.mask is None else e.mask[t]
-        v, _ = value(seen, state, starts)
-        params, state = act(seen, state, starts)
-        action = env.decoder.decode(distributions.mode(env.head, params, mask))
+            policy.normalizer.observations(rows, seen, columns)
+        mask = None if e.mask is None else e.mask[t, :, : subject.head.outputs]
+        v, _ = policy.value(seen, state, starts)
+        params, state = policy.forward(seen, state, starts)
+        params = params[:, subject.columns]
+        action = subject.decoder.decode(distributions.mode(subject.head, params, mask))
         if by_value(policy.run) and policy.run.dueling:
             params = v[:, None] + params - params.mean(-1, keepdims=True)
         if mask is not None:
             params = np.where(mask, params, distributions.MASKED)
-        made.append([params, params.max(-1) if by_value(policy.run) else v, action, state])
-    return made
+        value, after = params.max(-1) if by_value(policy.run) else v, state[:, : subject.network.state_size]
+        made.append({"parameters": params, "value": value, "action": action, "state_after": after})
+    return _stacked(made)
 
 
-def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[Array]], e: Experience) -> Any:
+def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[Array]], e: Experience) -> Outputs:
     """The same by an exported policy, which is given what the environment observed and its own state."""
-    T, B = e.starts.shape
-    parts = raw(standalone, e.obs.reshape(T * B, *e.obs.shape[2:]))
+    (T, B), shape = e.starts.shape, standalone.shape
+    parts = raw(standalone, e.obs.reshape(T * B, -1)[:, : math.prod(shape)].reshape(-1, *shape))
     parts = [p.reshape(T, B, *p.shape[1:]) for p in parts]
     memory = next((i.shape[0] for i in standalone.inputs if i.name == "state"), 0)
     state = np.full((B, memory), np.nan, np.float32)  # the state must be ignored at an episode's start
@@ -93,13 +115,12 @@ def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[A
     for t in range(T):
         arrays = [np.ascontiguousarray(p[t]) for p in parts]
         if e.mask is not None:
-            arrays.append(e.mask[t])
+            arrays.append(np.ascontiguousarray(e.mask[t, :, : standalone.head.outputs]))
         if memory:
             arrays += [state, e.starts[t]]
-        found = list(run(arrays))
-        state = found[3] if memory else state
-        made.append([*found[:3], state])
-    return made
+        made.append(dict(zip(standalone.outputs, run(arrays), strict=True)))
+        state = made[-1].get("state_after", state)
+    return _stacked(made)
 
 
 def raw(standalone: Standalone, encoded: Array) -> list[Array]:
@@ -122,19 +143,19 @@ def raw(standalone: Standalone, encoded: Array) -> list[Array]:
     return parts
 
 
-def differences(head: distributions.Head, one: list[list[Array]], other: list[list[Array]]) -> dict[str, float]:
+def differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[str, float]:
     """The largest difference of each output, relative where numbers are larger than 1.
 
     Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
     shape or dtype counts as infinite.
     """
     found = {}
-    for i, name in enumerate(("parameters", "value", "action", "state")):
-        a, b = (np.stack([step[i] for step in steps]) for steps in (one, other))
+    for output, b in other.items():
+        name, a = output.removesuffix("_after"), one[output]
         if a.shape != b.shape or (name == "action" and a.dtype != b.dtype):
             found[name] = float("inf")
         elif name == "action" and head.choices:
-            found[name] = _preference(head, np.stack([step[0] for step in one]), a != b)
+            found[name] = _preference(head, one["parameters"], a != b)
         elif a.size:
             gap = np.abs(a - b) / np.maximum(1, np.abs(a))
             found[name] = float("inf") if np.isnan(gap).any() else float(gap.max())

@@ -40,6 +40,7 @@ from slipstream.store.layout import Layout
 from slipstream.store.optimizer import state_layout
 from slipstream.training.assembly import compute_path, low_level_policy
 from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.fine_tuning import source, transfer
 from slipstream.training.assembly.initial_weights import initialize
 from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
 from slipstream.training.assembly.normalization import moment_sizes, relabels
@@ -67,6 +68,12 @@ def _layout(
     make_rollout_her(run, env)
     flat = flat_network(run, objects, env)
     policy, places, weights, traits = flat.network, flat.pieces, flat.weights, initialize(run, flat, env)
+    started = ""
+    if run.init:
+        trained = source.read(run.init, directory)
+        started = transfer.put_weights(trained, run, description.describe(env), flat)
+        if directory is not None and not (directory / source.FILE).exists():
+            trained.write(directory / source.FILE)
     if run.hierarchy.lower:
         level = low_level_policy.read(run, directory)
         low_level_policy.put(level, places, weights, run.hierarchy.lower)
@@ -88,6 +95,7 @@ def _layout(
         "kernels": compute_path.kernels_of(run) is not None,
         "compiled": isinstance(path, Library),
         "path": compute_path.described(path),
+        "init": started,
         "said": [*scaled(run, described), *notes, *shortened(run)],
         "ignored": unused(run, traits.mlp, env.head.deviations > 0, traits.images, goals),
     }
@@ -101,8 +109,7 @@ def _layout(
         if run.replay.demonstrations:
             check_demonstrations(run, env)
             if directory is not None:
-                source: Any = env
-                demonstrations.keep(run.replay.demonstrations, directory, source.encoder, source.decoder)
+                demonstrations.keep(run.replay.demonstrations, directory, described.encoder, described.decoder)
         row, stack = buffer_row(run, env, policy)
         rows = run.replay_rows // env.agents
         if rows < run.least_rows:
@@ -183,6 +190,10 @@ def reward_model(run: Run, objects: UserObjects) -> bytes:
 
 def first_moments(run: Run, parts: Json, directory: Path | None = None) -> NDArray[np.float64]:
     """The statistics that a run begins with, after `layout` has described its parts."""
+    if run.init:
+        return transfer.moments(
+            source.read(run.init, directory), run, parts["moment_sizes"], len(parts.get("networks", [0]))
+        )
     sizes = tuple(parts["moment_sizes"])
     return (
         low_level_policy.moments(low_level_policy.read(run, directory), sizes)

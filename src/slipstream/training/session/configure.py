@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -23,6 +25,7 @@ from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
+from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.user_objects import separated, user_objects_of
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
@@ -99,6 +102,11 @@ def configure(
         RunFailed: the environment cannot be made.
     """
     asked = {key.replace("-", "_"): value for key, value in flat(nested(settings)).items()}
+    if asked.get("init"):
+        asked["init"] = _absolute(asked["init"])
+        if base is None:
+            asked |= source.inherited(source.read(asked["init"]), asked)
+            settings = asked
     known = preset and objects.env is None and uses_preset(name, asked.get("algorithm"))
     if base is not None:
         first = run_from_dict(nested(asked), replace(base, env=name))
@@ -125,6 +133,12 @@ def configure(
     facts = examine(plain, objects) if examine is not None else probe.facts(plain, objects, launcher)
     made = _derived(first, replace(facts, most_copies=limit), asked | constrained, objects, reasons)
     return replace(made, warnings=made.warnings + warnings)
+
+
+def _absolute(init: object) -> str:
+    if not isinstance(init, str | os.PathLike):
+        raise ConfigError(f"init: {type(init).__name__} is not a path; `policy.save(FILE)` makes a file of a policy")
+    return str(Path(init).expanduser().absolute())
 
 
 def uses_preset(name: str, algorithm: object) -> bool:

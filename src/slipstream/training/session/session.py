@@ -187,6 +187,8 @@ class Session:
             for text in [*made.reasons, *context.parts["said"]]:
                 context.say(text)
             context.log("info", context.parts["path"])
+            if context.parts["init"] and context.loaded is None:
+                context.say(context.parts["init"])
             for text in [*made.warnings, *context.parts["ignored"]]:
                 context.warn(text)
         for change in self.changes:

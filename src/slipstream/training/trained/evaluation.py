@@ -23,7 +23,7 @@ from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.demonstrations import Episodes
 from slipstream.rollout import Array
-from slipstream.store import checkpoint
+from slipstream.store import checkpoint, policy_file
 from slipstream.training.assembly.user_objects import environment_given, with_arguments
 from slipstream.training.trained.policy import Policy as Policy
 from slipstream.training.trained.policy import load as load
@@ -177,6 +177,8 @@ def _episodes(rows: Any, env: str, file: Path) -> Episodes:
 
 def keep(run: str | os.PathLike[str], found: Evaluation) -> None:
     """Leave an evaluation in the run's directory, where its page finds it; on a full disk the one before stays."""
+    if policy_file.is_policy_file(Path(run)):  # it has no directory
+        return
     with suppress(OSError):
         file = checkpoint.home(Path(run)) / "evaluation.json"
         checkpoint.write_file(file, json.dumps(found.to_dict(), indent=1).encode())

@@ -14,9 +14,11 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.arguments import External
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
@@ -26,13 +28,17 @@ from slipstream.envs.wrappers.hierarchy import Levels
 from slipstream.errors import ArgumentError, ConfigError, unknown
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
+from slipstream.nets.pieces import placed
 from slipstream.rollout import Array, Environment
-from slipstream.store import checkpoint
+from slipstream.store import checkpoint, policy_file
+from slipstream.store.policy_file import PolicyFile
 from slipstream.store.run_lock import trainer
+from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.assembly.environment import description_of, indices, make_environment
 from slipstream.training.assembly.network import Compiled, flat_network
 from slipstream.training.assembly.normalization import make_normalizer
+from slipstream.training.assembly.policy_contents import contents, run_of
 from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments
 
 
@@ -44,20 +50,22 @@ class Policy:
 
     def __init__(self, run: Run, objects: UserObjects, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> None:
         self.run, self.objects, self.checkpoint = run, objects, loaded.path
+        self.file: PolicyFile | None = None  # what it was loaded from, if that was a policy file
         self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
         # a run of an older format has not stored it
         self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, objects)
         self.env: Any = self.description if self.description.team is None else self.description.stand_in()
         self._flat = flat = flat_network(run, objects, self.description)
         if loaded.arrays["weights"].shape != flat.weights.shape:
-            raise ConfigError(f"{loaded.path}: weights are of another network than config.yaml describes")
+            raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
         self.compiled, self.state_size = isinstance(flat.network, Compiled), flat.network.state_size
         if not isinstance(flat.network, Compiled):
             flat.network.eval()
         self.forward, self.value = flat.acting()
         self.normalizer: Any = make_normalizer(run, self.description)
-        self.normalizer.use(loaded.arrays["moments"])
+        self._moments = loaded.arrays["moments"][: self.normalizer.size]
+        self.normalizer.use(self._moments)
         self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
         self.state: Array | None = None
         self.starts: Array = np.ones(0, bool)
@@ -74,6 +82,26 @@ class Policy:
         module = make_network(self.run, self.objects, self.description).eval()
         adopt(module, self._flat.weights)
         return module
+
+    def save(self, path: str | os.PathLike[str], notes: Json | None = None) -> Path:
+        """Write the policy as one safetensors file, which `load` reads without the environment; returns its path.
+
+        Args:
+            path: the file. An existing one is replaced only if it is a policy file.
+            notes: values of your own, as JSON holds them; they come back as `policy.file.notes`.
+
+        Raises:
+            ConfigError: the file cannot be written, or the agents' ids cannot be stored.
+        """
+        made = contents(self.run, self.objects, self._flat.pieces, self._flat.weights, self._moments)
+        made.description, made.steps, made.version = self.description.to_dict(), self.steps, self.version
+        if description.stored({"environment": made.description}) is None:
+            raise ConfigError("save: the agents' ids must be texts, numbers or tuples of these to be stored")
+        if self.file is not None:
+            made.env, made.env_kwargs, made.notes = self.file.env, self.file.env_kwargs, self.file.notes
+        made.notes = made.notes if notes is None else notes
+        made.write(file := Path(path).expanduser())
+        return file
 
     def reset(self, row: int | None = None) -> None:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
@@ -168,7 +196,7 @@ class Policy:
 def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
     """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", policy.run.env.split(":")[-1])
-    return checkpoint.home(run) / room / f"{name}-step{policy.steps}{suffix}"
+    return (run.parent if policy.file else checkpoint.home(run)) / room / f"{name}-step{policy.steps}{suffix}"
 
 
 def _length(obs: Any, space: Any) -> int:
@@ -199,10 +227,12 @@ def load(
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Policy:
-    """Load the policy of a run's newest intact checkpoint, of a checkpoint directory, or of a pool member.
+    """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
+
+    Loading a policy file imports nothing that it names.
 
     Args:
-        run: a run directory, a checkpoint directory or `pool/` file in it, or the result of `train`.
+        run: a file of `Policy.save`; a run directory, a checkpoint or `pool/` file in it; or the result of `train`.
         which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
         env: where the policy is to be evaluated, in the place of the run's environment; anything that `train` takes. It
             is not opened here, except for runs of formats 1 and 2.
@@ -214,6 +244,12 @@ def load(
     """
     if not isinstance(run, str | os.PathLike):
         raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
+    if policy_file.is_policy_file(Path(run)):
+        if which:
+            raise ConfigError(f"which: {which!r} names a checkpoint of a run, and {run} is a file of one policy")
+        return _from_file(Path(run), env, torso, env_kwargs)
+    if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
+        raise ConfigError(f"{run}: no such file")
     loaded = checkpoint.policy_of(_named(Path(run), which) if which else Path(run))
     options = run_from_dict(loaded.state["config"])
     if loaded.state.get("format", 1) < 3:
@@ -224,6 +260,47 @@ def load(
             objects, first_index=indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"]
         )
     return Policy(with_arguments(options, objects, Path(run), env_kwargs), objects, loaded)
+
+
+def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:
+    file = policy_file.read(path)
+    run, objects = run_of(file, path, env, torso)
+    if any(isinstance(value, External) for value in run.env_kwargs.values()):
+        raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
+    run = with_arguments(run, objects, path, env_kwargs)
+    try:
+        pieces, size = placed((name, array.shape) for name, array in file.weights.items())
+        weights = np.zeros(size, np.float32)
+        for piece in pieces:
+            piece.of(weights)[...] = file.weights[piece.name]
+        state = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
+        if description.stored(state["parts"]) is None:  # type: ignore[arg-type]
+            raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
+        policy = Policy(
+            run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments})
+        )
+    except ConfigError:
+        raise
+    except (LookupError, TypeError, ValueError, MemoryError) as e:
+        if torso is not None:  # it may be the user's own error
+            raise
+        raise ConfigError(f"{path}: not a valid policy file ({type(e).__name__}: {e})") from None
+    for ours, theirs in zip(policy._flat.pieces, pieces, strict=False):
+        if ours != theirs:
+            raise ConfigError(
+                f"{path} has {theirs.name} {list(theirs.shape)}, the network {ours.name} {list(ours.shape)}"
+            )
+    policy.file = file
+    return policy
+
+
+def untrained(run: Run, objects: UserObjects) -> Policy:
+    """The policy that a run of these options begins with; its environment is made for a moment."""
+    _, weights, parts = store_contents.layout(run, objects)
+    arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.first_moments(run, parts)}
+    return Policy(
+        run, objects, checkpoint.SavedPolicy(Path("untrained"), {"steps": 0, "version": 0, "parts": parts}, arrays)
+    )
 
 
 def _with_integer_keys(options: Run, directory: Path) -> Run:

@@ -1,0 +1,224 @@
+"""The format `c`: an MLP or LSTM policy as one C99 header, without includes or allocation."""
+
+from __future__ import annotations
+
+import ctypes
+import math
+import os
+import re
+import shlex
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from string import Template
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.commands.export.standalone import Standalone, affines, dueling_layer
+from slipstream.config.values import Json
+from slipstream.envs.core.spaces import is_image, leaves, width
+from slipstream.errors import ConfigError, RunFailed
+from slipstream.experience.normalizer import CLIP
+from slipstream.nets.cores import LSTM
+from slipstream.nets.relative_goals import GAIN
+from slipstream.nets.torsos import MLP
+from slipstream.rollout import Array
+
+TEMPLATE = Path(__file__).with_name("policy.h.in")
+OTHERS = "; the formats onnx, torch.export and torchscript do"
+ACTIVATIONS = {"tanh": "$_tanh($x)", "relu": "$x < 0.0f ? 0.0f : $x", "silu": "$x * $_sigmoid($x)"}
+
+
+def identifier(stem: str) -> str:
+    """The prefix of a header's names, from its file's."""
+    name = re.sub(r"[^a-z0-9]+", "_", stem.lower()).strip("_")
+    return name if name[:1].isalpha() else f"policy_{name}".rstrip("_")
+
+
+def _literal(value: float, kind: str) -> str:
+    if not math.isfinite(value):
+        raise ConfigError("format: c cannot hold this policy, whose weights or statistics are not finite")
+    return f"{int(value)}" if kind == "long" else f"{value:.8e}f" if kind == "float" else f"{value:.16e}"
+
+
+class Source:
+    """The constants and the statements of `step`; `$_` stands for the prefix."""
+
+    def __init__(self) -> None:
+        self.constants: list[str] = []
+        self.statements: list[str] = []
+
+    def constant(self, name: str, values: Any, kind: str = "float") -> str:
+        """Define an array; returns its name."""
+        numbers = [_literal(v, kind) for v in np.asarray(values).ravel().tolist()]
+        lines = "".join(f"    {', '.join(numbers[i : i + 6])},\n" for i in range(0, len(numbers), 6))
+        self.constants.append(f"static const {kind} $_{name}[{len(numbers)}] = {{\n{lines}}};")
+        return f"$_{name}"
+
+    def loop(self, count: int, statement: str) -> None:
+        """Add a statement for each i below `count`."""
+        self.statements.append(f"for (i = 0; i < {count}; i++) {statement};")
+
+    def linear(self, name: str, weight: Any, bias: Any, source: str, target: str) -> int:
+        """Add a fully connected layer; returns its outputs."""
+        arrays = self.constant(f"{name}_weight", weight), self.constant(f"{name}_bias", bias)
+        self.statements.append(f"$_linear({', '.join(arrays)}, {source}, {weight.shape[1]}, {target}, {len(weight)});")
+        return len(weight)
+
+
+def _encode(s: Standalone, source: Source) -> int:
+    """Statements that turn the observation into the network's input `x`; returns the observation's length."""
+    read = written = 0
+    for n, (leaf, affine) in enumerate(zip(leaves(s.space), affines(s.encoder), strict=True)):
+        count = math.prod(leaf.shape or ())
+        if isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete):
+            sizes = np.ravel(leaf.n if isinstance(leaf, spaces.Discrete) else leaf.nvec).tolist()
+            for i, (size, start) in enumerate(zip(sizes, np.ravel(leaf.start).tolist(), strict=True)):
+                at = written + sum(sizes[:i])
+                source.loop(size, f"x[{at} + i] = (long)observation[{read + i}] == i + {start} ? 1.0f : 0.0f")
+        elif isinstance(leaf, spaces.Box | spaces.MultiBinary):
+            value = f"observation[{read} + i]" + (" / 255.0f" if is_image(leaf) else "")
+            if affine is not None:
+                offset, factor = (
+                    source.constant(f"{name}{n}", a, "double")
+                    for name, a in zip(("offset", "factor"), affine, strict=True)
+                )
+                value = f"({value} - {offset}[i]) * {factor}[i]"
+            source.loop(count, f"x[{written} + i] = (float)({value})")
+        else:
+            raise ConfigError(f"format: c takes no observations of {leaf}")
+        read, written = read + count, written + width(leaf)
+    if s.normalized:
+        mean, scale = source.constant("mean", s.mean), source.constant("scale", s.scale)
+        source.loop(written, f"x[i] = $_clip((x[i] - {mean}[i]) * {scale}[i], -{CLIP}f, {CLIP}f)")
+    if (goals := s.network.torso.relative) is not None:
+        reached, wanted = (f"x[{part.start} + i]" for part in (goals.reached, goals.wanted))
+        source.loop(goals.reached.stop - goals.reached.start, f"{reached} = {GAIN}f * ({wanted} - {reached})")
+    return read
+
+
+def _network(s: Standalone, source: Source) -> int:
+    """Statements from `x` to `parameters`; returns the length that `x` and `y` need."""
+    net, (now, other), widest = s.network, ("x", "y"), math.prod(s.shape)
+    for n, layer in enumerate(net.torso.layers):
+        outputs = source.linear(f"layer{n}", layer.weight, layer.bias, now, other)
+        source.loop(outputs, f"{other}[i] = {ACTIVATIONS[net.torso.activation_name].replace('$x', f'{other}[i]')}")
+        now, other, widest = other, now, max(widest, outputs)
+    if net.core is not None:
+        cell, size, inputs = net.core.cell, net.core.size, net.torso.out_features
+        source.loop(size, f"{now}[{inputs} + i] = state[i]")
+        weight = np.concatenate([cell.weight_ih_l0, cell.weight_hh_l0], 1)
+        source.linear("lstm", weight, cell.bias_ih_l0 + cell.bias_hh_l0, now, other)
+        source.statements.append(f"$_lstm({other}, state, {size});")
+        now, widest = "state", max(widest, inputs + size, 4 * size)
+    last = dueling_layer(net) if s.dueling else net.pi
+    outputs = source.linear("head", last.weight, last.bias, now, "parameters")
+    if net.deviations is not None:
+        source.loop(s.head.deviations, f"parameters[{outputs} + i] = {source.constant('log_std', net.deviations)}[i]")
+    return widest
+
+
+def _act(s: Standalone, source: Source) -> None:
+    """Statements from `parameters` to `action`."""
+    if not s.head.choices:
+        bounds = (np.clip(bound.numpy(), -3e38, 3e38) for bound in (s.middle, s.stretch, s.low, s.high))
+        middle, stretch, low, high = map(source.constant, ("middle", "stretch", "low", "high"), bounds)
+        mean = "parameters[i]" if s.head.kind == "gaussian" else "$_tanh(parameters[i])"
+        source.loop(len(s.head.sizes), f"action[i] = $_clip({middle}[i] + {stretch}[i] * {mean}, {low}[i], {high}[i])")
+        return
+    source.loop(s.head.outputs, "if (mask && !mask[i]) parameters[i] = -1e9f")
+    for n, (size, start) in enumerate(zip(s.head.sizes, s.start.reshape(-1).tolist(), strict=True)):
+        source.statements.append(f"action[{n}] = $_argmax(parameters + {sum(s.head.sizes[:n])}, {size}) + {start};")
+
+
+def _comment(about: Json) -> Iterator[str]:
+    for name in ("env", "algorithm", "steps", "agents", "observation_space", "action_space"):
+        if name in about:  # the user's text must not end the comment, or continue its line
+            yield (
+                f" * {name}: "
+                + re.sub(r"[^\w ,.:'()\[\]=+-]+", " ", " ".join(str(about[name]).split()), flags=re.A)[:400]
+            )
+
+
+def _wide(s: Standalone) -> bool:
+    """Whether observations are doubles."""
+    return any(i.dtype == "float64" for i in s.inputs)
+
+
+def write(s: Standalone, path: Path, about: Json) -> None:
+    """Write the header; `about["name"]` gives the prefix of its names.
+
+    Raises:
+        ConfigError: the network is neither an MLP nor an MLP with an LSTM.
+    """
+    net = s.network
+    if type(net.torso) is not MLP or not (net.core is None or type(net.core) is LSTM):
+        raise ConfigError(
+            f"format: c takes MLPs, with or without an LSTM, not CNNs, attention or custom torsos{OTHERS}"
+        )
+    if s.dueling and net.value_torso is not None:
+        raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
+    source, name = Source(), identifier(about["name"])
+    observations, widest = _encode(s, source), _network(s, source)
+    _act(s, source)
+    text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
+        about="\n".join(_comment(about)),
+        observations=observations,
+        actions=len(s.head.sizes),
+        parameters=s.head.parameters,
+        choices=s.head.choices,
+        state=net.state_size,
+        widest=widest,
+        input="double" if _wide(s) else "float",
+        output="long" if s.head.choices else "float",
+        constants="\n".join(source.constants),
+        statements="\n".join(f"    {statement}" for statement in source.statements),
+    )
+    path.write_text(text.replace("$__", f"{name.upper()}_").replace("$_", f"{name}_"), encoding="ascii")
+
+
+def read(path: Path, s: Standalone) -> Callable[[Sequence[Array]], Sequence[Array]]:
+    """Compile a header; returns a function of the exported inputs.
+
+    Raises:
+        ConfigError: there is no C compiler.
+        RunFailed: it does not compile.
+    """
+    name = re.findall(r"void (\w+)_step\(", path.read_text(encoding="ascii"))[0]
+    compiler = shlex.split(os.environ.get("CC") or "cc")
+    with tempfile.TemporaryDirectory() as place:
+        driver = f"void (*const step)(void) = (void (*)(void)){name}_step;"
+        flags = ["-std=c99", "-Wall", "-Werror", "-O1", "-shared", "-fPIC", "-o", f"{place}/policy.so", "-x", "c", "-"]
+        try:
+            done = subprocess.run(
+                [*compiler, *flags],
+                input=path.read_text(encoding="ascii") + driver,
+                capture_output=True,
+                text=True,
+                check=False,
+            )
+        except OSError:
+            raise ConfigError(f"format: c is verified by compiling it, and there is no {compiler[0]}; set CC") from None
+        if done.returncode:
+            raise RunFailed(f"{compiler[0]} does not compile the header; no file was written: {done.stderr[:300]}")
+        step = ctypes.CFUNCTYPE(None, *[ctypes.c_void_p] * 5)(
+            ctypes.c_void_p.in_dll(ctypes.CDLL(f"{place}/policy.so"), "step").value or 0
+        )
+
+    def run(arrays: Sequence[Array]) -> Sequence[Array]:
+        given, rows = dict(zip((i.name for i in s.inputs), arrays, strict=True)), len(arrays[0])
+        parts = [a.reshape(rows, -1) for name, a in given.items() if name.startswith("observation")]
+        obs = np.concatenate(parts, 1, dtype=np.float64 if _wide(s) else np.float32, casting="unsafe")
+        mask = np.ascontiguousarray(given.get("mask", np.ones((rows, s.head.outputs))), np.uint8)
+        state = np.where(given["starts"][:, None], np.float32(0), given["state"]) if s.memory else np.zeros((rows, 1))
+        params = np.empty((rows, s.head.parameters), np.float32)
+        action = np.empty((rows, len(s.head.sizes)), "l" if s.head.choices else np.float32)
+        for row in zip(obs, mask, state, params, action, strict=True):
+            step(*(array.ctypes.data for array in row))
+        action = action.astype(s.action_space.dtype).reshape(rows, *s.action_space.shape)
+        return [params, action, *([state] if s.memory else [])]
+
+    return run

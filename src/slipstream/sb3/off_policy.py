@@ -1,0 +1,212 @@
+"""DQN, SAC, TD3 and TQC with the arguments and defaults of Stable-Baselines3 and sb3-contrib."""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, ClassVar
+
+import numpy as np
+
+from slipstream.config.machine import usable_cores
+from slipstream.config.values import Json, flat
+from slipstream.errors import ArgumentError
+from slipstream.sb3.model import Model, Schedule, Torso
+from slipstream.sb3.networks import name_of, network
+from slipstream.sb3.unsupported import refuse, refuse_any
+
+
+class HerReplayBuffer:
+    """As `replay_buffer_class`, turns on hindsight experience replay (HER)."""
+
+
+class NormalActionNoise:
+    """Gaussian exploration noise, for TD3."""
+
+    def __init__(self, mean: Any, sigma: Any) -> None:
+        self._mu, self._sigma = mean, sigma
+
+
+@dataclass(eq=False)
+class OffPolicy(Model):
+    """Actors and the learner run at the same time, at the replay ratio of `train_freq` and `gradient_steps`."""
+
+    HIDDEN: ClassVar[list[int]] = [256, 256]
+    OF_CRITICS: ClassVar[dict[str, str]] = {"n_critics": "algo.critics"}  # keys of `policy_kwargs`
+    policy: Any
+    env: Any
+    learning_rate: Schedule = 3e-4
+    buffer_size: int = 1_000_000
+    learning_starts: int = 100
+    batch_size: int = 256
+    tau: float = 0.005
+    gamma: float = 0.99
+    train_freq: Any = 1
+    gradient_steps: int = 1
+    _: KW_ONLY
+    replay_buffer_class: Any = None
+    replay_buffer_kwargs: Json | None = None
+    optimize_memory_usage: bool = False
+    n_steps: int = 1
+    stats_window_size: int = 100
+    tensorboard_log: str | None = None
+    policy_kwargs: Json | None = None
+    verbose: int = 0
+    seed: int | None = None
+    device: Any = "auto"
+    options: Json | None = None
+
+    def _network(self, env: Any) -> tuple[Json, Torso]:
+        kwargs = {name: value for name, value in (self.policy_kwargs or {}).items() if name not in self.OF_CRITICS}
+        return network(self.policy, kwargs, env, self.HIDDEN, on_policy=False)
+
+    def _round(self) -> tuple[int, int]:
+        """The environment steps and the gradient steps of one round of Stable-Baselines3."""
+        frequency, unit = self.train_freq if isinstance(self.train_freq, tuple | list) else (self.train_freq, "step")
+        if unit != "step" or frequency < 1:
+            raise refuse("train_freq", self.train_freq)
+        if not self.gradient_steps:
+            raise ArgumentError("gradient_steps: 0 would learn nothing")
+        steps = frequency * self.n_envs
+        return steps, steps if self.gradient_steps < 0 else self.gradient_steps
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        refuse_any(optimize_memory_usage=self.optimize_memory_usage)
+        (net, torso), (steps, updates) = self._network(self.env), self._round()
+        workers = max(n for n in range(1, (usable_cores() if self.env.parallel else 1) + 1) if self.n_envs % n == 0)
+        algo = {"learning_rate": self.learning_rate, "tau": self.tau, "gamma": self.gamma, "n_step": self.n_steps}
+        replay = {
+            "kind": "uniform",
+            "capacity": self.buffer_size,
+            "start": max(1, self.learning_starts),
+            "batch": self.batch_size,
+            "updates_per_step": updates / steps,
+            **self._hindsight(),
+        }
+        options = flat(
+            {"algo": algo, "net": net, "replay": replay, "workers": workers, "copies": self.n_envs // workers}
+        )
+        kwargs = self.policy_kwargs or {}
+        return options | {option: kwargs[name] for name, option in self.OF_CRITICS.items() if name in kwargs}, torso
+
+    def _hindsight(self) -> Json:
+        kwargs = dict(self.replay_buffer_kwargs or {})
+        if self.replay_buffer_class is None:
+            refuse_any(replay_buffer_kwargs=kwargs)
+            return {}
+        if name_of(self.replay_buffer_class) != "HerReplayBuffer":
+            raise refuse("replay_buffer_class", self.replay_buffer_class)
+        goals, strategy = kwargs.pop("n_sampled_goal", 4), kwargs.pop("goal_selection_strategy", "future")
+        kwargs.pop("copy_info_dict", None)  # `compute_reward` always gets the info that it reads
+        refuse_any(replay_buffer_kwargs=kwargs)
+        return {"hindsight": getattr(strategy, "name", strategy).lower(), "relabelled": goals / (goals + 1)}
+
+    def _of_actor_critics(self) -> Json:
+        """A trained policy needs no random actions before it learns."""
+        return {"algo.random_steps": 0 if self._init else self.learning_starts, "replay.learners": 0}
+
+
+@dataclass(eq=False)
+class DQN(OffPolicy):
+    """Deep Q-network, without double Q-learning or prioritized replay."""
+
+    ALGORITHM: ClassVar[str] = "dqn"
+    HIDDEN: ClassVar[list[int]] = [64, 64]
+    OF_CRITICS: ClassVar[dict[str, str]] = {}
+    learning_rate: Schedule = 1e-4
+    batch_size: int = 32
+    tau: float = 1.0
+    train_freq: Any = 4
+    _: KW_ONLY
+    target_update_interval: int = 10_000
+    exploration_fraction: float = 0.1
+    exploration_initial_eps: float = 1.0
+    exploration_final_eps: float = 0.05
+    max_grad_norm: float = 10
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        (options, torso), (steps, updates) = super()._options(total), self._round()
+        algo = {
+            "double": False,
+            "epsilon": 1e-8,
+            "target_every": -(-self.target_update_interval // steps) * updates,  # it changes between rounds only
+            "explore_start": self.exploration_initial_eps,
+            "explore_end": self.exploration_final_eps,
+            "explore_steps": round(self.exploration_fraction * (total + self._offset)) - self._offset,
+            "max_gradient_norm": self.max_grad_norm,
+        }
+        return options | flat({"algo": algo | {"explore_steps": max(0, algo["explore_steps"])}}), torso
+
+
+@dataclass(eq=False, kw_only=True)
+class SAC(OffPolicy):
+    """Soft actor-critic."""
+
+    ALGORITHM: ClassVar[str] = "sac"
+    action_noise: Any = None
+    ent_coef: str | float = "auto"
+    target_update_interval: int = 1
+    target_entropy: str | float = "auto"
+    use_sde: bool = False
+    sde_sample_freq: int = -1
+    use_sde_at_warmup: bool = False
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        refuse_any(
+            action_noise=self.action_noise,
+            target_update_interval=self.target_update_interval != 1 and self.target_update_interval,
+            use_sde=self.use_sde,
+            sde_sample_freq=self.sde_sample_freq != -1 and self.sde_sample_freq,
+            use_sde_at_warmup=self.use_sde_at_warmup,
+        )
+        options, torso = super()._options(total)
+        if str(self.ent_coef).startswith("auto"):
+            options["algo.initial_temperature"] = str(self.ent_coef).partition("_")[2] or 1.0
+        else:  # a temperature of 0 would mean that it is learned
+            options["algo.temperature"] = float(self.ent_coef) or 1e-12
+        options["algo.target_entropy"] = None if self.target_entropy == "auto" else self.target_entropy
+        return options | self._of_actor_critics(), torso
+
+
+@dataclass(eq=False, kw_only=True)
+class TQC(SAC):
+    """Truncated quantile critics."""
+
+    ALGORITHM: ClassVar[str] = "tqc"
+    OF_CRITICS: ClassVar[dict[str, str]] = {"n_critics": "algo.critics", "n_quantiles": "algo.quantiles"}
+    top_quantiles_to_drop_per_net: int = 2
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._options(total)
+        return options | {"algo.dropped": self.top_quantiles_to_drop_per_net}, torso
+
+
+@dataclass(eq=False)
+class TD3(OffPolicy):
+    """Twin delayed DDPG."""
+
+    ALGORITHM: ClassVar[str] = "td3"
+    HIDDEN: ClassVar[list[int]] = [400, 300]
+    learning_rate: Schedule = 1e-3
+    _: KW_ONLY
+    action_noise: Any = None
+    policy_delay: int = 2
+    target_policy_noise: float = 0.2
+    target_noise_clip: float = 0.5
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._options(total)
+        algo = {
+            "noise": self._sigma(),
+            "policy_every": self.policy_delay,
+            "target_noise": self.target_policy_noise,
+            "target_noise_clip": self.target_noise_clip,
+        }
+        return options | flat({"algo": algo}) | self._of_actor_critics(), torso
+
+    def _sigma(self) -> float:
+        noise = self.action_noise
+        if noise is None or isinstance(noise, dict):  # the latter is of a saved model
+            return 0.0 if noise is None else float(noise["sigma"])
+        if type(noise).__name__ != "NormalActionNoise" or np.any(noise._mu) or np.ptp(noise._sigma):
+            raise refuse("action_noise", noise)
+        return float(np.ravel(noise._sigma)[0])

@@ -1,0 +1,139 @@
+"""PPO and A2C with the arguments and defaults of Stable-Baselines3."""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, ClassVar
+
+from slipstream.config.machine import usable_cores
+from slipstream.config.values import Json, flat
+from slipstream.sb3.model import Model, Schedule, Torso
+from slipstream.sb3.networks import network
+from slipstream.sb3.unsupported import refuse, refuse_any
+
+
+class OnPolicy(Model):
+    """The rule `sync` makes several workers' gradients one, as if one process had all environments."""
+
+    learning_rate: Schedule
+    n_steps: int
+    gamma: float
+    gae_lambda: float
+    ent_coef: float
+    vf_coef: float
+    max_grad_norm: float
+    normalize_advantage: bool
+    use_sde: bool
+    sde_sample_freq: int
+    rollout_buffer_class: Any
+    rollout_buffer_kwargs: Json | None
+
+    def _network(self, env: Any) -> tuple[Json, Torso]:
+        return network(self.policy, self.policy_kwargs or {}, env, [64, 64], on_policy=True)
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        refuse_any(
+            use_sde=self.use_sde,
+            sde_sample_freq=self.sde_sample_freq != -1 and self.sde_sample_freq,
+            rollout_buffer_class=self.rollout_buffer_class,
+            rollout_buffer_kwargs=self.rollout_buffer_kwargs,
+        )
+        net, torso = self._network(self.env)
+        most = usable_cores() if self.env.parallel or self.policy == "CnnPolicy" else 1  # a small MLP is faster alone
+        workers = max(n for n in range(1, most + 1) if self.n_envs % n == 0)
+        algo = {
+            "learning_rate": self.learning_rate,
+            "rollout_steps": self.n_steps,
+            "gamma": self.gamma,
+            "gae_lambda": self.gae_lambda,
+            "entropy": self.ent_coef,
+            "value_coefficient": 2 * self.vf_coef,  # our value loss is half the squared error
+            "max_gradient_norm": self.max_grad_norm,
+            "normalize_advantages": self.normalize_advantage,
+        }
+        return flat(
+            {"algo": algo, "net": net, "update": "sync", "workers": workers, "copies": self.n_envs // workers}
+        ), torso
+
+
+@dataclass(eq=False)
+class PPO(OnPolicy):
+    """Proximal policy optimization."""
+
+    ALGORITHM: ClassVar[str] = "ppo"
+    policy: Any
+    env: Any
+    learning_rate: Schedule = 3e-4
+    n_steps: int = 2048
+    batch_size: int = 64
+    n_epochs: int = 10
+    gamma: float = 0.99
+    gae_lambda: float = 0.95
+    clip_range: Schedule = 0.2
+    clip_range_vf: float | None = None
+    normalize_advantage: bool = True
+    ent_coef: float = 0.0
+    vf_coef: float = 0.5
+    max_grad_norm: float = 0.5
+    use_sde: bool = False
+    sde_sample_freq: int = -1
+    rollout_buffer_class: Any = None
+    rollout_buffer_kwargs: Json | None = None
+    target_kl: float | None = None
+    stats_window_size: int = 100
+    tensorboard_log: str | None = None
+    policy_kwargs: Json | None = None
+    verbose: int = 0
+    seed: int | None = None
+    device: Any = "auto"
+    _: KW_ONLY
+    options: Json | None = None
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        if callable(self.clip_range_vf):
+            raise refuse("clip_range_vf", self.clip_range_vf)
+        options, torso = super()._options(total)
+        algo = {
+            "epochs": self.n_epochs,
+            "minibatches": -(-self.n_steps * self.n_envs // max(1, self.batch_size)),
+            "clip_range": self.clip_range,
+            "value_clip": self.clip_range_vf or 0.0,
+            "target_kl": self.target_kl or 0.0,
+        }
+        return options | flat({"algo": algo}), torso
+
+
+@dataclass(eq=False)
+class A2C(OnPolicy):
+    """Advantage actor-critic."""
+
+    ALGORITHM: ClassVar[str] = "a3c"
+    policy: Any
+    env: Any
+    learning_rate: Schedule = 7e-4
+    n_steps: int = 5
+    gamma: float = 0.99
+    gae_lambda: float = 1.0
+    ent_coef: float = 0.0
+    vf_coef: float = 0.5
+    max_grad_norm: float = 0.5
+    rms_prop_eps: float = 1e-5
+    use_rms_prop: bool = True
+    use_sde: bool = False
+    sde_sample_freq: int = -1
+    rollout_buffer_class: Any = None
+    rollout_buffer_kwargs: Json | None = None
+    normalize_advantage: bool = False
+    stats_window_size: int = 100
+    tensorboard_log: str | None = None
+    policy_kwargs: Json | None = None
+    verbose: int = 0
+    seed: int | None = None
+    device: Any = "auto"
+    _: KW_ONLY
+    options: Json | None = None
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._options(total)
+        rmsprop = {"algo.optimizer": "rmsprop", "algo.epsilon": self.rms_prop_eps}
+        return options | (rmsprop if self.use_rms_prop else {}), torso

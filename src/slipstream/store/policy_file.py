@@ -1,0 +1,143 @@
+"""A policy as one safetensors file: named weights, normalization statistics, spaces and the network's options.
+
+Reading one imports nothing that it names. Its options are a fixed list, its algorithm and torso are built-in names, and
+an environment that is Python code is only a text.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.config.registry import names
+from slipstream.config.values import Json
+from slipstream.errors import ConfigError
+from slipstream.store import checkpoint
+from slipstream.store.checkpoint import Arrays
+
+FORMAT = 1
+MARKER = "slipstream_policy"  # the key of the format's number
+SUFFIX = ".safetensors"
+PREFIX = "network."  # of the weights' names
+OPTIONS = (
+    "algorithm", "algo", "net", "policies", "agent_id", "hierarchy", "explore", "kernels", "seed", "copies",
+    "exclusive", "normalize_observations", "normalize_rewards", "normalize_epsilon", "unit_invariant", "reward_scale",
+    "observation_offset", "observation_scale",
+)  # fmt: skip
+
+
+@dataclass
+class PolicyFile:
+    """The contents of a policy file.
+
+    Attributes:
+        options: those of `OPTIONS`.
+        weights: by name, in the order of the flat vector.
+        moments: the normalization statistics.
+        description: of the environment's spaces; None where the source did not have it.
+        env: the name of the environment that it was trained on.
+        env_kwargs: its arguments; None if they cannot be stored.
+        custom_torso: the name of the user's torso, if it has one.
+        notes: plain values of the program that saved it.
+    """
+
+    options: Json
+    weights: Arrays
+    moments: np.ndarray = field(default_factory=lambda: np.zeros(0))
+    description: Json | None = None
+    env: str = ""
+    env_kwargs: Json | None = None
+    custom_torso: str = ""
+    steps: int = 0
+    version: int = 0
+    notes: Json = field(default_factory=dict)
+
+    def write(self, path: Path) -> None:
+        """Write it atomically; of existing files, only a policy file is replaced.
+
+        Raises:
+            ConfigError: another file is there, or the path cannot be written.
+        """
+        if path.is_dir():
+            raise ConfigError(f"{path} is a directory; name a file, such as {path / f'policy{SUFFIX}'}")
+        if path.exists() and path.stat().st_size and not is_marked(path):
+            raise ConfigError(f"{path} exists and is no policy file, so it is not overwritten")
+        values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments")}
+        values = {MARKER: FORMAT, **values, "order": list(self.weights)}
+        arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            checkpoint.write_part(path, values | {"checksum": _checksum(values, arrays)}, arrays)
+        except OSError as e:
+            raise ConfigError(f"{path}: cannot be written: {e.strerror}") from None
+
+
+def _checksum(values: Json, arrays: Arrays) -> str:
+    digest = blake2b(json.dumps(values).encode(), digest_size=16)
+    for name in sorted(arrays):
+        digest.update(f"{name} {arrays[name].dtype} {arrays[name].shape}".encode() + arrays[name].tobytes())
+    return digest.hexdigest()
+
+
+def is_marked(path: Path) -> bool:
+    """Whether a file begins as a policy file does."""
+    try:
+        with path.open("rb") as file:
+            return MARKER.encode() in file.read(128)
+    except OSError:
+        return False
+
+
+def is_policy_file(path: Path) -> bool:
+    """Whether a path is to be read as a policy file, rather than as a part of a run."""
+    return path.is_file() and (is_marked(path) or not checkpoint.is_policy(path))
+
+
+def read(path: Path) -> PolicyFile:
+    """The contents of a file.
+
+    Raises:
+        ConfigError: it is no policy file, is damaged or cut off, or is of a newer format.
+    """
+    if not is_marked(path):
+        zipped = path.suffix == ".zip"
+        hint = "; a Stable-Baselines3 model is imported by `train --init` or `slipstream.sb3`" if zipped else ""
+        raise ConfigError(f"{path}: not a Slipstream policy file{hint}")
+    try:
+        values, arrays = checkpoint.read_part(path)
+        number, stated = values[MARKER], values.pop("checksum", None)
+    except (ConfigError, LookupError, TypeError, AttributeError):
+        raise ConfigError(f"{path}: the policy file is cut off or damaged") from None
+    if number != FORMAT:
+        raise ConfigError(f"{path}: policy format {number!r}, but this version reads {FORMAT}; upgrade Slipstream")
+    if stated != _checksum(values, arrays):
+        raise ConfigError(f"{path}: the policy file is damaged (its checksum differs)")
+    try:
+        del values[MARKER]
+        weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
+        found = PolicyFile(weights=weights, moments=arrays["moments"], **values)
+        problem = _unsafe(found.options)
+    except (LookupError, TypeError, AttributeError) as e:
+        problem = f"{type(e).__name__}: {e}"
+    if problem:
+        raise ConfigError(f"{path}: not a valid policy file ({problem})")
+    return found
+
+
+def _unsafe(options: Json) -> str:
+    """What in these options could name code or files; empty if nothing does."""
+    if others := sorted(set(options) - set(OPTIONS)):
+        return f"it sets {others[0]!r}"
+    if options["algorithm"] not in names("algorithm"):
+        return f"the algorithm {options['algorithm']!r} is not built in"
+    for group, name, plain in (("net", "torso", str.isalnum), ("hierarchy", "lower", "".__eq__)):
+        values = options.get(group, {})
+        if not all(key.islower() and key.isidentifier() for key in values):  # other spellings are accepted for a name
+            return f"an option of {group} is misspelled"
+        if name in values and plain(values[name]) is not True:
+            return f"{group}.{name} is {values[name]!r}"
+    return ""

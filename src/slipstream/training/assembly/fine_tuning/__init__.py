@@ -1,0 +1,1 @@
+"""`init`: a new run that starts from a trained policy."""

@@ -1,0 +1,74 @@
+"""The policy that a run starts from: where it is read, the copy that the run keeps, and the options that it implies."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from slipstream.config.files import run_from_dict
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import UserObjects
+from slipstream.config.values import Json, flat
+from slipstream.errors import ConfigError
+from slipstream.nets.pieces import Piece
+from slipstream.store import checkpoint, policy_file
+from slipstream.store.policy_file import PolicyFile
+from slipstream.training.assembly.fine_tuning import sb3_zip
+from slipstream.training.assembly.policy_contents import contents
+
+FILE = "init.safetensors"  # in a run's directory
+NOT_INHERITED = (
+    "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.sparse", "net.fast_lstm",
+    "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen",
+)  # fmt: skip
+# With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
+OF_ALGORITHM = ("gamma", "dueling", "quantiles", "critics", "layer_norm", "initial_temperature")
+
+
+def read(name: str, directory: Path | None = None) -> PolicyFile:
+    """The policy of a run, checkpoint, policy file or Stable-Baselines3 zip; the copy in `directory`, if it has one.
+
+    Raises:
+        ConfigError: there is none.
+    """
+    path = directory / FILE if directory is not None and (directory / FILE).exists() else Path(name).expanduser()
+    if not path.exists():
+        raise ConfigError(f"init: {name} does not exist; it names a run, a checkpoint, a policy file or a zip")
+    if path.is_file() and path.suffix == ".zip" and not policy_file.is_marked(path):
+        return sb3_zip.read(path)
+    try:
+        return policy_file.read(path) if policy_file.is_policy_file(path) else _of_run(path)
+    except ConfigError as e:
+        raise ConfigError(f"init: {e}") from None
+
+
+def _of_run(path: Path) -> PolicyFile:
+    loaded = checkpoint.policy_of(path)
+    parts = loaded.state.get("parts", {})
+    if "pieces" not in parts:  # the best policy has only the description
+        parts = checkpoint.newest(checkpoint.home(path)).state["parts"]
+    pieces = [Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]]
+    run = run_from_dict(loaded.state["config"])
+    found = contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
+    found.steps, found.description = int(loaded.state["steps"]), parts.get("environment")
+    return found
+
+
+def inherited(source: PolicyFile, asked: Json) -> Json:
+    """The options, by dotted names, that keep the meaning of the source's weights; the user's `asked` override them."""
+    theirs = flat(source.options)
+    algorithm = asked.get("algorithm", theirs["algorithm"])
+    found = {
+        name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED
+    }
+    found |= {name: False for name in ("net.parts", "net.background") if name in found and found[name] is None}
+    if algorithm == theirs["algorithm"]:
+        found |= {name: theirs[name] for name in (f"algo.{part}" for part in OF_ALGORITHM) if name in theirs}
+    else:
+        for name in ("normalize_rewards", "reward_scale", "net.critic"):
+            found.pop(name, None)
+    hyper = vars(find_algorithm(algorithm).Hyperparameters())
+    if "random_steps" in hyper:  # a trained policy explores better than random actions do
+        found["algo.random_steps"] = 0
+    if "explore_start" in hyper and asked.get("algo.explore", "linear") == "linear":
+        found["algo.explore_start"] = asked.get("algo.explore_end", 0.1)
+    return {name: value for name, value in found.items() if name not in asked}

@@ -1,0 +1,94 @@
+"""Copies a source policy's weights and statistics into a new run, and says what was taken."""
+
+from __future__ import annotations
+
+import re
+
+import numpy as np
+
+from slipstream.config.files import run_to_dict
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.config.values import flat
+from slipstream.envs.description import Description
+from slipstream.errors import ConfigError
+from slipstream.rollout import Array
+from slipstream.store.policy_file import PolicyFile
+from slipstream.training.assembly.fine_tuning import sb3_zip
+from slipstream.training.assembly.network import FlatNetwork
+
+POLICY = "the policy"
+GROUPS = {  # by the first part of a parameter's name; a group is taken whole or not at all
+    "torso": POLICY, "core": POLICY, "pi": POLICY, "log_std": "the action noise", "value_torso": "the value function",
+    "v": "the value function", "weights": "the Q-networks", "biases": "the Q-networks", "encoder": "the Q-networks",
+    "log_temperature": "the temperature", "spread": "the quantiles", "ensemble": "the ensemble", "novelty": "RND",
+}  # fmt: skip
+# With other values of these, the same weights would compute another policy.
+SAME = (
+    "normalize_observations", "observation_offset", "observation_scale", "net.activation", "net.centre",
+    "net.relative_goals", "net.window", "net.heads", "agent_id", "hierarchy.reach",
+)  # fmt: skip
+
+
+def _grouped(shapes: dict[str, tuple[int, ...]]) -> dict[str, dict[str, tuple[int, ...]]]:
+    found: dict[str, dict[str, tuple[int, ...]]] = {}
+    for name, shape in shapes.items():
+        part = re.sub(r"^members\.[^.]+\.", "", name).partition(".")[0]
+        found.setdefault(GROUPS.get(part, part), {})[name] = shape
+    return found
+
+
+def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNetwork) -> str:
+    """Give a new network the source's weights; returns a line about them.
+
+    Raises:
+        ConfigError: the policies have other shapes or actions, or an option would change what the weights mean.
+    """
+    weights = sb3_zip.fit(source.weights, env) if sb3_zip.NOTE in source.notes else source.weights
+    here = _grouped({piece.name: piece.shape for piece in network.pieces})
+    there = _grouped({name: array.shape for name, array in weights.items()})
+    _check(source, run, env, here[POLICY], there.get(POLICY, {}))
+    fitting = [group for group in here if here[group] == there.get(group)]
+    theirs, ours = (find_algorithm(name) for name in (source.options["algorithm"], run.algorithm))
+    if theirs.by_value != ours.by_value or bool(theirs.critics) != bool(ours.critics):  # values of another kind
+        fitting = [POLICY]
+    for piece in network.pieces:
+        if any(piece.name in here[group] for group in fitting):
+            piece.of(network.weights)[...] = weights[piece.name]
+    statistics = zip(("observation statistics", "reward statistics"), _statistics(source, run), strict=True)
+    taken = fitting + [f"the {name}" for name, applies in statistics if applies]
+    fresh = (
+        [group for group in here if group not in fitting] + ["the optimizer"] + ["the replay buffer"] * run.has_replay
+    )
+    return f"starts from {run.init} (step {source.steps:,}); taken: {', '.join(taken)}; fresh: {', '.join(fresh)}"
+
+
+def _check(
+    source: PolicyFile, run: Run, env: Description, here: dict[str, tuple[int, ...]], there: dict[str, tuple[int, ...]]
+) -> None:
+    for name in here | there:
+        if here.get(name) != there.get(name):
+            was, now = (list(shapes[name]) if name in shapes else "missing" for shapes in (there, here))
+            torso = f", and torso= must be {source.custom_torso}" if source.custom_torso else ""
+            raise ConfigError(
+                f"init: {name} is {was} in {run.init}, and {now} in this run; the spaces and the options of net must "
+                f"be the same{torso}"
+            )
+    theirs, ours = flat(source.options), flat(run_to_dict(run))
+    for name in (*SAME, *(["unit_invariant"] if run.normalize_observations else [])):
+        if theirs.get(name, ours[name]) != ours[name]:
+            raise ConfigError(f"init: {name} is {theirs[name]} in {run.init}, and {ours[name]} in this run")
+    if source.description is not None and (kind := source.description["head"]["kind"]) != env.head.kind:
+        raise ConfigError(f"init: the actions' distribution is {kind} in {run.init}, and {env.head.kind} in this run")
+
+
+def _statistics(source: PolicyFile, run: Run) -> tuple[bool, bool]:
+    """Whether the statistics of observations, and those of rewards, are taken."""
+    return run.normalize_observations, run.normalize_rewards and bool(source.options.get("normalize_rewards"))
+
+
+def moments(source: PolicyFile, run: Run, sizes: list[int], networks: int) -> Array:
+    """The statistics that the run begins with. `sizes`: of each network's observations, then of their rewards."""
+    made, end = np.zeros(sum(sizes)), sum(sizes[: networks * sum(_statistics(source, run))])
+    made[:end] = source.moments[:end]
+    return made
