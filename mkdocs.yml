@@ -21,7 +21,9 @@ nav:
   - Guides:
       - guides/custom-environments.md
       - guides/environments.md
+      - guides/stable-baselines3.md
       - guides/runs.md
+      - guides/fine-tuning.md
       - guides/callbacks.md
       - guides/logging.md
       - guides/hyperparameter-tuning.md

@@ -48,7 +48,7 @@ def main() -> None:
     parser.add_argument("--scripts", nargs="+", choices=SCRIPTS, default=list(SCRIPTS))
     parser.add_argument("--seeds", type=int, default=3)
     options = parser.parse_args()
-    print(about())
+    print(about()["machine"])
     print("| script | untrained | Stable-Baselines3 | slipstream.sb3 | their seconds | our seconds | ratio |")
     print("| --- " * 7 + "|")
     for name in options.scripts:

@@ -28,13 +28,14 @@ if TYPE_CHECKING:
     from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
     from slipstream.training.trained.evaluation import Evaluation, evaluate
-    from slipstream.training.trained.policy import Policy, load
+    from slipstream.training.trained.loading import load
+    from slipstream.training.trained.policy import Policy
 
 _PLACES = {
     "train": "training.train", "resume": "training.train", "Result": "training.session.result",
     "start": "training.live_run", "LiveRun": "training.live_run",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
-    "load": "training.trained.policy", "Policy": "training.trained.policy",
+    "load": "training.trained.loading", "Policy": "training.trained.policy",
     "evaluate": "training.trained.evaluation", "Evaluation": "training.trained.evaluation",
     "check_env": "commands.check", "EnvCheck": "commands.check",
     "export": "commands.export.export", "Export": "commands.export.export",

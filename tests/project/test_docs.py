@@ -53,6 +53,7 @@ WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md")  # these pages have t
 STEPS = 1200
 LATER = {
     "demonstrations.npz",
+    "init.safetensors",
     "lower.safetensors",
     "bad/",
     "trace.json",

@@ -158,3 +158,9 @@ def test_a_zip_of_the_library_loads_and_trains() -> None:
 def test_an_argument_without_an_equivalent_raises(name: str, arguments: dict[str, Any], nearest: str) -> None:
     with pytest.raises(ss.ConfigError, match=f"has no equivalent.*{nearest}"):
         small(name, **arguments)
+
+
+def test_a_file_restores_numeric_options_and_names_the_others() -> None:
+    small("PPO", options={"algo": {"epsilon": 1e-3, "optimizer": "rmsprop"}}).save("model")
+    with pytest.warns(UserWarning, match=r"give algo\.optimizer again"):
+        assert sb3.PPO.load("model").options["algo.epsilon"] == 1e-3

@@ -9,6 +9,6 @@ from stable_baselines3.common.evaluation import evaluate_policy
 seed = int(sys.argv[1])
 env = make_vec_env("LunarLander-v3", n_envs=16, seed=seed)
 model = PPO("MlpPolicy", env, n_steps=1024, n_epochs=4, gamma=0.999, gae_lambda=0.98, ent_coef=0.01, seed=seed)
-model.learn(600_000)
+model.learn(400_000)
 model.save("lander")
 print(evaluate_policy(PPO.load("lander"), make_vec_env("LunarLander-v3", seed=100), 20)[0])

@@ -23,7 +23,8 @@ from slipstream.schedule import POINTS, sampled
 from slipstream.training.session.configure import configure, request_of
 from slipstream.training.session.result import Result
 from slipstream.training.train import resume, train
-from slipstream.training.trained.policy import Policy, load, untrained
+from slipstream.training.trained.loading import load, untrained
+from slipstream.training.trained.policy import Policy
 
 Schedule = float | Callable[[float], float]
 Torso = Callable[..., Any] | None

@@ -14,7 +14,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core.spaces import bounded, fits_cnn, leaves
 from slipstream.errors import ArgumentError, unknown
 from slipstream.nets.images import image_like
-from slipstream.sb3.unsupported import refuse
+from slipstream.sb3.unsupported import refuse, refuse_any
 from slipstream.sb3.vec_env import DummyVecEnv
 
 POLICIES = ("MlpPolicy", "CnnPolicy", "MultiInputPolicy")
@@ -35,45 +35,22 @@ def network(
         ArgumentError: `kwargs` has something without an equivalent, or the policy does not fit the observations.
     """
     kwargs, space = dict(kwargs), env.observation_space
-    policy = policy or POLICIES[2 if isinstance(space, spaces.Dict) else 0]  # None: of a file that does not name it
-    if policy not in POLICIES:
-        raise unknown("policy", policy, POLICIES)
-    if isinstance(space, spaces.Dict) != (policy == "MultiInputPolicy"):
-        raise ArgumentError(f"policy: MultiInputPolicy is for Dict observations, and only it; these are {space}")
-    extractor, extractor_kwargs = (
-        kwargs.pop("features_extractor_class", None),
-        kwargs.pop("features_extractor_kwargs", None),
-    )
-    cnn = extractor is None and (
-        policy == "CnnPolicy" or (policy == "MultiInputPolicy" and any(map(fits_cnn, leaves(space))))
-    )
-    if policy == "CnnPolicy" and extractor is None and not image_like(space.shape or ()):
-        raise ArgumentError(
-            f"policy: CnnPolicy is for images of at least 36 x 36 pixels; these observations are {space}"
-        )
-    if extractor is None and extractor_kwargs:
-        raise refuse("features_extractor_kwargs", extractor_kwargs)
-    given = kwargs.pop("net_arch", None)
-    widths = _widths(given, hidden)
-    if cnn and policy == "CnnPolicy" and given and widths:
-        raise ArgumentError(
-            "net_arch: the Nature CNN is followed by no MLP; put the layers in a features_extractor_class"
-        )
-    name = name_of(kwargs.pop("activation_fn", "Tanh" if on_policy else "ReLU"))
-    if name not in ACTIVATIONS:
-        raise refuse("activation_fn", name)
+    policy = _checked(policy, space)
+    extractor = kwargs.pop("features_extractor_class", None)
+    arguments = kwargs.pop("features_extractor_kwargs", None) or {}
+    net_arch, activation = kwargs.pop("net_arch", None), kwargs.pop("activation_fn", "Tanh" if on_policy else "ReLU")
+    if name_of(activation) not in ACTIVATIONS:
+        raise refuse("activation_fn", name_of(activation))
+    layers: Json = {"hidden": _widths(net_arch, hidden), "activation": ACTIVATIONS[name_of(activation)]}
     net: Json = {"log_std": _log_std(kwargs.pop("log_std_init", 0.0), env.action_space)} if on_policy else {}
     orthogonal = kwargs.pop("ortho_init", on_policy) if extractor is not None else on_policy
     defaults = {"ortho_init": True, "normalize_images": True, "share_features_extractor": on_policy}
     for key, value in kwargs.items():
         if key not in defaults or value != defaults[key]:
             raise refuse(key, value)
-    layers: Json = {"hidden": widths, "activation": ACTIVATIONS[name]}
     if extractor is None:
-        images = {"centre": False, "background": False}
-        return net | (
-            {"torso": "nature", **images} if policy == "CnnPolicy" else layers | (images if cnn else {"torso": "mlp"})
-        ), None
+        refuse_any(features_extractor_kwargs=arguments)
+        return net | _built_in(policy, space, layers, bool(net_arch)), None
     if isinstance(extractor, str):
         raise ArgumentError(
             f"the model has the feature extractor {extractor}, and loading runs no code of a file; give it as "
@@ -81,8 +58,31 @@ def network(
         )
     from slipstream.nets.extractors import ExtractorTorso
 
-    made = partial(extractor, **(extractor_kwargs or {}))
+    made = partial(extractor, **arguments)
     return net, partial(ExtractorTorso, space=space, extractor=made, orthogonal=orthogonal, **layers)
+
+
+def _checked(policy: str | None, space: spaces.Space[Any]) -> str:
+    """The name of a policy that fits the observations; None is of a file that names none."""
+    policy = policy or ("MultiInputPolicy" if isinstance(space, spaces.Dict) else "MlpPolicy")
+    if policy not in POLICIES:
+        raise unknown("policy", name_of(policy), POLICIES)
+    if isinstance(space, spaces.Dict) != (policy == "MultiInputPolicy"):
+        raise ArgumentError(f"policy: MultiInputPolicy is for Dict observations, and only it; these are {space}")
+    return policy
+
+
+def _built_in(policy: str, space: spaces.Space[Any], layers: Json, has_net_arch: bool) -> Json:
+    """The options of the MLP or of the Nature CNN."""
+    images = {"centre": False, "background": False}
+    if policy != "CnnPolicy":
+        has_images = policy == "MultiInputPolicy" and any(map(fits_cnn, leaves(space)))
+        return layers | (images if has_images else {"torso": "mlp"})
+    if not image_like(space.shape or ()):
+        raise ArgumentError(f"policy: CnnPolicy is for images of at least 36 x 36 pixels, not for {space}")
+    if has_net_arch and layers["hidden"]:
+        raise ArgumentError("net_arch: no MLP follows the Nature CNN; put the layers in a features_extractor_class")
+    return {"torso": "nature", **images}
 
 
 def _widths(net_arch: Any, default: list[int]) -> list[int]:

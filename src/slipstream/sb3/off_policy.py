@@ -102,7 +102,7 @@ class OffPolicy(Model):
 
     def _of_actor_critics(self) -> Json:
         """A trained policy needs no random actions before it learns."""
-        return {"algo.random_steps": 0 if self._init else self.learning_starts, "replay.learners": 0}
+        return {"algo.random_steps": 0 if self._init else self.learning_starts}
 
 
 @dataclass(eq=False)

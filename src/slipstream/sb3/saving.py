@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import os
+import warnings
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from slipstream.config.values import Json
+from slipstream.config.values import Json, flat
 from slipstream.envs.description import Description
 from slipstream.errors import ArgumentError
 from slipstream.schedule import sampled, scheduled
-from slipstream.store.policy_file import SUFFIX
+from slipstream.store.policy_file import SUFFIX, PolicyFile
 from slipstream.training.assembly.fine_tuning import sb3_zip, source
 
 NOTE = "slipstream.sb3"
+OF_NETWORK = ("net.", "normalize_", "observation_", "unit_", "algo.critics", "algo.quantiles", "algo.dueling")
 SCALE = 10**6  # of progress, as steps
 
 
@@ -67,31 +69,27 @@ def arguments_of(file: Path, model: str, algorithm: str, names: set[str]) -> tup
     found = source.read(str(file))
     if found.options["algorithm"] != algorithm:
         raise ArgumentError(f"{file} holds a policy of {found.options['algorithm']}, not of {model}")
-    if NOTE in found.notes:
-        arguments = {name: _restored(value) for name, value in found.notes[NOTE]["arguments"].items() if name in names}
-        # options may name code, and a directory is the user's to choose
-        arguments["options"] = {
-            name: value for name, value in (arguments.get("options") or {}).items() if isinstance(value, bool)
-        }
-        return arguments | {"tensorboard_log": None, "options": arguments["options"] | _network(found)}, found.notes[
-            NOTE
-        ]["num_timesteps"]
+    if notes := found.notes.get(NOTE):
+        arguments = {name: _restored(value) for name, value in notes["arguments"].items() if name in names}
+        options = _numeric(flat(arguments.get("options") or {}), _network(found))
+        return arguments | {"tensorboard_log": None, "options": options}, notes["num_timesteps"]
     saved = found.notes.get(sb3_zip.NOTE, {})
     arguments = {name: value for name, value in saved.items() if name in names - {"tensorboard_log", "options"}}
     cnn = found.options["net"]["torso"] == "nature"
     return arguments | {"policy": "CnnPolicy" if cnn else None, "options": _network(found)}, found.steps
 
 
-def _network(found: Any) -> Json:
+def _numeric(options: Json, network: Json) -> Json:
+    """The network's options and those that are numbers; a text might name code, a file or an address."""
+    kept = {name: value for name, value in options.items() if isinstance(value, int | float)} | network
+    if dropped := sorted(set(options) - set(kept)):
+        warnings.warn(f"load: give {', '.join(dropped)} again in options=; a file sets only numbers", stacklevel=4)
+    return kept
+
+
+def _network(found: PolicyFile) -> Json:
     """The options that the file's weights depend on."""
-    inherited = source.inherited(found, {})
-    return {
-        name: value
-        for name, value in inherited.items()
-        if name.startswith(
-            ("net.", "normalize_", "observation_", "unit_", "algo.critics", "algo.quantiles", "algo.dueling")
-        )
-    }
+    return {name: value for name, value in source.inherited(found, {}).items() if name.startswith(OF_NETWORK)}
 
 
 def spaces_of(file: Path) -> Description:

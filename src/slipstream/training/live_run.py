@@ -162,7 +162,7 @@ class LiveRun:
         """The policy as it is now; after the end, that of the last checkpoint."""
         if self.running:
             return self._progress.policy()
-        from slipstream.training.trained.policy import load
+        from slipstream.training.trained.loading import load
 
         return load(self if self._result is None else self._result)
 

@@ -13,7 +13,8 @@ from slipstream.envs.board_games import rows
 from slipstream.envs.board_games.positions import Game, Position
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
-from slipstream.training.trained.policy import Policy, load
+from slipstream.training.trained.loading import load
+from slipstream.training.trained.policy import Policy
 
 MOST_HINTS = 10  # the number of best moves that are shown
 

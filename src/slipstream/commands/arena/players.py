@@ -19,7 +19,8 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import by_value
-from slipstream.training.trained.policy import Policy, load
+from slipstream.training.trained.loading import load
+from slipstream.training.trained.policy import Policy
 
 Seed = int | np.random.SeedSequence
 FARTHEST = 9  # the maximum search depth; a whole game of tic-tac-toe

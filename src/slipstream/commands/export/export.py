@@ -88,7 +88,8 @@ def export(
         raise unknown("format", format, KINDS)
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
-    from slipstream.training.trained.policy import beside, load
+    from slipstream.training.trained.loading import load
+    from slipstream.training.trained.policy import beside
 
     if format == "policy":
         policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)

@@ -23,7 +23,8 @@ from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.rollout import Array
 from slipstream.training.session.stop_signals import stop_signals
-from slipstream.training.trained.policy import Policy, beside, load
+from slipstream.training.trained.loading import load
+from slipstream.training.trained.policy import Policy, beside
 
 
 @dataclass(frozen=True)

@@ -25,8 +25,8 @@ from slipstream.experience.replay_buffer.demonstrations import Episodes
 from slipstream.rollout import Array
 from slipstream.store import checkpoint, policy_file
 from slipstream.training.assembly.user_objects import environment_given, with_arguments
+from slipstream.training.trained.loading import load as load
 from slipstream.training.trained.policy import Policy as Policy
-from slipstream.training.trained.policy import load as load
 from slipstream.training.trained.policy import opened
 from slipstream.watch.iqm import bootstrap, iqm
 

@@ -1,21 +1,15 @@
-"""A trained policy: load it and act with it. Neither opens its environment."""
+"""A trained policy: act with it and save it. Neither opens its environment."""
 
 from __future__ import annotations
 
-import json
 import os
 import re
-from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from slipstream.config.arguments import External
-from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
@@ -25,21 +19,17 @@ from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import paths
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ArgumentError, ConfigError, unknown
+from slipstream.errors import ArgumentError, ConfigError
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
-from slipstream.nets.pieces import placed
 from slipstream.rollout import Array, Environment
-from slipstream.store import checkpoint, policy_file
+from slipstream.store import checkpoint
 from slipstream.store.policy_file import PolicyFile
-from slipstream.store.run_lock import trainer
-from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.architecture import by_value
-from slipstream.training.assembly.environment import description_of, indices, make_environment
+from slipstream.training.assembly.environment import description_of, make_environment
 from slipstream.training.assembly.network import Compiled, flat_network
 from slipstream.training.assembly.normalization import make_normalizer
-from slipstream.training.assembly.policy_contents import contents, run_of
-from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments
+from slipstream.training.assembly.policy_contents import contents
 
 
 class Policy:
@@ -217,110 +207,3 @@ def opened(policy: Policy, options: Run, objects: UserObjects, copies: int) -> E
         rows.close()
         raise ConfigError(f"env: it has {found}, but the policy was trained with {policy.description}")
     return rows
-
-
-def load(
-    run: str | os.PathLike[str],
-    which: str = "",
-    *,
-    env: object = None,
-    torso: Callable[..., Any] | None = None,
-    env_kwargs: dict[str, Any] | None = None,
-) -> Policy:
-    """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
-
-    Loading a policy file imports nothing that it names.
-
-    Args:
-        run: a file of `Policy.save`; a run directory, a checkpoint or `pool/` file in it; or the result of `train`.
-        which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
-        env: where the policy is to be evaluated, in the place of the run's environment; anything that `train` takes. It
-            is not opened here, except for runs of formats 1 and 2.
-        torso: the torso's factory, for a run trained with a callable.
-        env_kwargs: arguments that override the run's, likewise.
-
-    Raises:
-        ConfigError: nothing there to load, or it is damaged.
-    """
-    if not isinstance(run, str | os.PathLike):
-        raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
-    if policy_file.is_policy_file(Path(run)):
-        if which:
-            raise ConfigError(f"which: {which!r} names a checkpoint of a run, and {run} is a file of one policy")
-        return _from_file(Path(run), env, torso, env_kwargs)
-    if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
-        raise ConfigError(f"{run}: no such file")
-    loaded = checkpoint.policy_of(_named(Path(run), which) if which else Path(run))
-    options = run_from_dict(loaded.state["config"])
-    if loaded.state.get("format", 1) < 3:
-        options = _with_integer_keys(options, checkpoint.home(Path(run)))
-    objects = stored_user_objects(run, env, torso, bool(options.exclusive))
-    if trainer(checkpoint.home(Path(run))) is not None:  # its own environments are open
-        objects = replace(
-            objects, first_index=indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"]
-        )
-    return Policy(with_arguments(options, objects, Path(run), env_kwargs), objects, loaded)
-
-
-def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:
-    file = policy_file.read(path)
-    run, objects = run_of(file, path, env, torso)
-    if any(isinstance(value, External) for value in run.env_kwargs.values()):
-        raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
-    run = with_arguments(run, objects, path, env_kwargs)
-    try:
-        pieces, size = placed((name, array.shape) for name, array in file.weights.items())
-        weights = np.zeros(size, np.float32)
-        for piece in pieces:
-            piece.of(weights)[...] = file.weights[piece.name]
-        state = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
-        if description.stored(state["parts"]) is None:  # type: ignore[arg-type]
-            raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
-        policy = Policy(
-            run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments})
-        )
-    except ConfigError:
-        raise
-    except (LookupError, TypeError, ValueError, MemoryError) as e:
-        if torso is not None:  # it may be the user's own error
-            raise
-        raise ConfigError(f"{path}: not a valid policy file ({type(e).__name__}: {e})") from None
-    for ours, theirs in zip(policy._flat.pieces, pieces, strict=False):
-        if ours != theirs:
-            raise ConfigError(
-                f"{path} has {theirs.name} {list(theirs.shape)}, the network {ours.name} {list(ours.shape)}"
-            )
-    policy.file = file
-    return policy
-
-
-def untrained(run: Run, objects: UserObjects) -> Policy:
-    """The policy that a run of these options begins with; its environment is made for a moment."""
-    _, weights, parts = store_contents.layout(run, objects)
-    arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.first_moments(run, parts)}
-    return Policy(
-        run, objects, checkpoint.SavedPolicy(Path("untrained"), {"steps": 0, "version": 0, "parts": parts}, arrays)
-    )
-
-
-def _with_integer_keys(options: Run, directory: Path) -> Run:
-    """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
-    with suppress(ConfigError, TypeError):
-        kwargs = load_config(directory / "config.yaml").env_kwargs
-        if json.loads(json.dumps(kwargs)) == options.env_kwargs:
-            return replace(options, env_kwargs=kwargs)
-    return options
-
-
-def _named(run: Path, name: str) -> Path:
-    """A checkpoint of a run by its name.
-
-    Raises:
-        ConfigError: there is none.
-    """
-    path = run / "checkpoints" / name
-    if path.exists():
-        return path
-    if name == checkpoint.BEST:
-        raise ConfigError(f"{run}: no best policy is kept: it was trained without evaluate_every, or not for so long")
-    raise unknown("checkpoint", name, [p.name for p in checkpoint.found(run)])

@@ -83,8 +83,8 @@ KERNEL(quantile_loss, float *q OF(C, R, Q); const float *y OF(N, M); const float
     return report(a.terms, loss, total / (a.C * a.N), errors, targets);
 }
 
-/* The mean of alpha log pi - Q over the rows from `first` on, Q being the critics' minimum or their `average`. The gradient of
- * the temperature's loss is the entropy less `wanted_entropy`.
+/* The mean of alpha log pi - Q over the rows from `first` on, Q being the critics' minimum or their `average`. The
+ * gradient of the temperature's loss is the entropy less `wanted_entropy`.
  */
 KERNEL(actor_loss, float *q OF(C, R, Q); Index first, average; OPTIONAL const float *log_prob OF(N);
        double wanted_entropy; OPTIONAL float *by_log_temperature OF(O); double *terms OF(K); Size C, R, Q, N, O, K) {

@@ -93,7 +93,8 @@ KERNEL(evaluate_backward, const float *kept OF(N, K); const float *by_log_prob, 
        float *by_params OF(N, P); Size N, K, P) {
     REQUIRE(a.K == 2 * a.P);
     FOR(i, a.N) FOR(j, a.P)
-        a.by_params[i * a.P + j] = fmaf(a.by_log_prob[i], a.kept[i * a.K + j], a.by_entropy[i] * a.kept[i * a.K + a.P + j]);
+        a.by_params[i * a.P + j] =
+            fmaf(a.by_log_prob[i], a.kept[i * a.K + j], a.by_entropy[i] * a.kept[i * a.K + a.P + j]);
     return DONE;
 }
 

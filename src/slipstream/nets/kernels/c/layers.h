@@ -165,7 +165,8 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
         const Index O = l->outputs, skipped = a.first * O;
         through_activation(l->activation, kept.sums + skipped, kept.outputs + skipped, g.at, a.M * O);
         if (l->layer_norm)
-            FOR(r, a.M) through_normalization(kept.sums + skipped + r * O, kept.inverse_std[a.first + r], g.at + r * O, O);
+            FOR(r, a.M)
+                through_normalization(kept.sums + skipped + r * O, kept.inverse_std[a.first + r], g.at + r * O, O);
 
         const Matrix inputs = i ? row_major(a.memory + end - kept_size(l - 1, a.N), a.N, l->inputs) : a.x;
         const Matrix seen = block(inputs, a.first, a.learned, 0, l->inputs), own = block(g, 0, a.learned, 0, O);

@@ -4,7 +4,8 @@
  * `log_ratio` of target and behaviour policy, `change` is the generalized advantage estimate. Returns the mean of
  * (ratio - 1) - log ratio over the valid steps.
  */
-KERNEL(vtrace, const float *reward, *bootstrap OF(T, B); const bool *terminated, *truncated, *valid, *has_bootstrap OF(T, B);
+KERNEL(vtrace, const float *reward, *bootstrap OF(T, B);
+       const bool *terminated, *truncated, *valid, *has_bootstrap OF(T, B);
        const bool *starts OF(U, B); OPTIONAL const bool *flip OF(T, B); const float *value OF(U, B);
        OPTIONAL const float *log_ratio OF(T, B); double gamma, lambda, rho_bar, c_bar;
        float *change, *delta, *carried, *rho OF(T, B); Size T, B, U) {

@@ -67,7 +67,8 @@ static void next_version(const Header *now, Header *next, Index bytes, const flo
     float *to = (float *)(next + 1);
     const Index count = (tau ? 4 : 3) * n;
     memcpy(to + count, from + count, bytes - sizeof(Header) - count * sizeof(float));
-    adam((adam_arguments){gradient, from, from + n, from + 2 * n, to, to + n, to + 2 * n, ++to[count], rate, epsilon, n});
+    adam((adam_arguments){gradient, from, from + n, from + 2 * n, to, to + n, to + 2 * n,
+                          ++to[count], rate, epsilon, n});
     if (tau) polyak((polyak_arguments){to, from + 3 * n, to + 3 * n, tau, n});
     Header made = *now;
     made.tick++, made.version++, made.checksum = 0;

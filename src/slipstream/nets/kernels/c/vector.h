@@ -47,7 +47,8 @@ static float dot_product(const float *x, const float *y, Index n) {
     Vector lanes[PARTIAL_SUMS / LANES] = {0};
     Index at = 0;
     for (; at + PARTIAL_SUMS <= n; at += PARTIAL_SUMS)
-        EACH(v, PARTIAL_SUMS / LANES) lanes[v] = vector_fma(load(x + at + v * LANES), load(y + at + v * LANES), lanes[v]);
+        EACH(v, PARTIAL_SUMS / LANES)
+            lanes[v] = vector_fma(load(x + at + v * LANES), load(y + at + v * LANES), lanes[v]);
     EACH(v, PARTIAL_SUMS / LANES) store(sums + v * LANES, lanes[v]);
     FOR(i, n - at) sums[i] = fmaf(x[at + i], y[at + i], sums[i]);
     EACH(step, 5) FOR(i, 16 >> step) sums[i] += sums[i + (16 >> step)];
