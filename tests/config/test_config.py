@@ -43,7 +43,7 @@ def other(hint: Any, value: Any) -> Any:
     if origin is Literal:
         return next(a for a in args if a != value)
     if origin in (typing.Union, types.UnionType):
-        return other(next(a for a in args if a is not type(None)), value)
+        return other(next(a for a in reversed(args) if a is not type(None)), value)
     if origin is tuple:
         return (*value, other(args[0], value[-1] if value else None))
     if origin is dict:

@@ -93,8 +93,7 @@ def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None
     pytest.importorskip("imageio_ffmpeg")
     video = ss.record_video(run, 2, env=Band, out=tmp_path / "v.gif")
     assert (video.returns, video.lengths, video.frames) == ([32.0, 32.0], [6, 6], 14)
-    with pytest.raises(ss.ConfigError, match="multi-agent policies are not exported"):
-        ss.export(run, "numpy", env=Band)
+    assert len(ss.export(run, "torchscript", env=Band).files) == len(ss.load(run).env.names)
     with pytest.raises(ss.ConfigError, match="policies: 'shared' differs from the run's 'per-agent'"):
         ss.resume(run, env=Band, policies="shared", total_steps=2000)
 

@@ -25,6 +25,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.config.run import Run, UserObjects
+from slipstream.nets.kernels.library import loaded
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers
@@ -122,6 +123,8 @@ def test_classes_are_shallow() -> None:
     """A class of ours has at most one class of ours above it: axes are arguments, not a tree of classes."""
     seen = 0
     for module in modules():
+        if module.__name__.startswith("slipstream.sb3"):  # it has the hierarchy of Stable-Baselines3's classes
+            continue
         for name, cls in list(vars(module).items()):
             if inspect.isclass(cls) and cls.__module__ == module.__name__:
                 seen += 1
@@ -218,7 +221,8 @@ def test_options_reach_the_command_line() -> None:
     for cls, (group, _) in OPTIONS.items():
         for name, text in fields_of(cls):
             flag = f"--{group}{name}".replace("_", "-")
-            if cls.__dataclass_fields__[name].metadata.get("compatibility"):
+            about = cls.__dataclass_fields__[name].metadata
+            if about.get("compatibility") and not about["documented"]:
                 assert flag not in done.stdout, f"{flag} is for stored runs, and is not hidden"
             elif name != "env" and f"{name}." not in {g for g, _ in OPTIONS.values()}:
                 assert re.search(rf"{re.escape(flag)}\b", done.stdout), flag
@@ -236,6 +240,8 @@ def path_in(page: Path) -> list[set[str]]:
 
 
 def test_one_transition_passes_through_the_files_named(entered: list[str]) -> None:
+    if loaded() is None:
+        pytest.skip("the page describes the path through the compiled kernels")
     stops = path_in(ROOT / "docs/reference/architecture.md")
     passed = [name for name in entered if name in set().union(*stops)]
     for stop in stops:
@@ -251,7 +257,7 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     """
     place = tmp_path_factory.mktemp("path")
     base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
-    run = check_run(run_from_dict({"workers": 1, "total_steps": 10_000}, base))
+    run = check_run(run_from_dict({"workers": 1, "total_steps": 10_000, "kernels": True}, base))
     layout, weights, _ = store_contents.layout(run, UserObjects())
     segment = Segment.create(layout.regions()[1], [str(place)])
     initialize(segment.path, layout, weights)

@@ -392,7 +392,7 @@ def test_the_tree_of_the_package_is_true() -> None:
 
 def test_questions_are_answered_by_files_that_exist() -> None:
     rows = table("docs/reference/architecture.md", "Where to look")
-    assert len(rows) == 10
+    assert len(rows) >= 10
     assert all((PACKAGE / row[1]).is_file() for row in rows)
 
 

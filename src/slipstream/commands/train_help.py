@@ -29,8 +29,7 @@ Options that you leave out come from the environment's preset, or are derived fr
   --target-return X         stop at this mean return
   --run DIR                 the run directory; default: runs/<env>-<algorithm>-<time>
   --init RUN|FILE           start from a trained policy, or from a Stable-Baselines3 zip
-  --config FILE             options from a YAML file
-  --no-preset               derive the configuration even where there is a preset
+  --config FILE             options from a YAML file; --no-preset derives them even where there is a preset
   --show auto|plain|none    progress display; --json prints one JSON object instead
   --notify URL|COMMAND      gets the run's summary when it ends
 
