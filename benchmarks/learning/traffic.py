@@ -1,12 +1,14 @@
 """Traffic simulated by SUMO: what pace learning leaves, and what is learned beside SUMO's own drivers and lights.
 
-python -m benchmarks.learning.traffic                      # all parts, more than an hour on two cores
-python -m benchmarks.learning.traffic --parts pace ring    # some of them
-python -m benchmarks.learning.traffic --parts signals --seeds 5
+python -m benchmarks.learning.traffic --parts ring signals --seeds 5
+python -m benchmarks.learning.traffic --parts cities --resco FOLDER   # with cologne1/cologne1.sumocfg and so on
 
+cities    signals in three scenarios of RESCO (Ault and Sharon 2021): delay beside the baselines of `slipstream eval`
+eight     14 vehicles on a figure eight, one of them an agent: mean speed
+crossings 10 x 10 crossings without signals: delay, also with unseen demand and drivers; --picture draws it
 pace      a 6 x 6 grid with a thousand vehicles and more: SUMO alone, with each vehicle read and set, and learning
 ring      22 vehicles on a ring road, one of them an agent: mean speed beside that of an even flow
-signals   3 x 3 junctions: waiting beside the best fixed plan and SUMO's actuated lights
+signals   3 x 3 junctions: delay beside the same baselines
 vehicles  the grid again: travel time and collisions beside SUMO's own drivers
 ramp      the same where a ramp joins a motorway
 peer      one junction beside sumo-rl with Stable-Baselines3 (pip install sumo-rl stable-baselines3)
@@ -35,7 +37,10 @@ from slipstream.envs.multi_agent.rows import Seen
 from slipstream.envs.traffic import scenes
 
 MANY = 1000  # vehicles at least, where pace is measured
-PLANS = (10, 15, 20, 30, 42)  # seconds of green that are tried
+CITIES = ("cologne1", "cologne8", "ingolstadt7")
+EPISODES = 3  # of each evaluation
+UNSEEN = {"demand": 0.8, "speed": 0.8, "headway": 1.4, "imperfection": 0.8}  # each outside of `diversity: true`
+Figures = dict[str, dict[str, float]]  # by controller
 
 
 def said(numbers: Sequence[float], digits: int = 1) -> str:
@@ -139,41 +144,60 @@ def _speed(choose: Callable[..., Any], seed: int) -> float:
     return statistics.mean(speeds[len(speeds) // 2 :])
 
 
-def signals(seeds: int) -> None:
-    """Seconds that a vehicle stands before lights, over half an hour."""
-    files = scenes.load("sumo:signals", {})[0].files
-    with tempfile.TemporaryDirectory() as place:
-        for name, options in [(f"{g} s of green", ["--tls.green.time", str(g)]) for g in PLANS] + [
-            ("actuated", ["--tls.default-type", "actuated"])
-        ]:
-            net = str(Path(place) / "net.xml")
-            convert = [scenes.home() / "bin/netconvert", "-s", files[1], "--tls.rebuild", "true", *options, "-o", net]
-            subprocess.run(convert, check=True, capture_output=True)
-            print(f"{name:<28} {said([_waited(net, files[3], 100 + s) for s in range(seeds)])} s", flush=True)
-    learned = []
-    for seed in range(seeds):
-        run = ss.train("sumo:signals", seed=seed, run=tempfile.mkdtemp() + "/run")
-        policy = ss.load(run)
-        env = rows("sumo:signals", 100 + seed)
-        play(env, lambda obs, mask, policy=policy: policy.choose(obs, True, mask), 10_000)
-        learned.append(env.kind.stood / env.kind.departed)
-        env.close()
-        print(f"  seed {seed}: {learned[-1]:.1f} s", flush=True)
-    print(f"{'learned':<28} {said(learned)} s")
+def trained(env: str, seed: int, **kwargs: Any) -> ss.Result:
+    """A run with the preset's options."""
+    return ss.train(env, seed=seed, env_kwargs=kwargs, run=tempfile.mkdtemp() + "/run", show="none")
 
 
-def _waited(net: str, routes: str, seed: int) -> float:
-    """The same as `waiting_seconds`, with lights that the network has."""
-    env = rows("sumo:signals", 0)
-    sumo = env.simulation.sumo
-    sumo.load(["-n", net, "-r", routes, "--seed", str(seed), "--no-step-log", "true", "--no-warnings", "true"])
-    stood = departed = 0.0
-    for _ in range(1800):
-        sumo.simulationStep()
-        stood += sum(map(sumo.lane.getLastStepHaltingNumber, env.kind.every_lane))
-        departed += sumo.simulation.getDepartedNumber()
+def report(title: str, found: list[Figures], *keys: str) -> None:
+    """Print some figures of each controller, for every seed."""
+    print(title)
+    for name in found[0]:
+        cells = (f"{key} {' · '.join(f'{one[name][key]:.4g}' for one in found)}" for key in keys)
+        print(f"  {name:<18} {'; '.join(cells)}", flush=True)
+
+
+def compared(env: str, seeds: int, key: str = "delay", **kwargs: Any) -> None:
+    """Train with each seed, and evaluate beside the baselines."""
+    runs = [trained(env, seed, **kwargs) for seed in range(seeds)]
+    found = [ss.evaluate(run, EPISODES, baselines=True).baselines for run in runs]
+    minutes = said([run.seconds / 60 for run in runs])
+    report(f"{env.rpartition('/')[2]}, trained for {minutes} minutes", found, key, "not_entered", "collisions")
+
+
+def cities(seeds: int, resco: Path | None) -> None:
+    """Delay in each city, with one configuration."""
+    if resco is None:
+        print("needs --resco FOLDER")
+        return
+    for city in CITIES:
+        compared(f"sumo:{resco / city / city}.sumocfg", seeds, agents="signals")
+
+
+def crossings(seeds: int, picture: Path | None) -> None:
+    """Delay on the scenario itself and in unseen traffic, of policies trained without and with diversity."""
+    for diversity in (False, True):
+        runs = [trained("sumo:crossings", seed, diversity=diversity) for seed in range(seeds)]
+        print(f"diversity {diversity}: trained for {said([run.seconds / 60 for run in runs])} minutes")
+        for title, shift in (("the scenario", False), ("unseen demand and drivers", UNSEEN)):
+            found = [ss.evaluate(run, 1, baselines=True, env_kwargs={"diversity": shift}).baselines for run in runs]
+            report(title, found, "delay", "most_at_once", "collisions")
+        if picture is not None and not diversity:
+            draw(ss.load(runs[0]), picture)
+
+
+def draw(policy: ss.Policy, file: Path) -> None:
+    """The end of one episode with SUMO's drivers, and of the same with a policy."""
+    from PIL import Image
+
+    env = rows("sumo:crossings", 0)
+    env.baseline(env.baselines[0], 0)
+    before, (obs, mask) = env.simulation.render(), env.begin(0)
+    while not env.ended[0]:
+        step = env.step(policy.choose(obs, True, mask))
+        obs, mask = step.obs, step.mask
+    Image.fromarray(np.concatenate([before, env.simulation.render()], 1)).quantize(32).save(file, optimize=True)
     env.close()
-    return stood / departed
 
 
 def vehicles(seeds: int, scene: str = "sumo:grid", steps: int = 3_000_000) -> None:
@@ -276,29 +300,42 @@ def peer(repeats: int, decisions: int = 4_000, traffics: int = 10) -> None:
 
 def _standing(seed: int, choose: Callable[..., Any]) -> float:
     """How many vehicles stand before the light on average, with SUMO's own seed."""
-    env = rows("sumo:junction", 0)
-    begin = env.simulation.begin
-    env.simulation.begin = lambda _: begin(seed)
-    try:
-        return play(env, choose, 10_000)["queue"]
-    finally:
-        env.close()
+    env, standing = rows("sumo:junction", 0), []
+    sumo, advance = env.simulation.sumo, env.simulation.advance
+    lanes = set(sumo.trafficlight.getControlledLanes(env.kind.lights[0]))
+
+    def counted() -> None:
+        advance()
+        standing.append(sum(map(sumo.lane.getLastStepHaltingNumber, lanes)))
+
+    env.simulation.advance = counted
+    obs, mask = env.begin(seed)
+    while not env.ended[0]:
+        step = env.step(choose(obs, mask))
+        obs, mask = step.obs, step.mask
+    env.close()
+    return statistics.mean(standing)
 
 
-PARTS: dict[str, Callable[[int], None]] = {
-    "pace": pace,
-    "ring": ring,
-    "signals": signals,
-    "vehicles": vehicles,
-    "ramp": partial(vehicles, scene="sumo:ramp", steps=1_000_000),
-    "peer": peer,
+PARTS: dict[str, Callable[[argparse.Namespace], None]] = {
+    "cities": lambda a: cities(a.seeds, a.resco),
+    "eight": lambda a: compared("sumo:figure-eight", a.seeds, "speed"),
+    "crossings": lambda a: crossings(a.seeds, a.picture),
+    "pace": lambda a: pace(a.seeds),
+    "ring": lambda a: ring(a.seeds),
+    "signals": lambda a: compared("sumo:signals", a.seeds),
+    "vehicles": lambda a: vehicles(a.seeds),
+    "ramp": lambda a: vehicles(a.seeds, "sumo:ramp", 1_000_000),
+    "peer": lambda a: peer(a.seeds),
 }
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--seeds", type=int, default=3, help="seeds, or repeats of what is timed")
+    parser.add_argument("--resco", type=Path, help="the folder of RESCO's scenarios")
+    parser.add_argument("--picture", type=Path, help="a PNG file for the crossings before and after learning")
     a = parser.parse_args()
     for part in a.parts:
         print(f"\n{part}", flush=True)
-        PARTS[part](a.seeds)
+        PARTS[part](a)

@@ -42,7 +42,8 @@ class Step(NamedTuple):
         flip: bool `[B]`, the next observation is the opponent's (in a two-player zero-sum game, where `reward` is the
             acting player's); None where there is no opponent.
         over: where rows are agents, whose ends are no ends of an episode (`lost`): what each episode that ended came
-            to, as (return, steps, who, success): of all agents together (who 0), then of each (from 1 on).
+            to, as (return, steps, who, success): of all agents together (who 0), then of each (from 1 on); a game
+            against member k of a pool has one entry, with who -k.
         success: float32 `[B]`, 1 where the task is solved, NaN where the environment does not report it.
         info: numeric entries of `info`, each with its sum and count.
         kept_info: float32 `[B, width]`, the entries of each environment's `info` that `compute_reward` may read.

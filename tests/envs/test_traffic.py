@@ -51,7 +51,9 @@ def test_vehicles_see_what_sumo_says() -> None:
             limit = libsumo.lane.getMaxSpeed(lane)
             assert seen[i, 0] == pytest.approx(speed / limit, abs=1e-5)
             leader = vehicle.getLeader(name, 100.0)
-            if leader and leader[0] in env.kind.row:
+            if not leader or leader[1] >= 100:
+                assert tuple(seen[i, 2:4]) == (1, 0)
+            else:
                 assert seen[i, 2] == pytest.approx(leader[1] / 100, abs=1e-5)
                 assert seen[i, 3] == pytest.approx((vehicle.getSpeed(leader[0]) - speed) / 10, abs=1e-5)
             coming = vehicle.getNextTLS(name)
@@ -260,7 +262,10 @@ def test_signals_keep_yellow_and_least_green() -> None:
         ("sumo:grid", {"controlled": 2}, "controlled: 2 is not a number from 0 to 1"),
         ("sumo:grid", {"agents": "cars"}, "'cars'"),
         ("sumo:grid", {"action": "sped"}, "'sped'.*Did you mean 'speed'"),
-        ("sumo:signals", {"yellow": 5}, "yellow: 5 s must be less than every"),
+        ("sumo:grid", {"diversity": {"sped": 1}}, "'sped'.*Did you mean 'speed'"),
+        ("sumo:grid", {"diversity": {"speed": [1.2, 0.8]}}, r"speed: \[1.2, 0.8\] is not a number or \[low, high\]"),
+        ("sumo:grid", {"routes": "my.rou.xml"}, "'routes'"),
+        ("sumo:ring", {"agents": "leaders"}, "no junction without signals"),
         ("sumo:signals", {"action": "speed"}, "action is for vehicles as agents, but the agents are signals"),
         ("sumo:ring", {"yellow": 3}, "yellow is for signals as agents, but the agents are vehicles"),
     ],
@@ -312,3 +317,96 @@ def test_vehicles_learn_and_are_watched(tmp_path: Path) -> None:
     assert ss.replay(run).identical
     video = ss.record_video(run, episodes=1, max_steps=30, out=tmp_path / "cars.gif")
     assert Path(str(video.file)).stat().st_size > 1000
+
+
+def test_leaders_that_give_way_let_the_other_road_go() -> None:
+    env: Any = rows("sumo:crossings", size=1, rate=1100, seconds=300)
+    try:
+        drivers, found = env.baseline("SUMO's drivers", 1), {}
+        (minor,), (major,) = env.kind.conflicts.minor, env.kind.conflicts.major
+        for name, action in (("drive", np.zeros(2, int)), ("give way", np.eye(2, dtype=int)[major])):
+            env.begin(1)
+            while not env.ended[0]:
+                step = env.step(action)
+                assert step.reward[0] == step.reward[1] <= 0  # the junction's delay
+            found[name] = env.figures, [libsumo.lane.getLastStepHaltingNumber(lane) for lane in env.kind.lanes]
+            np.testing.assert_array_equal(step.obs[major, 10:20], step.obs[minor, :10])
+            np.testing.assert_array_equal(step.obs[minor, 21:31], step.obs[major, :10])
+        assert found["drive"][0] == drivers
+        assert found["drive"][1][minor] > 10 > found["drive"][1][major]
+        assert found["give way"][1][major] > 10 > found["give way"][1][minor]
+        assert found["give way"][0]["collisions"] == 0
+    finally:
+        env.close()
+
+
+def test_vehicles_see_the_traffic_that_they_conflict_with() -> None:
+    env: Any = rows("sumo:figure-eight", controlled=1, seconds=40)
+    try:
+        env.begin(0)
+        compared = 0
+        while not env.ended[0]:
+            seen = env.step(np.ones((14, 1), np.float32)).obs[:, -10:].reshape(14, 2, 5).sum(1)
+            for name, i in env.kind.row.items():
+                other = {"e1_0": "e3_0", "e3_0": "e1_0"}.get(libsumo.vehicle.getLaneID(name))
+                if other is None:
+                    assert not seen[i].any()
+                elif foes := libsumo.lane.getLastStepVehicleIDs(other):
+                    first, last = (
+                        libsumo.lane.getLength(other) - libsumo.vehicle.getLanePosition(foes[k]) for k in (-1, 0)
+                    )
+                    expected = first / 100, libsumo.vehicle.getSpeed(foes[-1]) / 10, last / 100, len(foes) / 10, 1
+                    assert seen[i] == pytest.approx(expected, abs=1e-5)
+                    compared += 1
+        assert compared > 50
+    finally:
+        env.close()
+
+
+def test_diversity_samples_demand_and_drivers_for_each_episode_but_not_for_agents() -> None:
+    ranges = {"demand": [0.2, 1], "headway": [1.1, 2], "imperfection": 0.9}
+    env: Any = rows("sumo:ramp", controlled=0.5, seconds=60, diversity=ranges)
+    try:
+        found = []
+        for seed in (1, 2, 1):
+            env.begin(seed)
+            while not env.ended[0]:
+                env.step(np.ones((256, 1), np.float32))
+            own = {(bool(env.kind.steered[i]), libsumo.vehicle.getTau(v), libsumo.vehicle.getImperfection(v))
+                   for v, i in env.kind.row.items()}  # fmt: skip
+            (_, headway, imperfection), agents = sorted(own)
+            assert (agents, imperfection) == ((True, 1, 0), 0.9)
+            assert 1.1 <= headway <= 2
+            assert env.figures["vehicles"] == pytest.approx(65 * env.simulation.draw.demand, abs=15)
+            found.append((headway, env.simulation.draw.demand))
+        assert found[0] == found[2] != found[1]
+    finally:
+        env.close()
+
+
+def test_a_collision_counts_once_and_a_ramp_may_be_empty() -> None:
+    env: Any = rows("sumo:ramp", joining=0, seconds=60)
+    try:
+        env.simulation.begin(0)
+        for _ in range(20):
+            env.simulation.advance()
+        assert not any(name.startswith("joining") for name in libsumo.vehicle.getIDList())
+        behind, ahead = libsumo.lane.getLastStepVehicleIDs("ab_0")[-2:]
+        libsumo.vehicle.setSpeed(ahead, 0)
+        libsumo.vehicle.setSpeedMode(behind, 0)
+        libsumo.vehicle.setLaneChangeMode(behind, 0)
+        libsumo.vehicle.setSpeed(behind, 30)
+        while not libsumo.simulation.getCollidingVehiclesNumber():
+            env.simulation.advance()
+        assert env.simulation.happened()["collisions_per_hour"] == 3600
+        assert env.simulation.figures()["collisions"] == 1
+    finally:
+        env.close()
+
+
+def test_a_run_without_the_revision_keeps_its_spaces(tmp_path: Path) -> None:
+    """Runs of formats 1 and 2 lack the option: their signals observe eight lanes, two phases and the age."""
+    options = {"env_kwargs": {"seconds": 50}, "total_steps": 20, "workers": 1, "show": "none"}
+    run = ss.train("sumo:junction", algorithm="ppo", revised_traffic=False, run=tmp_path / "r", **options)
+    assert ss.load(run).description.shape == (3 * 8 + 2 + 1,)
+    assert "fixed plan" in ss.evaluate(run, 1, baselines=True).baselines

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from slipstream.algos import ppo
-from slipstream.algos.ppo import BONUS, differentiate, evaluated, loss, minibatch, too_far
+from slipstream.algos.ppo import BONUS, differentiate, evaluated, loss, magnet_update, minibatch, too_far
 from slipstream.config.ranges import check_ranges
 from slipstream.returns import vtrace
 from slipstream.rollout import Array, Rollout
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
 
 __all__ = [
-    "BONUS", "SPLIT", "TURNS", "Hyperparameters", "differentiate", "loss", "minibatch", "prepare", "too_far",
+    "BONUS", "SPLIT", "TURNS", "Hyperparameters", "differentiate", "loss", "magnet_update", "minibatch", "prepare",
+    "too_far",
 ]  # fmt: skip
 SPLIT = True  # separate actors and a learner
 TURNS = True  # `vtrace` handles agents that wait for their turn
@@ -50,7 +51,9 @@ class Hyperparameters(ppo.Hyperparameters):
         check_ranges(self, "algo.", not_negative=("rho_bar", "c_bar"))
 
 
-def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator) -> dict[str, Array]:
+def prepare(
+    hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator, magnet: Policy | None = None
+) -> dict[str, Array]:
     """Prepare a batch of rollouts for minibatching; see `ppo.prepare`.
 
     The advantage is delta_t + gamma lambda (v_{t+1} - V(x_{t+1})). Its importance weight is the ratio in the surrogate
@@ -66,4 +69,6 @@ def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.ra
         "advantage": trace.delta + np.float32(hyper.gae_lambda) * trace.carried,
         "target": predicted[:-1] + trace.change,
     }  # fmt: skip
-    return ppo.divided(hyper, policy, rollout, found, rng)
+    return ppo.divided(
+        hyper, policy, rollout, found, rng, None if magnet is None else log_prob - evaluated(magnet, rollout)[0]
+    )

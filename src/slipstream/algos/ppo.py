@@ -3,12 +3,15 @@
 Details follow Huang et al. 2022, "The 37 implementation details of PPO". Under `sync` each optimizer step averages all
 workers' minibatches: N workers with M samples each form a minibatch of N·M. Under the other rules each worker optimizes
 its own rollout on the latest weights, with the ratio against the weights that collected it.
+
+With `magnet` it is magnetic mirror descent (MMD, Sokota et al. 2023, arXiv 2206.05825): the entropy and a KL penalty
+towards a slowly moving copy of the policy make self-play converge in games of hidden information, where it would cycle.
 """
 
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
@@ -82,19 +85,30 @@ class Hyperparameters:
     """Standardize the advantages."""
     normalize_over: Literal["minibatch", "rollout"] = "minibatch"
     """Whether advantages are standardized in each minibatch or over the rollout, which suits sparse rewards."""
+    magnet: float = field(default=0.0, kw_only=True)
+    """Coefficient of KL(policy || magnet), where the magnet is a slowly moving copy of the policy (MMD); 0: none."""
+    magnet_tau: float = field(default=0.005, kw_only=True)
+    """Polyak coefficient of the magnet, per update."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
             self, "algo.",
             at_least_one=("rollout_steps", "epochs", "minibatches"),
-            fractions=("gamma", "gae_lambda", "rmsprop_decay"),
+            fractions=("gamma", "gae_lambda", "rmsprop_decay", "magnet_tau"),
             not_negative=("learning_rate", "epsilon", "entropy", "value_coefficient", "max_gradient_norm",
-                "schedule_steps", "clip_range", "value_clip", "target_kl"),
+                "schedule_steps", "clip_range", "value_clip", "target_kl", "magnet"),
         )  # fmt: skip
 
 
-def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator) -> dict[str, Array]:
+def magnet_update(hyper: Hyperparameters) -> float | None:
+    """The Polyak coefficient of the magnet; None if there is none."""
+    return hyper.magnet_tau if hyper.magnet else None
+
+
+def prepare(
+    hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator, magnet: Policy | None = None
+) -> dict[str, Array]:
     """Prepare a rollout for minibatching: log-probabilities, values, advantages, targets and order.
 
     A feed-forward policy gets the valid steps as `[1, samples, ...]`. A recurrent policy gets whole sequences, `[T, B,
@@ -118,7 +132,9 @@ def prepare(hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.ra
     found = {
         "log_prob": log_prob, "value": predicted[:T], "advantage": advantage, "target": advantage + predicted[:T],
     }  # fmt: skip
-    return divided(hyper, policy, rollout, found, rng)
+    return divided(
+        hyper, policy, rollout, found, rng, None if magnet is None else log_prob - evaluated(magnet, rollout)[0]
+    )
 
 
 def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
@@ -143,13 +159,23 @@ def divided(
     rollout: Rollout,
     found: dict[str, Array],
     rng: np.random.Generator,
+    beyond_magnet: Array | None = None,
 ) -> dict[str, Array]:
-    """The rollout with the arrays in `found`, and the order of its minibatches."""
+    """The rollout with the arrays in `found`, and the order of its minibatches.
+
+    `beyond_magnet` is log pi(a|s) - log magnet(a|s). The gradient of KL(pi || magnet) is the policy gradient with this
+    as the advantage, so the penalty is subtracted from the advantages, in the units in which the loss has them.
+    """
     r, T = rollout, len(rollout.action)
     if r.bonus is not None:
         found = {**found, "advantage": found["advantage"] + r.bonus}
     if hyper.normalize_advantages and hyper.normalize_over == "rollout":
         found = {**found, "advantage": normalized(found["advantage"], r.valid, policy.networks(r.obs), np.std)}
+    if beyond_magnet is not None and r.samples:
+        later = hyper.normalize_advantages and hyper.normalize_over == "minibatch"
+        unit = math.sqrt(np.square(found["advantage"][r.valid], dtype=np.float64).mean()) if later else 1.0
+        penalty = np.where(r.valid, beyond_magnet, 0) * np.float32(hyper.magnet * unit)
+        found = {**found, "advantage": found["advantage"] - penalty}
     data = {**found, "action": r.action, "valid": r.valid, "starts": r.starts[:T]}
     if r.mask is not None:
         data["mask"] = r.mask

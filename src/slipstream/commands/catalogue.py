@@ -23,18 +23,21 @@ NEEDS = {  # module of an entry point -> (package it imports, extra or None)
     "gymnasium.envs.phys2d": ("jax", None),
     "gymnasium.envs.tabular": ("jax", None),
 }
-ZOO_NEEDS = {"atari/": "multi_agent_ale_py", "butterfly/pistonball": "pymunk"}  # of PettingZoo's, beyond the extra
+ZOO_NEEDS = {  # of PettingZoo's, beyond the extra
+    "atari/": "multi_agent_ale_py", "butterfly/pistonball": "pymunk", "classic/chess": "chess",
+    "classic/leduc": "rlcard", "classic/texas": "rlcard", "classic/hanabi": "shimmy",
+}  # fmt: skip
 
 
 def environments() -> list[Json]:
     """Every registered environment: its id, whether it has a preset or a vectorized version, and what is missing."""
     import gymnasium as gym
 
-    from slipstream.envs import atari, families
-    from slipstream.envs.board_games import positions
+    from slipstream.envs import atari, families, jax_envs
     from slipstream.envs.gym import EXTRAS  # which registers ours, too
     from slipstream.envs.multi_agent import pettingzoo_envs
     from slipstream.envs.traffic import scenes
+    from slipstream.envs.turn_based import spiel
 
     found = []
     families.load_all()
@@ -55,12 +58,15 @@ def environments() -> list[Json]:
         lacks = next((p for start, p in ZOO_NEEDS.items() if name.startswith(start) and not installed(p)), "")
         needs, name = f"needs {lacks}: pip install {lacks}" if lacks else "", f"{pettingzoo_envs.PREFIX}{name}"
         found.append({"id": name, "preset": bool(preset_for(name)), "vector": False, "needs": needs})
-    games = dict.fromkeys(positions.spiel_names(), "")
+    games = dict.fromkeys(spiel.names(), "")
     games = games or {"openspiel:*": "needs OpenSpiel: pip install 'slipstream-rl[openspiel]'"}
     found += [{"id": n, "preset": bool(preset_for(n)), "vector": False, "needs": needs} for n, needs in games.items()]
     needs = "" if installed("libsumo") else "needs SUMO: pip install 'slipstream-rl[sumo]'"
     ours = (f"{scenes.PREFIX}{scene}" for scene in scenes.SCENES)
     found += [{"id": name, "preset": bool(preset_for(name)), "vector": True, "needs": needs} for name in ours]
+    for library in jax_envs.LIBRARIES:  # their names are known only to JAX, which takes seconds to import
+        needs = "" if installed(library) else f"needs {library}: pip install 'slipstream-rl[jax]'"
+        found.append({"id": f"{library}:*", "preset": False, "vector": True, "needs": needs})
     return found
 
 

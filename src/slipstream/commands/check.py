@@ -159,7 +159,11 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
         if independence is not None:
             found.problems += _of_independence(independence)
             found.measured["seed_repeats_episode"] = independence.repeats
-    if longer.description.team is None and registry.family_of(objects.env or run.env).wraps:
+    if (
+        longer.description.team is None
+        and not longer.description.two_players
+        and registry.family_of(objects.env or run.env).wraps
+    ):
         found.problems += _of_gymnasium(run, objects)
     return probe.facts_of(run, played, relabels, independence.conflict if independence else "")
 
@@ -224,7 +228,7 @@ def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     elif len(played.returns) > 1 and not any(played.rewards):
         text = f"all {len(played.rewards):,} rewards of random play were 0"
         yield Problem("warning", text, "check the reward; if it is sparse, try explore=counts or rnd, or shape it")
-    elif len(set(played.returns)) == 1 and len(played.returns) > 1 and not d.two_players:
+    elif len(set(played.returns)) == 1 and len(played.returns) > 1 and not (d.two_players or d.turns):
         text = f"every episode of random play had the return {played.returns[0]:g}"
         yield Problem("warning", text, "check that actions matter; for sparse rewards try explore=counts or rnd")
     if any(isinstance(leaf, gym.spaces.Box) and not bounded(leaf).all() for leaf in leaves(d.action_space)):

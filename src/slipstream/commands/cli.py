@@ -49,8 +49,8 @@ USAGE = """slipstream: asynchronous deep reinforcement learning
   slipstream search ENV             hyperparameter tuning with Optuna
   slipstream tune-workers ENV       measure the best numbers of workers and parallel environments
   slipstream federate ENV           federated learning with Flower, on simulated devices
-  slipstream arena PLAYER PLAYER    a board game tournament with Elo ratings
-  slipstream play RUN               play a board game against a trained policy
+  slipstream arena PLAYER PLAYER    a tournament of a game, with Elo ratings and exploitability
+  slipstream play RUN               play a game against a trained policy
   slipstream envs [WORD]            list the installed environments
   slipstream algos [ALGORITHM]      list algorithms and update rules, or one algorithm's hyperparameters
   slipstream doctor                 check this machine and the installed extras
@@ -216,7 +216,9 @@ class Eval:
     episodes: int | None = None
     """Number of episodes; default: 100, or 5 for traffic."""
     sample: bool = False
-    """Sample actions instead of taking the deterministic action."""
+    """Sample actions instead of taking the deterministic action; the default in games of hidden information."""
+    deterministic: bool = False
+    """Take the deterministic action in those games, too."""
     copies: int = 16
     """Parallel environments."""
     seed: int | None = None
@@ -227,6 +229,8 @@ class Eval:
     """Environment arguments that override the run's, such as test data."""
     save: str | None = None
     """Save the episodes to this .npz file, for `--replay.demonstrations FILE`."""
+    baselines: bool = False
+    """Traffic: also simulate the same episodes with the untrained policy and with SUMO's controllers."""
     json: bool = False
     """Print one JSON object."""
 
@@ -240,16 +244,17 @@ CIRCLES = (
 
 def _eval(arguments: list[str]) -> int:
     a = tyro.cli(Eval, args=arguments, prog="slipstream eval")
+    from slipstream.training.trained.baselines import table
     from slipstream.training.trained.evaluation import evaluate, keep
 
     hint = threading.Timer(HINT_SECONDS, lambda: print(CIRCLES, file=sys.stderr, flush=True))
     hint.daemon = True
-    if not a.sample:
+    if not (a.sample or a.baselines):
         hint.start()
     try:
         e = evaluate(
-            a.run, a.episodes, deterministic=not a.sample, copies=a.copies, seed=a.seed, env=a.env, save=a.save,
-            env_kwargs=a.env_kwargs,
+            a.run, a.episodes, deterministic=False if a.sample else a.deterministic or None, copies=a.copies,
+            seed=a.seed, env=a.env, save=a.save, env_kwargs=a.env_kwargs, baselines=a.baselines,
         )  # fmt: skip
     finally:
         hint.cancel()
@@ -269,6 +274,8 @@ def _eval(arguments: list[str]) -> int:
         print(f"of {name}  mean return {mean:.2f}")
     if e.cut:
         print(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
+    if e.baselines:
+        print(f"\n{table(e.baselines)}")
     return 0
 
 
@@ -305,7 +312,7 @@ def _watch(arguments: list[str]) -> int:
     from slipstream.commands.video.record import record_video
 
     v = record_video(
-        a.run, a.episodes, out=a.out, fps=a.fps, deterministic=not a.stochastic, seed=a.seed,
+        a.run, a.episodes, out=a.out, fps=a.fps, deterministic=False if a.stochastic else None, seed=a.seed,
         max_steps=a.max_steps, live=a.live, env=a.env, env_kwargs=a.env_kwargs,
     )  # fmt: skip
     if a.json:

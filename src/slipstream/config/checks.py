@@ -8,7 +8,7 @@ import re
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.machine import native_bfloat16, usable_cores
 from slipstream.config.options import Replay, Rule, Split
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import preset_for, variant
 from slipstream.config.registry import (
     find_algorithm,
     find_rule,
@@ -219,6 +219,7 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         "algo.rmsprop_decay": "" if algo["optimizer"] == "rmsprop" else f"algo.optimizer is {algo['optimizer']}",
         "algo.epsilon": "algo.optimizer is sgd" if algo["optimizer"] == "sgd" else "",
         "algo.schedule_steps": "every schedule is constant" if shapes == {"constant"} else "",
+        "algo.magnet_tau": "" if algo.get("magnet") else "algo.magnet is 0",
         "explore_bonus": "explore is none" if run.explore == "none" else "",
         "hierarchy.reach": "" if run.hierarchy.every else "hierarchy.every is 0",
         "watch.histograms_every": "" if run.watch.tensorboard else "watch.tensorboard is false",
@@ -241,7 +242,8 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")
         linear = ("algo.explore_start", "algo.explore_end", "algo.explore_steps")
         reasons |= dict.fromkeys(linear, "algo.explore is ladder" if ladder else "")
-    preset = run_from_dict({**preset_for(run.env, run.algorithm, run.explore), "env": run.env}).as_new()
+    values = preset_for(variant(run.env, run.env_kwargs), run.algorithm, run.explore)
+    preset = run_from_dict({**values, "env": run.env}).as_new()
     provided, standard = flat(run_to_dict(run)), flat(run_to_dict(preset))
     return [
         f"{name}: {provided[name]} changes nothing, as {why}"
@@ -338,6 +340,7 @@ def check_resumed(old: Run, new: Run) -> None:
         "env", "algorithm", "net", "normalize_observations", "normalize_rewards", "reward_scale", "seed", "replay",
         "init",
         "policies", "agent_id", "explore", "hierarchy", "unit_invariant", "observation_offset", "observation_scale",
+        "revised_traffic",
     ):  # fmt: skip
         now, was = getattr(new, fixed), getattr(same, fixed)
         if now != was:
@@ -349,6 +352,8 @@ def check_resumed(old: Run, new: Run) -> None:
                 f"{name}: {now!r} differs from the run's {was!r}, with which its weights were trained; start a new "
                 "run instead"
             )
+    if bool(was := vars(old.algo).get("magnet")) != bool(vars(new.algo).get("magnet")):
+        raise ConfigError(f"algo.magnet: the run's state belongs to {was!r}; it cannot be turned on or off")
     of_critics = ("critics", "layer_norm") if find_algorithm(new.algorithm).critics else ()
     for part in ("optimizer", "quantiles", *of_critics):
         if (was := getattr(old.algo, part, None)) != getattr(new.algo, part, None):

@@ -90,6 +90,8 @@ class Algorithm(Contract):
     """`explore(hyper, steps, horizon, copies, total)`: each environment's epsilon; outputs are then Q-values."""
     target_update: Callable[..., float] | None = None
     """`target_update(hyper, since)`: the Polyak coefficient, `since` updates after the target's last update."""
+    magnet_update: Callable[..., float | None] | None = field(default=None, kw_only=True)
+    """`magnet_update(hyper)`: the Polyak coefficient of a copy of the policy that `prepare` gets last, or None."""
     critics: Callable[..., Critics] | None = None
     """`critics(hyper)`: the Q-networks, for bounded continuous actions; `explore` then gives the random fraction."""
     SPLIT: bool = False

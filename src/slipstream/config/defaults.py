@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from slipstream.config.registry import find_algorithm, hyperparameters
@@ -31,6 +31,9 @@ class Facts:
         images: they go through convolutions.
         goals: it is goal-conditioned and has a `compute_reward`.
         policies: the parameter sharing that its agents' spaces allow.
+        turns, mixed_strategies: see `Description`.
+        largest: absolute value among a game's observations.
+        length: the mean of the episodes of random play; 0 if none ended.
         horizon: steps of an episode that does not end early, if that is known.
         terminates: random play ended some episodes before the horizon.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
@@ -57,6 +60,15 @@ class Facts:
     returns: tuple[float, ...] = ()
     warnings: tuple[str, ...] = ()
     most_copies: int | None = None
+    turns: bool = False
+    mixed_strategies: bool = False
+    largest: float = 0.0
+    length: float = 0.0
+
+    @property
+    def game(self) -> bool:
+        """Whether it is a game in turns, on either path."""
+        return self.two_players or self.turns
 
 
 def implied(asked: Options) -> tuple[str | None, str]:
@@ -101,7 +113,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: 
         if find_algorithm(algorithm).REPLAY:
             steps.append(_off_policy(algorithm, facts, asked))
         elif algorithm in ("ppo", "appo"):
-            steps.append(_ppo(algorithm, facts, asked, cores))
+            steps.append((_self_play if facts.game else _ppo)(algorithm, facts, asked, cores))
         else:
             steps.append(_short_rollouts(algorithm, facts, asked))
     options = {name: value for found, _ in steps for name, value in found.items()}
@@ -120,8 +132,8 @@ def _power_of_two(value: float, low: int, high: int) -> int:
 
 def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     """Running statistics, so that nothing depends on units; not where the user's options are in the raw units."""
-    if facts.two_players:
-        return {}, []
+    if facts.game:
+        return _game_units(facts, asked, own_torso)
     in_raw_units = {"reward_scale", "algo.lowest_reward", "algo.highest_reward"} & set(asked)
     observations = asked.get("normalize_observations", not (facts.bytes or own_torso))
     rewards = asked.get("normalize_rewards", not (in_raw_units or asked.get("algo.hindsight")))
@@ -141,6 +153,22 @@ def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     return options, lines
 
 
+def _game_units(facts: Facts, asked: Options, own_torso: bool) -> Derived:
+    """Fixed units where possible: statistics would amplify rare features, and move under a pool's opponents."""
+    options: Options = {}
+    lines = []
+    if facts.largest > 2 and not (facts.bytes or own_torso):
+        options["normalize_observations"] = True
+        lines.append(f"observations are normalized, as they reach {facts.largest:g}")
+    size = math.sqrt(sum(r * r for r in facts.returns) / len(facts.returns)) if facts.returns else 0.0
+    if size and not 0.25 < size < 2 and not {"reward_scale", "normalize_rewards"} & set(asked):
+        options["reward_scale"] = 2.0 ** -round(math.log2(size))
+        lines.append(
+            f"rewards are scaled by {options['reward_scale']:g}, as returns of random play are about {size:.2g}"
+        )
+    return options, lines
+
+
 def _agents(facts: Facts, asked: Options) -> Derived:
     if facts.agents == 1 or "policies" in asked:
         return {}, []
@@ -153,7 +181,9 @@ def _discount(facts: Facts, asked: Options) -> Derived:
 
     With continuous actions it is at most 0.99, and 0.98 where no episode ends early: then no failure lies far ahead.
     """
-    if facts.horizon is None or facts.two_players:
+    if facts.mixed_strategies:
+        gamma, why = 1.0, "a discount would change the game's equilibria"
+    elif facts.horizon is None or facts.game:
         gamma, why = 0.99, "episodes vary in length"
     else:
         most = 0.995 if facts.actions != "gaussian" else 0.99 if facts.terminates else 0.98
@@ -165,7 +195,7 @@ def _discount(facts: Facts, asked: Options) -> Derived:
 def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
     options: Options = {}
     if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
-        wide = 128 if find_algorithm(algorithm).REPLAY or facts.features > 12 else 64
+        wide = 128 if find_algorithm(algorithm).REPLAY or facts.features > 12 or facts.game else 64
         # tanh where ReLU is unreliable: with few updates (a constant observation leaves its units at 0), and for
         # continuous actions that must avoid a termination
         balances = algorithm in ("ppo", "appo") and facts.actions == "gaussian" and facts.terminates
@@ -220,8 +250,35 @@ def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
     return options, [line]
 
 
+def _self_play(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
+    """PPO in a game: many games at once, as a move is cheap, and entropy, or both sides settle on one game."""
+    budget = _budget(asked)
+    batch = _power_of_two(3 * math.sqrt(budget), 512, 8192)
+    workers = _workers(asked, cores, batch // 256)
+    copies = max(1, asked.get("copies", batch // (workers * 32)))
+    options, _ = _ppo(algorithm, replace(facts, agents=1), {"copies": copies, "workers": workers, **asked}, cores)
+    options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9}
+    lines = [f"self-play in {workers} x {copies} games: for a budget of {budget:,} moves"]
+    if facts.mixed_strategies:
+        options |= {
+            "algo.minibatches": 4, "algo.learning_rate": 1e-3, "algo.normalize_over": "rollout", "algo.entropy": 0.05,
+            "algo.entropy_schedule": "linear", "algo.magnet": 0.5,
+        }  # fmt: skip
+        lines.append("magnetic mirror descent (algo.magnet), as information is hidden; its policy is sampled")
+    else:  # beside advantages in units of the result, entropy counts most where no move matters
+        entropy = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")
+        options |= {
+            "algo.minibatches": 8, "algo.learning_rate": 2e-3, "algo.normalize_advantages": False,
+            "algo.entropy": entropy,
+        }  # fmt: skip
+        lines.append(f"entropy {entropy:g}: random games have about {facts.length or 200:.0f} moves")
+    return options, lines
+
+
 def _short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """A3C, IMPALA and n-step Q-learning: one update for each rollout."""
+    if facts.game and algorithm != "nstep_q":
+        return {"algo.learning_rate": 1e-3, "algo.entropy": 0.1}, []
     if facts.images or facts.two_players:
         return {}, []
     options: Options = {"algo.learning_rate": 2e-3}

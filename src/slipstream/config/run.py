@@ -102,6 +102,8 @@ class Run:
     """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
     hindsight_info: bool | None = on_in_new_runs()
     """HER passes each step's info to compute_reward, not an empty one."""
+    revised_traffic: bool | None = on_in_new_runs()
+    """SUMO scenarios keep their own times and signal plans, signals observe by stage, and only agents change lanes."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False

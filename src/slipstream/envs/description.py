@@ -29,6 +29,8 @@ class Team:
         groups: the networks; agents of one group share its parameters.
         network: index of each agent's group.
         levels: `hierarchy.every` and `hierarchy.reach`.
+        state: size of the global state that a centralized critic sees; 0: it sees all observations.
+        turns, mixed_strategies: see `TurnGame`.
     """
 
     ids: tuple[Any, ...]
@@ -37,6 +39,9 @@ class Team:
     groups: tuple[Part, ...]
     network: tuple[int, ...]
     levels: tuple[int, float] | None = None
+    state: int = 0
+    turns: bool = False
+    mixed_strategies: bool = False
 
 
 @dataclass(frozen=True)
@@ -87,6 +92,16 @@ class Description:
         return 1 if self.team is None else len(self.team.ids)
 
     @property
+    def turns(self) -> bool:
+        """Whether it is a game in turns with a row for each player."""
+        return self.team is not None and self.team.turns
+
+    @property
+    def mixed_strategies(self) -> bool:
+        """Whether it is a game in which a deterministic policy can be exploited, so policies are sampled."""
+        return self.team is not None and self.team.mixed_strategies
+
+    @property
     def single_box(self) -> bool:
         """Whether one agent observes a plain array."""
         return self.team is None and isinstance(self.observation_space, spaces.Box)
@@ -127,7 +142,12 @@ class Description:
         else:
             of = dict(zip(team.ids, team.spaces, strict=True))
             parallel = SimpleNamespace(
-                possible_agents=team.ids, observation_space=lambda a: of[a][0], action_space=lambda a: of[a][1]
+                possible_agents=team.ids,
+                observation_space=lambda a: of[a][0],
+                action_space=lambda a: of[a][1],
+                global_state_size=team.state,
+                turns=team.turns,
+                mixed_strategies=team.mixed_strategies,
             )
             made = Agents(lambda: parallel, 1, seeds, 0, team.seen)
         made.parts, made.head = team.groups, self.head
@@ -158,6 +178,7 @@ class Description:
         )
 
 
+OF_GAMES = ("state", "turns", "mixed_strategies")  # of a team; stored only where they are set
 PLAIN = ("shape", "images_apart", "offset", "scale", "stack", "reward_clip", "two_players", "relabels", "info")
 
 
@@ -170,6 +191,7 @@ def describe(env: Any) -> Description:
         each = tuple((e.space, d.space) for e, d in zip(env.encoders, env.decoders, strict=True))
         team = Team(tuple(env.ids), each, env.seen, env.parts, tuple(env.network.tolist()))
         if not isinstance(env, Levels):
+            team = replace(team, state=env.view.state, turns=env.turns, mixed_strategies=env.mixed_strategies)
             return Description(*each[0], team=team, **form)
         level = env.level
         team = replace(team, levels=(level.every, float(level.reach)))
@@ -214,6 +236,7 @@ def _team_to_dict(team: Team) -> Json:
         "groups": [[g.name, list(map(int, g.shape)), g.own, asdict(g.head)] for g in team.groups],
         "network": list(team.network),
         "levels": team.levels,
+        **{name: value for name in OF_GAMES if (value := getattr(team, name))},
     }
 
 
@@ -226,6 +249,7 @@ def _team_from_dict(data: dict[str, Any]) -> Team:
         groups=tuple(Part(name, tuple(shape), own, _head(head)) for name, shape, own, head in data["groups"]),
         network=tuple(data["network"]),
         levels=None if data["levels"] is None else (data["levels"][0], data["levels"][1]),
+        **{name: data[name] for name in OF_GAMES if name in data},
     )
 
 

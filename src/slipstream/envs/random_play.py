@@ -57,6 +57,7 @@ class RandomPlay:
         time_limit: `max_episode_steps` of the environment, if it declares one.
         rewards: of every step.
         not_finite: what was NaN or infinite first, in words.
+        largest: the largest absolute value of an encoded observation of a game.
         failures: tracebacks of steps that raised.
     """
 
@@ -71,6 +72,7 @@ class RandomPlay:
     features: list[Feature] = field(default_factory=list)
     masks: bool = False
     not_finite: str = ""
+    largest: float = 0.0
     failures: list[str] = field(default_factory=list)
 
     @property
@@ -133,6 +135,8 @@ def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Gen
         mask, found.seconds = step.mask, time.perf_counter() - begun
         found.masks |= mask is not None
         found.failures += step.failures
+        if found.description.turns or found.description.two_players:
+            found.largest = max(found.largest, float(np.abs(step.obs).max()))
         found.steps += max(int(step.valid.sum()), len(step.failures))
         found.rewards += step.reward[step.valid].tolist()
         numbers = env.encoder.numbers(step.obs).ravel() if found.features else step.obs

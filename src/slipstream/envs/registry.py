@@ -5,26 +5,33 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any, cast
 
 import gymnasium
 import numpy as np
 
-from slipstream.envs import atari, envpool, factories, gym, traffic
+from slipstream.envs import atari, envpool, factories, gym, jax_envs, traffic
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.core import instances
-from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
-from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread
+from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread, tuples
 from slipstream.envs.multi_agent import rows as agents
 from slipstream.envs.traffic import scenes
+from slipstream.envs.turn_based import aec, spiel
+from slipstream.envs.turn_based.alternating import Alternating, DeclaredGame
+from slipstream.envs.turn_based.game import TurnGame
+from slipstream.envs.turn_based.rows import Turns
 from slipstream.envs.wrappers import hierarchy
 from slipstream.envs.wrappers.time_limit import Shortened
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
 
 Factory = Callable[..., Any]
-Rendered = tuple[Copies | agents.Agents, float | None]  # one environment that renders, and its frames a second
+Rendered = tuple[
+    Copies | agents.Agents | boards.Boards, float | None
+]  # one environment that renders, and its frames a second
 ATARI_FPS = 60.0  # of the console, of which an environment step is `frame_skip` frames
 
 
@@ -42,6 +49,8 @@ class Request:
         time_limit: steps after which episodes are truncated; 0: none but its own.
         levels: `hierarchy.every` and `hierarchy.reach`, for a hierarchical agent.
         discrete: the algorithm needs discrete actions, which traffic can offer.
+        revised_traffic: see `Run.revised_traffic`.
+        outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
 
     env: str | Factory
@@ -56,6 +65,8 @@ class Request:
     time_limit: int = 0
     levels: tuple[int, float] | None = None
     discrete: bool = False
+    revised_traffic: bool = True
+    outputs: Path | None = None
 
     @property
     def name(self) -> str:
@@ -97,6 +108,8 @@ def find(env: str) -> str:
     Raises:
         ConfigError: there is no such environment, or what it needs is not installed.
     """
+    if scenes.owns(env):
+        return scenes.find(env)
     family_of(env).check(env)
     return Named(env).text if is_python(env) else env
 
@@ -162,21 +175,61 @@ def factory_of(env: str | Factory) -> Factory:
 def _gymnasium(r: Request) -> Environment:
     if r.time_limit or factories.takes_index(factory_of(r.env)):
         return make_single(r)
-    return gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
+    made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
+    return _or_tuples(r, made, factory_of(r.env))
+
+
+def _or_tuples(r: Request, made: Any, factory: Factory) -> Environment:
+    """Environments as they are, or as multi-agent ones if each holds several agents as tuples."""
+    if not (isinstance(made, Copies) and tuples.holds_agents(made.envs[0], may_step=not r.exclusive)):
+        return cast(Environment, made)
+    unused = made.envs[::-1]
+
+    def build() -> tuples.TupleAgents:
+        return tuples.TupleAgents(unused.pop() if unused else factory(**r.kwargs))
+
+    try:
+        return agents.Agents(build, r.copies, r.seeds, r.failures, r.seen)
+    except ConfigError:
+        made.close()
+        raise
 
 
 def make_single(r: Request) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
-    one, several = agents.first(Distinct(factory_of(r.env), r.first_index, r.exclusive), r.kwargs)
+    one, first = agents.first(Distinct(factory_of(r.env), r.first_index, r.exclusive), r.kwargs)
+    several = pettingzoo_envs.many(first)
     if r.time_limit:
         if several:
             raise _no_time_limit(r)
         one = Shortened(one, r.time_limit)
     if r.levels:
         return hierarchy.make(one, r.copies, r.seeds, r.kwargs, r.failures, *r.levels)
+    if aec.in_turns(first) is not None:
+        return _aec(r, lambda: aec.AecGame(one(**r.kwargs)), aec.AecGame(first).alternating)
     if several:
         return agents.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
-    return gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
+    return _or_tuples(r, gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart), one)
+
+
+def _aec(r: Request, build: Callable[[], aec.AecGame], alternating: bool) -> Environment:
+    """A declared game has one row for both players, unless they have networks of their own or it exists once."""
+    if alternating and r.seen == agents.Seen() and not r.exclusive:
+        return Alternating(DeclaredGame(build), r.copies, r.seeds, r.failures)
+    return Turns(build, r.copies, r.seeds, r.failures, r.seen)
+
+
+def turn_game(r: Request) -> TurnGame:
+    """One game in turns; raises ConfigError if the environment is none."""
+    if spiel.owns(r.env):
+        return spiel.SpielGame(r.name)
+    family = family_of(r.env).name
+    if family in ("pettingzoo", "python"):
+        made = (pettingzoo_envs.find(r.name) if family == "pettingzoo" else factory_of(r.env))(**r.kwargs)
+        if aec.in_turns(made) is not None:
+            return aec.AecGame(made)
+        close(made)
+    raise ConfigError(f"env: {r.name} is not a game in turns; openspiel:NAME and PettingZoo's AEC environments are")
 
 
 def _render_single(r: Request, mode: str) -> Rendered:
@@ -186,7 +239,7 @@ def _render_single(r: Request, mode: str) -> Rendered:
 def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: str) -> Rendered:
     """Make it once to learn how it renders, and again with `render_mode` unless it renders so already."""
     rows = cast(Copies, make(r))
-    first = rows.envs[0]
+    first = rows.game.made[0] if isinstance(rows, Alternating) else rows.envs[0]
     about = getattr(first, "metadata", None) or {}
     modes, fps = list(about.get("render_modes") or ()), about.get("render_fps")
     if getattr(first, "render_mode", None) == mode:
@@ -213,12 +266,13 @@ def _plain(make: Callable[..., Any]) -> Callable[[Request], Environment]:
 
 
 def _traffic(r: Request) -> Environment:
-    return traffic.make(r.name, r.seeds, {"choices": r.discrete} | r.kwargs, r.failures, r.seen)
+    kwargs = {"choices": r.discrete} | r.kwargs
+    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.revised_traffic, r.outputs)
 
 
 def _pettingzoo(r: Request) -> Environment:
     factory = pettingzoo_envs.find(r.name)
-    if factories.takes_index(factory):
+    if r.env != simple_spread.NAME:
         return make_single(replace(r, env=factory))
     return simple_spread.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
 
@@ -239,7 +293,30 @@ def _render_envpool(r: Request, mode: str) -> Rendered:
 
 
 def _render_board(r: Request, mode: str) -> Rendered:
-    raise ConfigError(f"env: {r.name} is a board game, which does not render; `slipstream play RUN` shows a game")
+    if mode != "rgb_array":
+        raise ConfigError(f"env: {r.name} has no window; without --live a video of its text is written")
+    return cast(boards.Boards | Turns, family_of(r.env).make(r)), 1.0
+
+
+def _spiel(r: Request) -> Environment:
+    boards.reject_arguments(r.name, r.kwargs)
+    return Turns(lambda: spiel.SpielGame(r.name), r.copies, r.seeds, r.failures, r.seen)
+
+
+def _jax(r: Request) -> Environment:
+    from slipstream.envs.jax_envs import gymnax_envs, jaxmarl_envs
+
+    jax_envs.check(r.name)
+    if r.name.startswith("gymnax:"):
+        return gymnax_envs.Gymnax(r.name, r.copies, r.seeds, r.kwargs, r.failures)
+    return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
+
+
+def _render_jax(r: Request, mode: str) -> Rendered:
+    from slipstream.envs.jax_envs import jaxmarl_envs
+
+    jax_envs.check(r.name)
+    return jaxmarl_envs.rendered(r.name, r.seeds, r.kwargs, r.seen, mode)
 
 
 FAMILIES = (  # the first that owns a name makes it
@@ -248,6 +325,8 @@ FAMILIES = (  # the first that owns a name makes it
         episodes=5, copies=1,
     ),
     Family("atari", atari.owns, gym.find, _plain(atari.make), _render_atari),
+    Family("jax", jax_envs.owns, jax_envs.check, _jax, _render_jax),
+    Family("game in turns", spiel.owns, spiel.load, _spiel, _render_board),
     Family("board game", boards.owns, boards.load, _plain(boards.make), _render_board),
     Family("envpool", envpool.owns, envpool.load, _plain(envpool.make), _render_envpool),
     Family(

@@ -26,7 +26,7 @@ PREFIX = "network."  # of the weights' names
 OPTIONS = (
     "algorithm", "algo", "net", "policies", "agent_id", "hierarchy", "explore", "kernels", "seed", "copies",
     "exclusive", "normalize_observations", "normalize_rewards", "normalize_epsilon", "unit_invariant", "reward_scale",
-    "observation_offset", "observation_scale",
+    "observation_offset", "observation_scale", "revised_traffic",
 )  # fmt: skip
 
 

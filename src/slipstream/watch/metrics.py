@@ -83,14 +83,14 @@ class Episodes:
             fresh += [(*ring[i % RING], w) for i in range(first, head)]
             self.heads[w] = head
         for total, length, steps, when, opponent, success, worker in sorted(fresh, key=lambda e: e[3]):
-            if self.agents and opponent:
+            if self.agents and opponent > 0:
                 self.each.setdefault(self.agents[int(opponent) - 1], deque(maxlen=self.window)).append(total)
                 continue
             self.count += 1
             if self.pooled:
                 if not opponent:
                     continue
-                self.against.append((int(opponent), total))
+                self.against.append((abs(int(opponent)), total))
             if self.told:
                 self.ended.append((float(total), int(length), int(steps), int(worker), _known(success)))
             self.returns.append(total)

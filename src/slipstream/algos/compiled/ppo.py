@@ -22,15 +22,23 @@ if TYPE_CHECKING:
 Data = dict[str, Array]
 
 
-def prepare(hyper: Hyperparameters, net: CompiledPolicy, rollout: Rollout, rng: np.random.Generator) -> Data:
+def prepare(
+    hyper: Hyperparameters,
+    net: CompiledPolicy,
+    rollout: Rollout,
+    rng: np.random.Generator,
+    magnet: CompiledPolicy | None = None,
+) -> Data:
     """As `ppo.prepare`."""
     old = RolloutPass(net, rollout, keep=False)
     advantage, value = gae(net.library, rollout, old.value, hyper.gamma, hyper.gae_lambda), old.value[:-1]
     found = {"log_prob": old.log_prob, "value": value, "advantage": advantage, "target": advantage + value}
-    return divided(hyper, net, rollout, found, rng)
+    return divided(hyper, net, rollout, found, rng, _beyond(magnet, rollout, old.log_prob))
 
 
-def prepare_off_policy(hyper: Appo, net: CompiledPolicy, rollout: Rollout, rng: np.random.Generator) -> Data:
+def prepare_off_policy(
+    hyper: Appo, net: CompiledPolicy, rollout: Rollout, rng: np.random.Generator, magnet: CompiledPolicy | None = None
+) -> Data:
     """As `appo.prepare`."""
     now = RolloutPass(net, rollout, keep=False)
     settings = hyper.gamma, hyper.gae_lambda, hyper.rho_bar, hyper.c_bar
@@ -38,7 +46,11 @@ def prepare_off_policy(hyper: Appo, net: CompiledPolicy, rollout: Rollout, rng: 
     assert rollout.log_prob is not None
     advantage = trace.delta + np.float32(hyper.gae_lambda) * trace.carried
     found = {"log_prob": rollout.log_prob, "value": value, "advantage": advantage, "target": value + trace.change}
-    return divided(hyper, net, rollout, found, rng)
+    return divided(hyper, net, rollout, found, rng, _beyond(magnet, rollout, now.log_prob))
+
+
+def _beyond(magnet: CompiledPolicy | None, rollout: Rollout, log_prob: Array) -> Array | None:
+    return None if magnet is None else log_prob - RolloutPass(magnet, rollout, keep=False).log_prob
 
 
 def minibatch(data: Data, part: int) -> tuple[Data, Array]:

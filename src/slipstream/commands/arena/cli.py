@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated
 
 import tyro
 
@@ -14,11 +14,11 @@ from slipstream.commands.json_output import put
 
 @dataclass(frozen=True)
 class ArenaOptions:
-    """Play a round-robin tournament of a board game between trained policies and programs, and rate them.
+    """Play a round-robin tournament of a game between trained policies and programs, and rate them.
 
     A player is a run directory or checkpoint; RUN:N, that policy with an N-ply search; random; greedy, which takes an
     immediate win and otherwise moves at random; mcts:K, Monte Carlo tree search with K simulations; or perfect, in
-    small games.
+    small games. Searching players need a two-player board game of OpenSpiel.
     """
 
     players: Annotated[
@@ -53,12 +53,12 @@ def arena_command(arguments: list[str]) -> int:
 
 @dataclass(frozen=True)
 class PlayOptions:
-    """Play a board game against a trained policy, in the terminal."""
+    """Play a game against a trained policy, in the terminal."""
 
     run: RunPath
     """A run directory or checkpoint; RUN:N adds an N-ply search."""
-    seat: Literal["0", "1", "random"] = "0"
-    """Your seat; player 0 moves first."""
+    seat: str = "0"
+    """Your seat: the number of a player, from 0, or random."""
     hints: bool = False
     """Show the policy's probabilities or Q-values for your moves."""
     json: bool = False
@@ -68,9 +68,14 @@ class PlayOptions:
 def play_command(arguments: list[str]) -> int:
     """`slipstream play RUN`; returns the exit code."""
     a = tyro.cli(PlayOptions, args=arguments, prog="slipstream play")
-    from slipstream.commands.arena.human import against
+    from slipstream.commands.arena import human, players, seats, turn_human
 
-    played = against(a.run, a.seat, a.hints, sys.stdin, sys.stderr if a.json else sys.stdout)
+    policy, write = players.loaded(a.run), sys.stderr if a.json else sys.stdout
+    if seats.plays_in_turns(policy):
+        seats.reject_search(a.run)
+        played = turn_human.against(policy, a.run, a.seat, a.hints, sys.stdin, write)
+    else:
+        played = human.against(a.run, a.seat, a.hints, sys.stdin, write)
     if a.json:
         put(played.to_dict())
     return 0

@@ -51,7 +51,9 @@ def against(run: str | Policy, seat: str, hints: bool, read: TextIO, write: Text
     policy = load(parted(run)[0]) if isinstance(run, str) else run
     env = policy.run.env
     if not rows.owns(env):
-        raise ConfigError(f"run: {run} was trained on {env}, which is not a board game")
+        raise ConfigError(f"run: {run} was trained on {env}, which is not a board game or another game in turns")
+    if seat not in ("0", "1", "random"):
+        raise ConfigError(f"seat: {seat!r} is none of 0, 1 and random")
     game, rng = rows.load(env), np.random.default_rng()
     opponent = trained(policy, game, run if isinstance(run, str) else str(policy.checkpoint))
     number = int(rng.integers(2)) if seat == "random" else int(seat)
@@ -81,7 +83,7 @@ def play(
         if position.mover == seat:
             if hints and opponent.policy is not None:
                 say(_hints(opponent, game, position))
-            move = _ask(position, game, read, say)
+            move = ask({a: _called(position, game, a) for a in position.legal()}, read, say)
             if move is None:
                 say("The game is left unfinished.")
                 return Played(game.name, opponent.name, seat, "left", position.history())
@@ -97,10 +99,9 @@ def play(
     return Played(game.name, opponent.name, seat, result, position.history())
 
 
-def _ask(position: Position, game: Game, read: TextIO, say: Any) -> int | None:
-    """Read the person's move, asking again after invalid input; None if they quit."""
-    legal = position.legal()
-    allowed = ", ".join(_called(position, game, a) for a in legal)
+def ask(legal: dict[int, str], read: TextIO, say: Any) -> int | None:
+    """Read one of the `legal` moves, which have names; asks again after invalid input. None if the person quits."""
+    allowed = ", ".join(legal.values())
     say(f"moves: {allowed}")
     while True:
         say("your move: ", end="")

@@ -25,12 +25,14 @@ class Tally:
         pairs: how often two games, one from each seat, gave it 0, 1/2, 1, 3/2 and 2 points.
         opening: random moves at the beginning of each game. The two games of a pair begin alike.
         varied: the openings were added because both players are deterministic.
+        returns: the mean return of each of the two, in games whose results have sizes.
     """
 
     seats: tuple[tuple[int, int, int], tuple[int, int, int]]
     pairs: tuple[int, int, int, int, int]
     opening: int
     varied: bool
+    returns: tuple[float, ...] = ()
 
     @property
     def counts(self) -> tuple[int, int, int]:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from itertools import combinations
+from typing import Any
 
 import numpy as np
 
+from slipstream.commands.arena import exploitability, seats, turn_matches
 from slipstream.commands.arena.elo import Rating, rate
 from slipstream.commands.arena.match import Tally, check, play_games
 from slipstream.commands.arena.nash import nash_conv
@@ -16,6 +20,7 @@ from slipstream.config.machine import one_thread
 from slipstream.config.values import Json
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import Player, is_program
+from slipstream.envs.turn_based import spiel
 from slipstream.errors import ConfigError
 from slipstream.training.trained.policy import Policy
 
@@ -32,6 +37,7 @@ class Arena:
         ratings: of each.
         nash: NashConv, where it can be computed.
         unknown: why it cannot be computed for other trained players.
+        seats: the players of one game.
     """
 
     env: str
@@ -43,6 +49,7 @@ class Arena:
     ratings: list[Rating]
     nash: dict[int, float]
     unknown: list[str]
+    seats: int = 2
 
     def score(self, i: int, j: int) -> float:
         """The fraction of the points that i has won against j."""
@@ -54,6 +61,11 @@ class Arena:
         wins, draws, losses = (sum(c) for c in zip(*own, strict=True))
         return wins, draws, losses
 
+    def mean_return(self, i: int) -> float | None:
+        """A player's mean return over its matches; None in board games, where only the result counts."""
+        own = [m.returns[pair.index(i)] for pair, m in self.matches.items() if i in pair and m.returns]
+        return float(np.mean(own)) if own else None
+
     def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
         rows = []
@@ -62,7 +74,9 @@ class Arena:
             wins, draws, losses = self.counts(i)
             rows.append(
                 {"name": name, "checkpoint": checkpoint, "steps": steps, "wins": wins, "draws": draws,
-                 "losses": losses, **self.ratings[i].to_dict(), "nash_conv": self.nash.get(i)}
+                 "losses": losses, **self.ratings[i].to_dict(), "nash_conv": self.nash.get(i),
+                 "exploitability": self.nash[i] / self.seats if i in self.nash else None,
+                 "mean_return": self.mean_return(i)}
             )  # fmt: skip
         matches = [{"a": self.players[i], "b": self.players[j], **m.to_dict()} for (i, j), m in self.matches.items()]
         return {"env": self.env, "games": self.games, "seed": self.seed, "players": rows, "matches": matches}
@@ -72,7 +86,7 @@ class Arena:
         order = sorted(range(len(self.players)), key=lambda i: -self.ratings[i].elo)
         width = max(6, *(len(name) for name in self.players))
         head = "".join(f"{k:>7}" for k in range(1, len(order) + 1))
-        last = "  NashConv" if self.nash else ""
+        last = "   return" * (self.mean_return(0) is not None) + "  NashConv  exploitability" * bool(self.nash)
         lines = [
             f"{self.env}: {self.games:,} games between each two players, half from each seat; seed {self.seed}",
             "",
@@ -83,7 +97,8 @@ class Arena:
             r = self.ratings[i]
             counts = "".join(f"{n:>8,}" for n in self.counts(i))
             interval = f"{r.low:.0f} to {r.high:.0f}"
-            nash = f"{self.nash[i]:>10.3f}" if i in self.nash else ""
+            nash = "" if (mean := self.mean_return(i)) is None else f"{mean:>9.3f}"
+            nash += f"{self.nash[i]:>10.3f}{self.nash[i] / self.seats:>16.3f}" if i in self.nash else ""
             lines.append(f"{k:>2}  {self.players[i]:<{width}}{cells}{counts}{r.elo:>8.0f}{interval:>15}{nash}")
         return "\n".join([*lines, "", *self._notes(order)])
 
@@ -105,7 +120,13 @@ class Arena:
         elif plies:
             notes.append(f"All games begin with {plies} random moves, each beginning played from both seats.")
         if self.nash:
-            notes.append("NashConv: what the best opponents would win from both seats together; 0 is unbeatable.")
+            notes.append(
+                "NashConv: what best responses gain, summed over the seats (exploitability: averaged); 0 is optimal."
+            )
+        if self.seats > 2:
+            notes.append(
+                "In each game one player has one seat and the other all the rest; the higher mean return wins."
+            )
         return [*notes, *self.unknown]
 
 
@@ -138,34 +159,76 @@ def arena(
     if twice := [n for i, n in enumerate(names) if n in names[:i]]:
         raise ConfigError(f"players: {twice[0]!r} is given twice")
     known = [s if not isinstance(s, str) or is_program(s) else loaded(s) for s in specs]
-    game = boards.load(_env(known, env))
     seeds = np.random.SeedSequence(seed).spawn(len(specs) + 1)
-    players = [
-        player(k, game, s, spec if isinstance(spec, str) else None)
-        for k, s, spec in zip(known, seeds[:-1], specs, strict=True)
-    ]
+    first = next((k for k in known if not isinstance(k, str)), None)
+    in_turns = seats.plays_in_turns(first) if first else env is not None and (spiel.owns(env) or not boards.owns(env))
+    with ExitStack() as stack:
+        if not in_turns:
+            board = boards.load(_env(known, env))
+            called = [spec if isinstance(spec, str) else None for spec in specs]
+            programs = [player(k, board, s, name) for k, s, name in zip(known, seeds, called, strict=False)]
+            rules = Rules(board.name, 2, partial(play_games, board), partial(nash_conv, board))
+            return _round_robin(rules, programs, games, opening, (seed, seeds[-1]), tell)
+        game = stack.enter_context(closing(seats.game_of(first, env)))
+        if len(game.possible_agents) < 2:
+            raise ConfigError("env: this game has one player; `slipstream eval` measures its policies")
+        for name in names:
+            seats.reject_search(name)
+        seated = [
+            seats.seat(k, spec if isinstance(spec, str) else str(spec.checkpoint), game, np.random.default_rng(s))
+            for k, spec, s in zip(known, specs, seeds, strict=False)
+        ]
+        rules = Rules(
+            env or first.run.env,  # type: ignore[union-attr]
+            len(game.possible_agents),
+            partial(turn_matches.play_games, game),
+            lambda seat: exploitability.nash_conv(game, seat.policy),
+        )
+        return _round_robin(rules, seated, games, opening, (seed, seeds[-1]), tell)
+
+
+@dataclass(frozen=True)
+class Rules:
+    """How a tournament's game is played.
+
+    Attributes:
+        match: `match(a, b, games, seed, opening)`.
+        nash_conv: of a trained player; raises ConfigError where it cannot be computed.
+    """
+
+    name: str
+    seats: int
+    match: Callable[..., Tally]
+    nash_conv: Callable[[Any], float]
+
+
+def _round_robin(
+    rules: Rules, players: Sequence[Player | seats.Seat], games: int, opening: int | None,
+    seeds: tuple[int, np.random.SeedSequence], tell: Callable[[str], None],
+) -> Arena:  # fmt: skip
     matches: dict[tuple[int, int], Tally] = {}
     pairs = np.zeros((len(players), len(players), 5), np.int64)
     every = list(combinations(range(len(players)), 2))
     for (i, j), s in zip(every, seeds[-1].spawn(len(every)), strict=True):
-        tally = matches[i, j] = play_games(game, players[i], players[j], games, s, opening)
+        tally = matches[i, j] = rules.match(players[i], players[j], games, s, opening)
         pairs[i, j] = tally.pairs
         wins, draws, losses = tally.counts
         tell(f"{players[i].name} against {players[j].name}: {wins:,} won, {draws:,} drawn, {losses:,} lost")
     anchor = next((i for i, p in enumerate(players) if p.name == "random"), None)
-    nash, unknown = _nash(game, players)
+    nash, unknown = _nash(rules, players)
     trained = {i: (p.policy.checkpoint.name, p.policy.steps) for i, p in enumerate(players) if p.policy is not None}
     shown = [p.name for p in players]
     return Arena(
-        env=game.name,
+        env=rules.name,
         games=games,
-        seed=seed,
+        seed=seeds[0],
         players=shown,
         trained=trained,
         matches=matches,
         ratings=rate(pairs, anchor),
         nash=nash,
         unknown=unknown,
+        seats=rules.seats,
     )
 
 
@@ -179,14 +242,14 @@ def _env(known: Sequence[str | Policy], env: str | None) -> str:
     return name
 
 
-def _nash(game: boards.Game, players: list[Player]) -> tuple[dict[int, float], list[str]]:
+def _nash(rules: Rules, players: Sequence[Player | seats.Seat]) -> tuple[dict[int, float], list[str]]:
     """NashConv of the trained players, and why it is not known of others."""
     found: dict[int, float] = {}
     reasons: list[str] = []
     for i, p in enumerate(players):
         if p.policy is not None:
             try:
-                found[i] = nash_conv(game, p)
+                found[i] = rules.nash_conv(p)
             except ConfigError as e:
                 reasons.append(f"NashConv is not known: {str(e).partition(': ')[2]}.")
     return found, list(dict.fromkeys(reasons))

@@ -18,6 +18,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.machine import one_thread
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
+from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
@@ -58,7 +59,7 @@ class Video:
 @one_thread()
 def record_video(
     run: str | os.PathLike[str], episodes: int = 3, *, out: str | os.PathLike[str] | None = None,
-    fps: float | None = None, deterministic: bool = True, seed: int | None = None, max_steps: int = 100_000,
+    fps: float | None = None, deterministic: bool | None = None, seed: int | None = None, max_steps: int = 100_000,
     live: bool = False, env: object = None, torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
 ) -> Video:  # fmt: skip
@@ -69,7 +70,7 @@ def record_video(
         episodes: whole episodes to play.
         out: the file, `.mp4` or `.gif`; default `videos/<env>-step<steps>.mp4` in the run directory.
         fps: frames a second; default: what the environment asks for, else 30. A GIF has at most 50.
-        deterministic: the deterministic actions, else sampled ones.
+        deterministic: the deterministic actions, else sampled ones; default: as in `evaluate`.
         seed: of the episodes; default: the run's.
         max_steps: an episode is cut after so many.
         live: show a window instead of writing a file.
@@ -92,10 +93,12 @@ def record_video(
         encoder.check(Path(out or "video.mp4"))
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
     options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
+    deterministic = policy.deterministic if deterministic is None else deterministic
     sequence = seeds(options, Role.EVALUATION, 1)
     rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
     file = None if live else Path(out) if out else beside(Path(run), policy, "videos", ".mp4")
     fps = fps or float(asked or 30)
+    drawn = rows if isinstance(rows, Boards) else rows.envs[0]
     play = _Play(policy, rows, deterministic, max_steps)
     if file is None:
         with closing(rows), stop_signals(_at_once) as stopped:
@@ -103,7 +106,7 @@ def record_video(
     else:
         fps = min(fps, encoder.FASTEST_GIF) if file.suffix.lower() == ".gif" else fps
         with closing(rows), stop_signals(_at_once) as stopped, encoder.written(file, fps) as strip:
-            play.episodes(episodes, lambda: strip.add(render.picture(rows.envs[0], policy.run.env)), stopped)
+            play.episodes(episodes, lambda: strip.add(render.picture(drawn, policy.run.env)), stopped)
     if stopped:
         kept = f"; {file} has the {play.frames:,} frames until then" if file and play.frames else ""
         raise Interrupted(f"stopped by {stopped[0]}{kept}")
@@ -144,7 +147,7 @@ def _check_shown() -> None:
 class _Play:
     """Episodes of a policy on one copy, and the result of them."""
 
-    def __init__(self, policy: Policy, rows: Copies | Agents, deterministic: bool, limit: int) -> None:
+    def __init__(self, policy: Policy, rows: Copies | Agents | Boards, deterministic: bool, limit: int) -> None:
         self.policy, self.rows, self.deterministic, self.limit = policy, rows, deterministic, limit
         self.returns: list[float] = []
         self.lengths: list[int] = []
@@ -161,6 +164,7 @@ class _Play:
             self.frames += 1
             if len(self.returns) == count:
                 return
+            side = float(self.rows.side[0]) if isinstance(self.rows, Boards) else 1.0  # the return is player 0's
             step = self.rows.step(self.policy.choose(obs, self.deterministic, mask))
             obs, mask = step.obs, step.mask
             for b in np.flatnonzero(step.starts):
@@ -168,13 +172,13 @@ class _Play:
             if not step.valid.any():  # in this step the copy was reset
                 total, length = 0.0, 0
                 continue
-            total, length = total + float(step.reward.sum()), length + 1
+            total, length = total + side * float(step.reward.sum()), length + 1
             ended = bool(self.rows.ended[0])
             if ended or length >= self.limit:
                 together = self.rows.standing(0)[0][0] if isinstance(self.rows, Agents) else total
                 self.returns.append(together)
                 self.lengths.append(length)
-                self.seeds.append(self.rows.seeds[0])
+                self.seeds += [] if isinstance(self.rows, Boards) else [self.rows.seeds[0]]
                 self.cut += not ended
                 self.rows.replace(0)
 

@@ -52,13 +52,26 @@ def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) ->
     """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
     provided = flat(dict(options))
     every = provided.get("hierarchy.every")
-    return preset_for(env, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
+    name = variant(env, provided.get("env_kwargs"))
+    return preset_for(name, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
+
+
+def variant(env: str, kwargs: object) -> str:
+    """The id whose preset suits an environment with these arguments: a preset's `instead` maps `KEY=VALUE` to one."""
+    given = (
+        {f"{key}={value}" for key, value in kwargs.items() if isinstance(value, str)}
+        if isinstance(kwargs, dict)
+        else ()
+    )
+    others = (_matching(_presets(), env) or {}).get("instead", {})
+    return next((other for condition, other in others.items() if condition in given), env)
 
 
 def _preset(env: str, algorithm: str | None) -> Json:
     options = _matching(_presets(), env)
     if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_own(algorithm, env), "algorithm": algorithm}
+    options.pop("instead", None)
     others = {name: options.pop(name) for name in names("algorithm") if name in options}
     own = options.get("algorithm", Run.algorithm)
     if algorithm in (None, own):

@@ -19,3 +19,32 @@ pettingzoo:mpe/simple_spread_v4:
     entropy: 0.01
     entropy_schedule: linear
     max_gradient_norm: 1.0
+smax/*:  # `jaxmarl:smax/MAP`: recurrent MAPPO
+  algorithm: ppo
+  update: sync
+  copies: 64
+  total_steps: 30_000_000
+  normalize_observations: true
+  normalize_rewards: true
+  agent_id: true
+  net:
+    hidden: [128]
+    core: lstm
+    core_size: 64
+    critic: central
+    activation: relu
+  algo:
+    rollout_steps: 32
+    epochs: 2
+    minibatches: 4
+    learning_rate: 2.0e-3
+    gamma: 0.99
+    gae_lambda: 0.95
+    entropy: 0.005
+    entropy_schedule: linear
+  dqn: &by_values
+    update: lock
+    copies: 16
+    net:
+      critic: auto
+  nstep_q: *by_values

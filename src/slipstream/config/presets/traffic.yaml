@@ -1,5 +1,8 @@
 # Traffic simulated by SUMO: one simulation in each process. See classic.yaml for the form; steps are those of agents.
-sumo:grid *.net.xml *.net.xml.gz *.sumocfg:
+sumo:grid *.net.xml *.net.xml.gz *.sumocfg *.sumo.cfg:
+  instead:  # the preset follows the kind of agents
+    agents=signals: sumo:signals
+    agents=leaders: sumo:crossings
   algorithm: appo  # the simulation continues while another core learns
   copies: 1
   total_steps: 10_000_000
@@ -50,16 +53,58 @@ sumo:ring:
     gae_lambda: 0.97
     learning_rate: 1.0e-3
     entropy: 0.0
-sumo:signals:
+sumo:figure-eight:
   algorithm: ppo
   copies: 1
   total_steps: 150_000
+  normalize_observations: true
   normalize_rewards: true
+  net:
+    log_std: -1.5
+  algo:
+    rollout_steps: 600
+    epochs: 10
+    minibatches: 4
+    gamma: 0.98
+    gae_lambda: 0.95
+    learning_rate: 1.0e-3
+    entropy: 0.0
+sumo:crossings:
+  instead:
+    agents=vehicles: sumo:grid
+  algorithm: ppo
+  update: sync
+  copies: 1
+  total_steps: 1_500_000
+  normalize_rewards: true
+  net:
+    activation: relu
+  algo:
+    rollout_steps: 32
+    epochs: 4
+    minibatches: 16
+    gamma: 0.95
+    gae_lambda: 0.8
+    learning_rate: 1.0e-3
+    entropy: 0.01
+    entropy_schedule: linear
+sumo:signals:
+  instead:
+    agents=vehicles: sumo:grid
+  algorithm: ppo
+  update: sync
+  copies: 1
+  total_steps: 100_000
+  normalize_rewards: true
+  net:
+    hidden: [128, 128]
+    activation: relu
   algo: &lights
-    rollout_steps: 72
+    rollout_steps: 120
     epochs: 6
     minibatches: 4
     gamma: 0.95
+    gae_lambda: 0.8
     learning_rate: 1.0e-3
     entropy: 0.01
     entropy_schedule: linear

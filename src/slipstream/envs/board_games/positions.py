@@ -17,7 +17,6 @@ from typing import Any, Protocol
 import gymnasium as gym
 import numpy as np
 
-from slipstream.config.machine import installed
 from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, nearest
 from slipstream.rollout import Array
@@ -256,11 +255,11 @@ def spiel(env: str) -> Any:
         raise ConfigError(line) from None
 
 
-def load_spiel(env: str) -> Game:
-    """A game `openspiel:NAME` or `openspiel:NAME(parameter=value,...)`.
+def spiel_game(env: str) -> Any:
+    """OpenSpiel's game of `openspiel:NAME` or `openspiel:NAME(parameter=value,...)`.
 
     Raises:
-        ConfigError: not installed, no such game or parameter, or a game of a kind that is not supported.
+        ConfigError: not installed, or no such game or parameter.
     """
     pyspiel, name = spiel(env), env.partition(":")[2]
     known = pyspiel.registered_names()
@@ -269,10 +268,16 @@ def load_spiel(env: str) -> Game:
         hint = ", ".join(f"openspiel:{n}" for n in nearest(short, known, cutoff=0.0))
         raise ConfigError(f"env: no environment {env!r}. Did you mean {hint}?")
     try:
-        made = pyspiel.load_game(name)
+        return pyspiel.load_game(name)
     except Exception as e:  # SpielError mostly, but also what C++ raises for parameters that are missing
         raise ConfigError(f"env: {env} cannot be loaded: {str(e).strip()}") from None
-    if reasons := _refusals(pyspiel.GameType, made.get_type(), made.num_players()):
+
+
+def load_spiel(env: str) -> Game:
+    """The board game of a name; raises ConfigError as `spiel_game`, and for other kinds of games."""
+    pyspiel, made = spiel(env), spiel_game(env)
+    short = made.get_type().short_name
+    if reasons := refusals(made.get_type(), made.num_players()):
         raise ConfigError(f"env: {env} {' and '.join(reasons)}; {SUPPORTED}")
     observer = importlib.import_module("open_spiel.python.observation").make_observation(made)
     return Game(
@@ -287,19 +292,9 @@ def load_spiel(env: str) -> Game:
     )
 
 
-def spiel_names() -> list[str]:
-    """The games of OpenSpiel that `load_spiel` takes without parameters; none if it is not installed."""
-    if not installed("pyspiel"):
-        return []
-    pyspiel = importlib.import_module("pyspiel")
-    found = [kind for kind in pyspiel.registered_games() if kind.default_loadable]
-    players = [min(max(2, kind.min_num_players), kind.max_num_players) for kind in found]
-    fit = [not _refusals(pyspiel.GameType, *both) for both in zip(found, players, strict=True)]
-    return [f"openspiel:{kind.short_name}" for kind, fits in zip(found, fit, strict=True) if fits]
-
-
-def _refusals(kinds: Any, kind: Any, players: int) -> list[str]:
-    """Why a game is unsupported; each reason completes a sentence that begins with its name."""
+def refusals(kind: Any, players: int) -> list[str]:
+    """Why a game is no board game of this path; each reason completes a sentence that begins with its name."""
+    kinds = importlib.import_module("pyspiel").GameType
     found = {
         "has simultaneous moves": kind.dynamics != kinds.Dynamics.SEQUENTIAL,
         f"has {players} player{'s' * (players != 1)}": players != 2,

@@ -15,6 +15,7 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.envs.board_games.positions import TWINS, Game, Position, check, load_spiel, load_zoo
 from slipstream.envs.core import snapshot
+from slipstream.envs.turn_based import text_image
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved, Step
 
@@ -45,11 +46,16 @@ def make(env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str,
     Raises:
         ConfigError: as `load`, or `kwargs` were given.
     """
+    reject_arguments(env, kwargs)
+    return Boards(load(env), copies, seeds, failures)
+
+
+def reject_arguments(env: str, kwargs: dict[str, Any]) -> None:
+    """Raise ConfigError if a game that is named is given `env_kwargs`."""
     if kwargs:
         values = ",".join(f"{k}={v}" for k, v in kwargs.items())
         hint = f": {env.partition('(')[0]}({values})" if env.startswith("openspiel:") else ""
         raise ConfigError(f"env_kwargs: {env} takes none; parameters of a game belong in its name{hint}")
-    return Boards(load(env), copies, seeds, failures)
 
 
 class Rival(Protocol):
@@ -174,7 +180,7 @@ class Boards:
         for row, position in zip(self._rows, positions, strict=False):
             position.see(row)
         player = np.array([p.mover for p in positions], np.int8)
-        obs = np.empty((n, *self.shape), np.float32)
+        obs = np.empty((n, *self.shape), self.dtype)
         self.game.arrange(self._raw[:n], player, obs)
         legal = [p.legal() for p in positions]
         counts = np.fromiter(map(len, legal), np.int64, n)
@@ -270,6 +276,10 @@ class Boards:
                 raise ValueError("these games were saved without opponents")
             self.rival.restore(values["rival"], {k[6:]: v for k, v in arrays.items() if k.startswith("rival.")})
         self._see()
+
+    def render(self) -> Any:
+        """The first game's text as an image."""
+        return text_image.drawn(self.positions[0].text())
 
     def close(self) -> None:
         """Nothing: the games hold nothing outside this process."""

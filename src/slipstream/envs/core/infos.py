@@ -138,6 +138,11 @@ def masked(space: Space, head: Head) -> bool:
     return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
 
 
+def without_mask(obs: Any) -> Any:
+    """The observation in PettingZoo's dictionary of `observation` and `action_mask`; any other as it is."""
+    return obs["observation"] if isinstance(obs, dict) and obs.keys() == {"observation", MASK} else obs
+
+
 def _flat(mask: object, space: Space, lead: tuple[int, ...]) -> Array:
     """A mask in the form that `space.sample(mask)` takes, or as one array, as `[*lead, choices]`."""
     if isinstance(space, spaces.Box):

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from slipstream.envs.board_games.positions import TWINS
 from slipstream.errors import ConfigError, nearest
 
 PREFIX = "pettingzoo:"
@@ -21,10 +20,10 @@ INSTALL = "Install it with: pip install 'slipstream-rl[pettingzoo]'"
 
 
 def find(env: str) -> Callable[..., Any]:
-    """What makes the parallel environment of a name.
+    """What makes the environment of a name: the parallel one, if there is one.
 
     Raises:
-        ConfigError: no such environment, a package is missing, or its agents cannot act at the same time.
+        ConfigError: no such environment, or a package is missing.
     """
     family, _, name = env.removeprefix(PREFIX).rpartition("/")
     package = FAMILIES.get(family, family.replace("/", "."))
@@ -42,7 +41,9 @@ def find(env: str) -> Callable[..., Any]:
         raise ConfigError(f"env: no environment {env!r}. Did you mean {', '.join(near)}?") from None
     if hasattr(module, "parallel_env"):
         return module.parallel_env  # type: ignore[no-any-return]
-    return lambda **kwargs: parallel(module.env(**kwargs), env)
+    if not hasattr(module, "env"):
+        raise ConfigError(f"env: the module of {env} has neither parallel_env nor env")
+    return module.env  # type: ignore[no-any-return]
 
 
 def parallel(made: Any, name: str) -> Any:
@@ -53,11 +54,7 @@ def parallel(made: Any, name: str) -> Any:
     """
     if hasattr(made, "agent_iter"):  # AECEnv
         if not made.metadata.get("is_parallelizable", False):
-            games = " and ".join(f"{PREFIX}{n}" for n in TWINS)
-            raise ConfigError(
-                f"env: agents of {name} move in turns, and its metadata do not say is_parallelizable. Board games in "
-                f"turns are {games}, and those of openspiel:NAME"
-            )
+            raise ConfigError(f"env: agents of {name} move in turns, and its metadata do not say is_parallelizable")
         made = importlib.import_module("pettingzoo.utils.conversions").aec_to_parallel(made)
     # these wrappers take a quarter of mpe2's time, and catch no error of ours
     checks = ("OrderEnforcingWrapper", "AssertOutOfBoundsWrapper")
@@ -74,12 +71,12 @@ def many(made: object) -> bool:
 
 
 def names() -> list[str]:
-    """Names of the environments installed, without importing any; those in turns are left out but for board games."""
+    """Names of the environments installed, without importing any."""
     found = []
     for family, package in sorted(FAMILIES.items()):
         top, _, rest = package.partition(".")
         spec = importlib.util.find_spec(top)
         for place in (spec.submodule_search_locations or ()) if spec else ():
             files = sorted(f.stem for f in (Path(place) / rest).glob("*_v[0-9]*.py"))
-            found += [f"{family}/{n}" for n in files if family != "classic" or f"classic/{n}" in TWINS or "rps" in n]
+            found += [f"{family}/{n}" for n in files]
     return found

@@ -78,14 +78,18 @@ class View:
     Attributes:
         parts: what each network sees.
         network: int `[agents]`, number of each agent's.
+        state: size of the global state behind the observations, which a centralized critic sees instead of these.
     """
 
-    def __init__(self, agents: list[str], shapes: list[tuple[int, ...]], heads: list[Any], seen: Seen) -> None:
+    def __init__(
+        self, agents: list[str], shapes: list[tuple[int, ...]], heads: list[Any], seen: Seen, state: int = 0
+    ) -> None:
         names, mine = assign(seen.policies, agents)
         n, self.network = len(agents), np.array(mine)
         self.widths = [int(np.prod(s)) for s in shapes]
         self.offsets = np.cumsum([0, *self.widths])
-        total = int(self.offsets[-1])
+        self.state = state if seen.central else 0
+        total = self.constants = int(self.offsets[-1]) + self.state
         ranges = [np.arange(a, a + w) for a, w in zip(self.offsets, self.widths, strict=False)]
         self.plain = len(names) == 1 and not (seen.agent_id or seen.central)
         rows, owns = [], []
@@ -93,7 +97,9 @@ class View:
             one_hot = [total + (j == i) for j in range(n)] if seen.agent_id else []
             row = [*ranges[i], *one_hot]
             owns.append(len(row))
-            if seen.central:  # each agent's own observation comes first, then the others' in order
+            if self.state:
+                row += range(total - self.state, total)
+            elif seen.central:  # each agent's own observation comes first, then the others' in order
                 row += [k for j in range(1, n) for k in ranges[(i + j) % n]]
             rows.append(row)
         first = [mine.index(g) for g in range(len(names))]
@@ -119,6 +125,7 @@ class Agents:
         waits: bool `[copies, agents]`, the agents that wait for their turn.
         totals: `[copies, agents]`, each agent's return in the open episode.
         ages: int `[copies, agents]`, steps each has taken in it.
+        turns, mixed_strategies: see `TurnGame`.
         success: `[copies]`, what the environment has said last of the episode; NaN if nothing.
     """
 
@@ -132,10 +139,14 @@ class Agents:
         self.ids = list(first.possible_agents)
         self.place = {a: i for i, a in enumerate(self.ids)}
         self.names, self.agents = [str(a) for a in self.ids], len(self.ids)
-        self.encoders = [observations(_observed(first.observation_space(a))) for a in self.ids]
+        self.encoders = [observations(observed_space(first.observation_space(a))) for a in self.ids]
         self.decoders = [actions(first.action_space(a)) for a in self.ids]
         heads = [d.head for d in self.decoders]
-        self.view = view = View(self.names, [e.shape for e in self.encoders], heads, seen)
+        self.turns, self.mixed_strategies = (
+            bool(getattr(first, name, False)) for name in ("turns", "mixed_strategies")
+        )
+        state = getattr(first, "global_state_size", 0)
+        self.view = view = View(self.names, [e.shape for e in self.encoders], heads, seen, state)
         self._check(seen)
         self.parts, self.network, self.shape = view.parts, view.network, view.shape
         self.head = joined(self.parts)
@@ -146,7 +157,7 @@ class Agents:
         self.rngs = [np.random.Generator(np.random.PCG64(s)) for s in seeds.spawn(copies)]
         self.seeds, self.histories = [0] * copies, [[] for _ in range(copies)]  # type: ignore[var-annotated]
         self.obs = np.zeros((copies, view.joint), self.dtype)  # what all observe, and constants: see View
-        self.obs[:, view.offsets[-1] :] = np.arange(view.joint - view.offsets[-1])
+        self.obs[:, view.constants :] = np.arange(view.joint - view.constants)
         self.mask = np.repeat(self.fixed[None], copies, 0)
         self.present, self.waits = np.zeros((2, copies, self.agents), bool)
         self.totals, self.ages = np.zeros((copies, self.agents)), np.zeros((copies, self.agents), np.int64)
@@ -214,7 +225,7 @@ class Agents:
         """Take over what agent `i` observes; if it `acts` next, it is present and its mask must allow something."""
         allowed = info.get("action_mask")
         if isinstance(obs, dict) and "action_mask" in obs:
-            allowed, obs = obs["action_mask"], obs["observation"]
+            allowed, obs = obs["action_mask"], infos.without_mask(obs)
         encoder = self.encoders[i]
         seen = encoder.encode(obs).reshape(-1)
         if encoder.dtype != self.dtype:
@@ -229,6 +240,8 @@ class Agents:
             self.mask[c, i, : len(own)] = own
         elif allowed is not None and acts and self.head.kind == "categorical":
             self.masked = True
+            if self.turns:
+                allowed = infos.whole(allowed, self.decoders[i].head)
             self.mask[c, i, : len(allowed)] &= np.asarray(allowed, bool)
             if not self.mask[c, i].any():
                 raise RunFailed(f"copy {c}: the action_mask of agent {self.names[i]} allows no action")
@@ -282,13 +295,23 @@ class Agents:
         return decoder.unpack(decoder.decode(raw[: len(head.sizes) + head.numbers]))
 
     def shown(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
-        """The rows of the first environment while its agents observe this; those left out are not there."""
+        """The rows of the first environment while its agents observe this; those left out are not there.
+
+        In a game in turns, they wait with their last observation.
+        """
         for i, agent in enumerate(self.ids):
             if agent in observations:
                 self._see(0, i, observations[agent], {"action_mask": masks.get(agent)})
+            elif self.turns and (self.present[0, i] or self.waits[0, i]):
+                self.present[0, i], self.waits[0, i] = False, True
             else:
                 self._leave(0, i)
         return self._rows()
+
+    def forget(self) -> None:
+        """Begin a new episode for `shown`."""
+        for i in range(self.agents):
+            self._leave(0, i)
 
     def decided(self, raw: Array) -> dict[Any, Any]:
         """Actions of the agents that are there in the first environment, from raw ones `[agents, ...]`."""
@@ -381,24 +404,23 @@ class Agents:
             close(env)
 
 
-def _observed(space: Space) -> Space:
+def observed_space(space: Space) -> Space:
     """What is seen of an observation that brings its mask along."""
     with_mask = isinstance(space, spaces.Dict) and {*space.spaces} == {"observation", "action_mask"}
     return space["observation"] if with_mask else space  # type: ignore[index]
 
 
-def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[..., Any], bool]:
-    """A factory of the same environments, and whether they are multi-agent; the one created to check is reused."""
+def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[..., Any], Any]:
+    """A factory of the same environments, and its first one, made ahead to be looked at; None if that failed."""
     try:
         made = [maker(**kwargs)]
     except ConfigError:
         raise
     except Exception:  # whatever it is, it comes again where it is explained
-        return maker, False
-    several = pettingzoo_envs.many(made[0])
+        return maker, None
 
     def make(**again: object) -> Any:
         return made.pop() if made else maker(**again)
 
     make.__name__ = make.__qualname__ = getattr(maker, "__name__", "env")
-    return make, several
+    return make, made[0]

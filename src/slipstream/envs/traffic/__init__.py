@@ -1,30 +1,51 @@
-"""Road traffic simulated by SUMO: every vehicle an agent, or every traffic light."""
+"""Road traffic simulated by SUMO: the agents are vehicles or traffic signals."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.envs.traffic import scenes
-from slipstream.envs.traffic.rows import Traffic
+from slipstream.envs.traffic.rows import Kind, Traffic
 
 
-def make(env: str, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int, seen: Seen) -> Agents:
-    """The rows of a scene or file.
+def make(
+    env: str,
+    seeds: np.random.SeedSequence,
+    kwargs: dict[str, Any],
+    failures: int,
+    seen: Seen,
+    revised: bool = True,
+    outputs: Path | None = None,
+) -> Agents:
+    """The rows of a scenario. `revised`: see `Run.revised_traffic`; `outputs`: see `Simulation`.
 
     Raises:
         ConfigError: SUMO or a file is missing or damaged, or there is no such option.
     """
     from slipstream.envs.traffic.elsewhere import Elsewhere
+    from slipstream.envs.traffic.leaders import Leaders
+    from slipstream.envs.traffic.options import options
     from slipstream.envs.traffic.signals import Signals
-    from slipstream.envs.traffic.simulation import Simulation, options
+    from slipstream.envs.traffic.signals_by_lane import SignalsByLane
+    from slipstream.envs.traffic.simulation import Simulation
     from slipstream.envs.traffic.vehicles import Vehicles
 
-    scene, rest = scenes.load(env, kwargs)
+    scene, rest = scenes.load(env, kwargs, revised)
+    chosen = options(scene, rest, scenes.own_options(env), revised)
     if Simulation.taken():
-        return Elsewhere(env, seeds, kwargs, failures, seen)
-    simulation = Simulation(scene, options(scene, rest))
-    kind = Signals(simulation) if simulation.options.agents == "signals" else Vehicles(simulation, seen)
-    return Traffic(kind, simulation, seeds, failures, seen)
+        return Elsewhere(env, seeds, kwargs, failures, seen, revised, outputs)
+    simulation = Simulation(scene, chosen, outputs)
+    try:
+        kind: Kind
+        if chosen.agents == "signals":
+            kind = Signals(simulation) if revised else SignalsByLane(simulation)
+        else:
+            kind = Leaders(simulation) if chosen.agents == "leaders" else Vehicles(simulation, seen, revised)
+        return Traffic(kind, simulation, seeds, failures, seen)
+    except BaseException:
+        simulation.close()
+        raise

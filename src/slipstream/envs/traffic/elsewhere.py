@@ -18,10 +18,12 @@ from slipstream.envs.multi_agent.rows import Agents, Episode
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Saved, Step
 
-LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success")  # what callers look at between steps
+LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success", "figures")  # read between steps
+CLOSING = 2.0  # seconds for the process to complete its outputs
 FORM = (
     *LIVE, "copies", "agents", "names", "ids", "place", "parts", "network", "shape", "dtype", "head", "view",
     "encoders", "decoders", "fixed", "masked", "mask", "obs", "max_restarts", "restarts", "seen",
+    "baselines", "turns", "mixed_strategies",
 )  # fmt: skip
 
 
@@ -68,6 +70,14 @@ class Elsewhere(Agents):
         """The episode as it stands."""
         return self.ask("standing", c)  # type: ignore[no-any-return]
 
+    def begin(self, seed: int) -> tuple[Array, Array | None]:
+        """Begin the episode of a seed."""
+        return self.ask("begin", seed)  # type: ignore[no-any-return]
+
+    def baseline(self, name: str, seed: int) -> dict[str, float]:
+        """The figures of an episode under a baseline."""
+        return self.ask("baseline", name, seed)  # type: ignore[no-any-return]
+
     def save(self) -> Saved | None:
         """Seed and actions of the open episode."""
         return self.ask("save")  # type: ignore[no-any-return]
@@ -85,6 +95,8 @@ class Elsewhere(Agents):
         for pipe in (self.process.stdin, self.process.stdout):
             with suppress(OSError):
                 pipe.close()  # type: ignore[union-attr]
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(CLOSING)
         self.process.terminate()
         self.process.wait()
 
@@ -103,6 +115,8 @@ def serve(make: Callable[..., Agents]) -> None:
         try:
             name, arguments = pickle.load(questions)
         except EOFError:
+            if rows is not None:
+                rows.close()
             return
         result, error = None, None
         try:

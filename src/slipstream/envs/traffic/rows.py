@@ -19,7 +19,14 @@ AGAIN = 300  # steps of an open episode that are made again when a run is resume
 
 
 class Kind(Protocol):
-    """The agents: vehicles or signals. They write their observations to the batch given to `join`."""
+    """The agents: vehicles, signals or leaders. They write their observations to the batch given to `join`."""
+
+    @property
+    def baselines(self) -> tuple[str, ...]:
+        """The controllers that do not learn."""
+
+    def play(self, baseline: str, seed: int) -> None:
+        """Simulate a whole episode under one of the `baselines`."""
 
     def join(self, rows: Traffic) -> None:
         """The rows are there."""
@@ -38,6 +45,7 @@ class Traffic(Agents):
         kind: the vehicles or signals.
         features: `[agents, features]`, what each observes: a view into the rows.
         there: how many agents there have been in the episode.
+        figures: `Simulation.figures` of the episode that ended last.
     """
 
     def __init__(
@@ -47,6 +55,8 @@ class Traffic(Agents):
         self.kind, self.simulation = kind, simulation
         self.features = self.obs[0, : self.view.offsets[-1]].reshape(self.agents, -1)
         self.there = self.stepped = 0
+        self.baselines = kind.baselines
+        self.figures: dict[str, float] = {}
         self.trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
         kind.join(self)
 
@@ -68,6 +78,8 @@ class Traffic(Agents):
         if self.simulation.over:
             cut = acted & ~gone
             self.present[c] = False
+            self.figures = self.simulation.figures()
+            self.infos.add(c, {"delay_seconds": self.figures["delay"]})
         self.totals[c] += reward
         self.ages[c] += acted
         return reward, gone, cut
@@ -83,13 +95,25 @@ class Traffic(Agents):
         if len(self.histories[c]) <= AGAIN:
             self.histories[c].append(raw.copy())
 
+    def begin(self, seed: int) -> tuple[Array, Array | None]:
+        """As `reset`, with SUMO's seed given."""
+        self.seeds[0], self.histories[0] = seed, []
+        self._open(0)
+        return self._rows()
+
+    def baseline(self, name: str, seed: int) -> dict[str, float]:
+        """`Simulation.figures` of an episode under one of the `baselines`. The next step begins a new episode."""
+        self.simulation.outputs, self.ended[0] = None, True
+        self.kind.play(name, seed)
+        return self.simulation.figures()
+
     def _over(self, c: int) -> bool:
         return self.simulation.over
 
     def standing(self, c: int) -> tuple[Episode, ...]:
         """The episode as it stands: what an agent has got on average; then each, where they are few and stay."""
         whole = float(self.totals[c].sum()) / max(1, self.there), int(self.ages[c].max()), 0, UNKNOWN
-        if self.agents > NAMED or self.simulation.options.agents == "vehicles":
+        if self.agents > NAMED or self.simulation.options.agents != "signals":
             return (whole,)
         return whole, *((float(t), int(self.ages[c, i]), i + 1, UNKNOWN) for i, t in enumerate(self.totals[c]))
 

@@ -1,158 +1,203 @@
-"""Traffic lights as agents: each chooses its next green phase every few seconds."""
+"""Traffic signals as agents: every few seconds each keeps its stage or changes to another.
+
+Observations and actions are by stage, the current one first, so junctions of any shape can share a policy.
+"""
 
 from __future__ import annotations
 
+import tempfile
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs.traffic.approaches import RANGE, Approaches, Users
+from slipstream.envs.traffic.plans import Phase, Plan, Timed
 from slipstream.envs.traffic.rows import Traffic
 from slipstream.envs.traffic.simulation import Simulation
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
-OF_LANE = 3  # numbers for each lane: vehicles for its length, those standing (10), their time spent standing (100 s)
-CAR = 7.5  # metres of a lane that a standing vehicle takes
+FEWEST_STAGES = 4  # in the spaces, so that a policy fits most other networks
+BANDS = (40.0, 100.0, RANGE)  # metres; moving vehicles are counted in each
+AT_LINE = 12.0  # metres
+OF_LINK = 8  # standing, standing at the line, three bands, minutes waited, backlog, standing beyond the junction
+OF_STAGE = 3 * OF_LINK + 1  # over its links with priority, those that yield, and those that are red now; it exists
+ONLINE = "online"  # SUMO's name of the program whose states are set from outside
+
+
+def plans_in_force(sumo: Any, yellow: float | None) -> dict[str, Plan]:
+    """The plans of the signals that have stages to choose from."""
+    found = {}
+    for light in sumo.trafficlight.getIDList():
+        program = sumo.trafficlight.getProgram(light)
+        logic = next((p for p in sumo.trafficlight.getAllProgramLogics(light) if p.programID == program), None)
+        phases = [Phase(p.state, p.duration, p.minDur, p.maxDur) for p in logic.phases] if logic else []
+        links = enumerate(sumo.trafficlight.getControlledLinks(light))
+        plan = Plan(phases, frozenset(k for k, own in links if own and own[0][0].startswith(":")), yellow)
+        if len(plan.stages) > 1:
+            found[light] = plan
+    return found
 
 
 class Signals:
-    """Rows of traffic lights.
+    """Rows of traffic signals. Action k changes to the k-th next stage of the plan; 0 keeps the stage.
 
-    Each observes the lanes that lead to it in the order of its links, three numbers a lane, then which phase it has and
-    for how long.
+    Attributes:
+        stage: of each signal, or the one it is changing to.
+        green: seconds for which that has been shown.
+        pending: of each signal, the intergreen phases that are left, with the time at which each ends.
     """
+
+    baselines = ("fixed plan", "actuated", "max-pressure")
 
     def __init__(self, simulation: Simulation) -> None:
         simulation.begin(0)
-        self._survey(simulation.sumo)
+        self.simulation, sumo = simulation, simulation.sumo
+        plans = plans_in_force(sumo, simulation.options.yellow)
+        if not plans:
+            raise ConfigError("env: this network has no traffic light with phases to choose from")
+        self.lights, self.plans = list(plans), list(plans.values())
+        self.approaches = Approaches(simulation, self.lights)
+        self.counts = np.array([len(plan.stages) for plan in self.plans])
+        n, most = len(plans), max(FEWEST_STAGES, int(self.counts.max()))
+        self.serves = np.zeros((n, most, 2, self.approaches.width))  # links with priority, and links that yield
+        self.least = np.full((n, most), simulation.options.least_green)
+        for i, plan in enumerate(self.plans):
+            for k, state in enumerate(plan.states):
+                self.serves[i, k, :, : len(state)] = [[letter == kind for letter in state] for kind in "Gg"]
+                self.least[i, k] = max(self.least[i, k], plan.least_green(k))
+        self.exists = np.arange(most) < self.counts[:, None]
+        # a timetable of programs would take these back
+        self.switched = [i for i, name in enumerate(plans) if len(sumo.trafficlight.getAllProgramLogics(name)) > 1]
+        self.intergreens: dict[tuple[int, int, int], list[Timed]] = {}
         simulation.possible_agents = list(self.lights)
-        most = max(map(len, self.greens))
-        self.widest = max(map(len, self.lanes))
-        simulation.observed = spaces.Box(0, np.inf, (OF_LANE * self.widest + most + 1,), np.float32)
+        simulation.observed = spaces.Box(0, np.inf, (most * OF_STAGE + 2,), np.float32)
         simulation.acted = spaces.Discrete(most)
-        self.simulation = simulation
-        n = len(self.lights)
-        self.phase, self.green = np.zeros(n, int), np.zeros(n)  # which, and for how many seconds
-        self.departed = 0
-        self.stood = 0.0
+        self.stage, self.green = np.zeros(n, int), np.zeros(n)
+        self.pending: dict[int, list[Timed]] = {}
+        self.pressure = np.zeros((n, most))
+        self.departed, self.stood = 0, 0.0
 
     def join(self, rows: Traffic) -> None:
-        """The rows are there; lights with fewer phases than others cannot choose the rest."""
+        """The rows are there; signals with fewer stages than others cannot choose the rest."""
         self.rows = rows
-        for i, greens in enumerate(self.greens):
-            rows.fixed[i, len(greens) : max(map(len, self.greens))] = False
-        rows.masked = True
-
-    def _survey(self, sumo: Any) -> None:
-        """The lights that can choose between phases, their lanes, and the colours of these phases."""
-        self.lights: list[str] = []
-        self.lanes: list[list[str]] = []
-        self.greens: list[list[str]] = []
-        for light in sumo.trafficlight.getIDList():
-            phases = [phase.state for phase in sumo.trafficlight.getAllProgramLogics(light)[0].phases]
-            greens = [state for state in phases if "y" not in state.lower() and "g" in state.lower()]
-            if len(greens) > 1:
-                self.lights.append(light)
-                self.greens.append(greens)
-                self.lanes.append(list(dict.fromkeys(sumo.trafficlight.getControlledLanes(light))))
-        if not self.lights:
-            raise ConfigError("env: this network has no traffic light with phases to choose from")
-        lanes = [lane for some in self.lanes for lane in some]
-        self.columns = [(i, k) for i, some in enumerate(self.lanes) for k in range(len(some))]
-        self.every_lane = lanes
-        self.room = np.array([max(1.0, sumo.lane.getLength(lane) / CAR) for lane in lanes])
-        self.limit = np.array([sumo.lane.getMaxSpeed(lane) for lane in lanes])
+        rows.fixed[:], rows.masked = self.exists, True
 
     def begin(self, seed: int) -> None:
-        """An episode begins, with the first phase of every light."""
-        self.phase[:], self.green[:], self.departed, self.stood = 0, 0.0, 0, 0.0
-        light = self.simulation.sumo.trafficlight
-        for name, greens in zip(self.lights, self.greens, strict=True):
-            light.setRedYellowGreenState(name, greens[0])
-        self.simulation.advance()
+        """An episode begins, with the first stage of every signal."""
+        self.stage[:], self.green[:], self.pending, self.departed, self.stood = 0, 0.0, {}, 0, 0.0
+        for i in range(len(self.lights)):
+            self._show(i)
+        self._advance()
         self.rows.there = len(self.lights)
-        self._look()
+        self._look(self.approaches.read())
 
-    def _read(self) -> tuple[Array, Array, Array]:
-        """Of all lanes: vehicles, how many stand, and how long those have stood together."""
-        lane, n = self.simulation.sumo.lane, len(self.every_lane)
-        getters = lane.getLastStepVehicleNumber, lane.getLastStepHaltingNumber, lane.getWaitingTime
-        number, standing, waiting = (np.fromiter(map(get, self.every_lane), float, n) for get in getters)
-        return number, standing, waiting
+    def play(self, baseline: str, seed: int) -> None:
+        """An episode under the programs in force, under their actuated versions, or by max-pressure."""
+        if baseline == "fixed plan":
+            self.simulation.play(seed)
+        elif baseline == "actuated":
+            with tempfile.TemporaryDirectory(prefix="slipstream-sumo-") as room:
+                programs = "".join(plan.actuated(name) for name, plan in zip(self.lights, self.plans, strict=True))
+                (file := Path(room) / "actuated.add.xml").write_text(f"<additional>{programs}</additional>", "utf-8")
+                self.simulation.play(seed, str(file))
+        else:
+            self.simulation.begin(seed)
+            self.begin(seed)
+            while not self.simulation.over:
+                self.step(np.where(self.rows.mask[0], self.pressure, -1).argmax(1))
 
-    def _look(self) -> None:
-        number, standing, waiting = self._read()
-        self.rows.features[:] = 0
-        light, lane = np.array(self.columns).T
-        for k, column in enumerate((number / self.room, standing / 10, waiting / 100)):
-            self.rows.features[light, OF_LANE * lane + k] = column
-        rows, start = np.arange(len(self.lights)), OF_LANE * self.widest
-        self.rows.features[rows, start + self.phase] = 1
-        self.rows.features[:, -1] = np.minimum(self.green / 60, 1)
-        self.rows.present[0], self.rows.mask[0] = True, self.rows.fixed
-        young = np.flatnonzero(self.green < self.simulation.options.least_green)
-        self.rows.mask[0, young] = False
-        self.rows.mask[0, young, self.phase[young]] = True
+    def _show(self, i: int) -> None:
+        state = self.pending[i][0][0] if i in self.pending else self.plans[i].states[self.stage[i]]
+        self.simulation.sumo.trafficlight.setRedYellowGreenState(self.lights[i], state)
+
+    def _change(self, i: int, new: int) -> None:
+        key = i, int(self.stage[i]), new
+        if key not in self.intergreens:
+            self.intergreens[key] = self.plans[i].intergreen(*key[1:])
+        self.stage[i], self.green[i], ends = new, 0.0, self.simulation.time
+        if phases := [(state, ends := ends + seconds) for state, seconds in self.intergreens[key]]:
+            self.pending[i] = phases
+        self._show(i)
+
+    def _advance(self) -> None:
+        """One step of SUMO's, and the next phase where an intergreen phase has ended."""
+        simulation = self.simulation
+        simulation.advance()
+        self.departed += simulation.sumo.simulation.getDepartedNumber()
+        self.rows.infos.add(0, simulation.happened())
+        self.green += simulation.options.step
+        for i, phases in list(self.pending.items()):
+            self.green[i] = 0.0
+            if phases[0][1] <= simulation.time + 1e-6:
+                del phases[0]
+                if not phases:
+                    del self.pending[i]
+                self._show(i)
+        for i in self.switched:
+            if simulation.sumo.trafficlight.getProgram(self.lights[i]) != ONLINE:
+                self._show(i)
 
     def step(self, raw: Array) -> tuple[Array, Array, Array]:
-        """Set the phases, yellow first where one changes, and simulate until the next decision."""
-        o, light = self.simulation.options, self.simulation.sumo.trafficlight
-        chosen = np.where(self.rows.mask[0, np.arange(len(self.lights)), raw], raw, self.phase)
-        changes = np.flatnonzero(chosen != self.phase).tolist()
-        for i in changes:
-            old, new = self.greens[i][self.phase[i]], self.greens[i][chosen[i]]
-            yellow = "".join("y" if a in "gG" and b not in "gG" else a for a, b in zip(old, new, strict=True))
-            light.setRedYellowGreenState(self.lights[i], yellow)
-        reward = np.zeros(len(self.lights), np.float32)
-        elapsed, yellow_over = 0.0, not changes
-        while elapsed < o.every - 1e-6 and not self.simulation.over:
-            if not yellow_over and elapsed >= o.yellow - 1e-6:
-                self._turn_green(changes, chosen)
-                yellow_over = True
-            self.simulation.advance()
-            elapsed += o.step
-            reward += self._rewards()
-        if not yellow_over:
-            self._turn_green(changes, chosen)
-        self.green += elapsed
-        self.green[changes] = max(0.0, elapsed - o.yellow)
-        self.phase = chosen.astype(int)
-        self._look()
-        nobody = np.zeros(len(self.lights), bool)
-        return reward, nobody, nobody
+        """Begin the changes of stage, and simulate until the next decision."""
+        simulation, n = self.simulation, len(self.lights)
+        for i in np.flatnonzero((raw > 0) & self.rows.mask[0, np.arange(n), raw]).tolist():
+            self._change(i, int((self.stage[i] + raw[i]) % self.counts[i]))
+        begun = simulation.time
+        while simulation.time - begun < simulation.options.every - 1e-6 and not simulation.over:
+            self._advance()
+        users, elapsed = self.approaches.read(), simulation.time - begun
+        self._look(users)
+        queue = int(np.count_nonzero(users.standing))
+        self.stood += queue * elapsed
+        self.rows.infos.add(0, {"queue": queue / n, "waiting_seconds": self.stood / max(1, self.departed)})
+        nobody = np.zeros(n, bool)
+        return (self._rates(users) * elapsed / 10).astype(np.float32), nobody, nobody
 
-    def _turn_green(self, changes: list[int], chosen: Array) -> None:
-        for i in changes:
-            self.simulation.sumo.trafficlight.setRedYellowGreenState(self.lights[i], self.greens[i][chosen[i]])
+    def _look(self, users: Users) -> None:
+        n, width = len(self.lights), self.approaches.width
+        near, band = users.distance <= RANGE, np.searchsorted(BANDS, users.distance)
+        columns = [
+            users.standing & near,
+            users.standing & (users.distance < AT_LINE),
+            *(~users.standing & (band == k) for k in range(len(BANDS))),
+            users.waited / 60,
+            ~near,
+        ]
+        counted = [np.bincount(users.link, column, n * width) for column in columns]
+        links = np.stack([*counted, self.approaches.blocked()], -1).reshape(n, width, OF_LINK)
+        lights, most = np.arange(n), self.exists.shape[1]
+        serves = self.serves[lights[:, None], (self.stage[:, None] + np.arange(most)) % self.counts[:, None]]
+        serves = serves * self.exists[:, :, None, None]
+        green = serves.sum(2)
+        gains = green * (1 - green[:, :1])
+        gains[:, 0] = 1 - green[:, 0]  # for the current stage: all that it does not serve
+        sums = np.einsum("lskw,lwf->lskf", np.concatenate([serves, gains[:, :, None]], 2), links).reshape(n, most, -1)
+        features = self.rows.features
+        features[:, :-2] = np.concatenate([np.sqrt(sums / 10), self.exists[:, :, None]], -1).reshape(n, -1)
+        free = (self.green >= self.least[lights, self.stage] - 1e-6) & ~np.isin(lights, list(self.pending))
+        features[:, -2], features[:, -1] = np.minimum(self.green / 60, 1), free
+        self.rows.present[0], self.rows.mask[0] = True, self.exists & free[:, None]
+        self.rows.mask[0, :, 0] = True
+        # Varaiya 2013: the vehicles of each movement, less the queue that they would join
+        excess = np.maximum(links[..., 0] + links[..., 2:5].sum(-1) + links[..., 6] - links[..., 7], 0)
+        self.pressure = (green * excess[:, None]).sum(-1)
 
-    def _rewards(self) -> Array:
-        """What the last second was worth to each light, for every ten vehicles, and the numbers for the metrics."""
-        o, lane, n = self.simulation.options, self.simulation.sumo.lane, len(self.every_lane)
-        standing = np.fromiter(map(lane.getLastStepHaltingNumber, self.every_lane), float, n)
-        number = share = standing
-        if o.reward.keys() & {"speed", "flow", "delay"}:
-            number = np.fromiter(map(lane.getLastStepVehicleNumber, self.every_lane), float, n)
-            speed = np.fromiter(map(lane.getLastStepMeanSpeed, self.every_lane), float, n)
-            share = np.where(number > 0, np.minimum(speed / self.limit, 1), 1.0)
-        total = np.zeros(n)
-        for name, weight in o.reward.items():
-            if name == "speed":
-                rate = number * share
-            elif name == "flow":
-                rate = np.full(n, (number * share).sum() / n)
-            elif name == "delay":
-                rate = number * (share - 1)
-            elif name == "waiting":
-                rate = -standing
+    def _rates(self, users: Users) -> Array:
+        """The reward per second of each signal: the sum over the road users that approach it."""
+        vehicle, n = self.simulation.sumo.vehicle, len(self.lights)
+        light, total = users.link // self.approaches.width, np.zeros(n)
+        for name, weight in self.simulation.options.reward.items():
+            if name in ("fuel", "co2"):
+                read, scale = (vehicle.getFuelConsumption, 1e3) if name == "fuel" else (vehicle.getCO2Emission, 3e3)
+                rate = np.zeros(len(light))
+                rate[: len(users.vehicles)] = -np.fromiter(map(read, users.vehicles), float) / scale
             else:
-                read, scale = (lane.getFuelConsumption, 1e3) if name == "fuel" else (lane.getCO2Emission, 3e3)
-                rate = -np.fromiter(map(read, self.every_lane), float, n) / scale
-            total += weight * rate * o.step / 10
-        self.departed += self.simulation.sumo.simulation.getDepartedNumber()
-        self.stood += float(standing.sum()) * o.step
-        self.rows.infos.add(0, {
-            "queue": float(standing.sum()) / len(self.lights), "waiting_seconds": self.stood / max(1, self.departed),
-            **self.simulation.happened(),
-        })  # fmt: skip
-        return np.bincount([i for i, _ in self.columns], total, len(self.lights)).astype(np.float32)
+                rate = (
+                    users.share - 1 if name == "delay" else -1.0 * users.standing if name == "waiting" else users.share
+                )
+            sums = np.bincount(light, rate, n)
+            total += weight * (sums.mean() if name == "flow" else sums)
+        return total

@@ -3,114 +3,26 @@
 from __future__ import annotations
 
 import importlib
+import math
+import shutil
+import tempfile
 import weakref
-from collections.abc import Sequence
-from dataclasses import dataclass, field, fields, replace
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Any, ClassVar
 
 import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs.core.spaces import Space
-from slipstream.envs.traffic import scenes
-from slipstream.envs.traffic.scenes import Scene
-from slipstream.errors import ConfigError, unknown
+from slipstream.envs.traffic import tools
+from slipstream.envs.traffic.diversity import Draw
+from slipstream.envs.traffic.options import Options
+from slipstream.envs.traffic.scene import Scene
+from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
-AGENTS = ("vehicles", "signals")
-ACTIONS = ("acceleration", "speed")
 STANDING = 0.1  # metres a second below which SUMO, too, says that a vehicle waits
-RATES = ("speed", "flow", "delay", "waiting", "fuel", "co2", "gentle")  # reward terms; see docs/guides/traffic.md
-
-
-@dataclass(frozen=True)
-class Options:
-    """What `env_kwargs` says of the simulation and of who acts in it."""
-
-    agents: str = "vehicles"
-    """vehicles, or signals: traffic lights."""
-    seconds: float = 1800
-    """Simulated time of an episode."""
-    step: float = 1.0
-    """Simulated time of a step of SUMO's."""
-    reward: dict[str, float] = field(default_factory=dict)
-    """Weights of what is rewarded; for vehicles usually delay, for signals waiting."""
-    controlled: float = 1.0
-    """Fraction of the vehicles that are agents; the others have SUMO's own drivers."""
-    vehicles: int = 1600
-    """Vehicles there are rows for; more are driven by SUMO."""
-    lanes: bool = False
-    """Vehicles change lanes, too."""
-    action: str = "acceleration"
-    """What a vehicle decides: its acceleration, or the speed that it drives at, at most."""
-    choices: bool = False
-    """Vehicles choose one of five accelerations or speeds, as DQN needs it."""
-    every: float = 0.0
-    """Seconds between decisions; 0: signals take 5, vehicles decide at each step."""
-    yellow: float = 3.0
-    """Signals: seconds of yellow before another phase."""
-    least_green: float = 5.0
-    """Signals: seconds that a phase lasts at least."""
-    render_mode: str | None = None
-    """`rgb_array`, as in Gymnasium."""
-
-
-RANGES = {
-    "seconds": (10, 1e6), "step": (0.05, 10), "controlled": (0, 1), "vehicles": (1, 20_000), "every": (0, 600),
-    "yellow": (0, 60), "least_green": (0, 600),
-}  # fmt: skip
-
-OF = {"vehicles": ("vehicles", "controlled", "lanes", "action"), "signals": ("yellow", "least_green")}
-
-
-def options(scene: Scene, provided: dict[str, Any]) -> Options:
-    """The options of a scene with those given over them.
-
-    Raises:
-        ConfigError: there is no such option, or its value is not allowed.
-    """
-    known = {f.name: f for f in fields(Options)}
-    for name in provided:
-        if name not in known:
-            raise unknown("env_kwargs", name, [*known, *scenes.OPTIONS])
-    made = replace(Options(), agents=scene.agents)
-    for name, value in {**scene.options, **provided}.items():
-        usual = getattr(made, name)
-        if name == "reward":
-            value = _weights(value)
-        elif name in RANGES:
-            value = scenes.number(name, value, *RANGES[name])
-            value = int(value) if isinstance(usual, int) else float(value)
-        elif isinstance(usual, bool) and not isinstance(value, bool):
-            raise ConfigError(f"env_kwargs: {name}: {value!r} is neither true nor false")
-        elif name == "agents" and value not in AGENTS:
-            raise unknown("env_kwargs: agents", str(value), list(AGENTS))
-        elif name == "action" and value not in ACTIONS:
-            raise unknown("env_kwargs: action", str(value), list(ACTIONS))
-        made = replace(made, **{name: value})
-    if made.agents == "signals" and not made.every:
-        made = replace(made, every=5.0)
-    for agents, names in OF.items():
-        if made.agents != agents and (idle := next((n for n in provided if n in names), None)):
-            raise ConfigError(f"env_kwargs: {idle} is for {agents} as agents, but the agents are {made.agents}")
-    if made.agents == "signals" and "gentle" in made.reward:
-        raise ConfigError("env_kwargs: reward: gentle is for vehicles, not for signals")
-    if made.agents == "signals" and made.yellow >= made.every:
-        raise ConfigError(f"env_kwargs: yellow: {made.yellow:g} s must be less than every, which is {made.every:g}")
-    return made if made.reward else replace(made, reward={"delay" if made.agents == "vehicles" else "waiting": 1.0})
-
-
-def _weights(value: object) -> dict[str, float]:
-    """`speed`, or `{speed: 1, gentle: 0.1}`."""
-    weights = {value: 1.0} if isinstance(value, str) else value
-    if not isinstance(weights, dict) or not weights:
-        raise ConfigError(f"env_kwargs: reward: {value!r} is not a name or weights, such as {{speed: 1, gentle: 0.1}}")
-    for name, weight in weights.items():
-        if name not in RATES:
-            raise unknown("env_kwargs: reward", str(name), list(RATES))
-        if isinstance(weight, bool) or not isinstance(weight, int | float) or not np.isfinite(weight):
-            raise ConfigError(f"env_kwargs: reward: the weight of {name} is {weight!r}, not a number")
-    return {name: float(weight) for name, weight in weights.items()}
 
 
 class Simulation:
@@ -120,14 +32,15 @@ class Simulation:
         sumo: the module libsumo.
         possible_agents: names of all rows.
         time: simulated seconds since the episode began.
+        outputs: where the outputs that the user's files ask for are kept, of the last whole episode; None: nowhere.
     """
 
     metadata: ClassVar[dict[str, Any]] = {"render_modes": ["rgb_array"], "render_fps": 25}
     holder: ClassVar[weakref.ref[Simulation] | None] = None  # who has the one of this process
 
-    def __init__(self, scene: Scene, options: Options) -> None:
-        scenes.home()
-        self.scene, self.options = scene, options
+    def __init__(self, scene: Scene, options: Options, outputs: Path | None = None) -> None:
+        tools.home()
+        self.scene, self.options, self.outputs = scene, options, outputs
         self.render_mode = options.render_mode
         self.sumo: Any = importlib.import_module("libsumo")
         self.time = 0.0
@@ -136,6 +49,11 @@ class Simulation:
         self.observed: Space = spaces.Box(0, 1, (1,), np.float32)
         self.acted: Space = spaces.Discrete(2)
         self.drawing: Any = None
+        self.draw = Draw({}, 0)
+        self.room: tempfile.TemporaryDirectory[str] | None = None  # of the open episode's outputs
+        self.has_whole = False  # outputs of a whole episode have been kept
+        self.colliding: set[frozenset[str]] = set()
+        self.new_collisions = self.collisions = self.teleports = self.most = 0
         Simulation.holder = weakref.ref(self)
 
     @classmethod
@@ -151,30 +69,82 @@ class Simulation:
         """What an agent does."""
         return self.acted
 
-    def begin(self, seed: int) -> None:
-        """Start again with a seed.
+    def begin(self, seed: int, *additional: str) -> None:
+        """Start again with a seed, and with further additional files.
 
         Raises:
             ConfigError: SUMO rejects its files.
         """
+        self._end()
+        self.draw, scene = Draw(self.options.diversity, seed), self.scene
         arguments = [
-            *self.scene.files, "--seed", str(seed), "--step-length", f"{self.options.step:g}", "--no-step-log", "true",
-            "--no-warnings", "true", "--duration-log.disable", "true", "--xml-validation", "never",
+            *scene.arguments(*additional), *tools.QUIET, "--seed", str(seed), "--step-length", f"{self.options.step:g}",
+            "--duration-log.statistics", "true", "--scale", repr(scene.scale * self.draw.demand),
         ]  # fmt: skip
+        if scene.users:
+            self.room = tempfile.TemporaryDirectory(prefix="slipstream-sumo-")
+            arguments += tools.redirected(self.room.name)
         Simulation.holder = weakref.ref(self)
         try:
-            if self.sumo.simulation.isLoaded():
-                self.sumo.load(arguments)
-            else:
-                self.sumo.start(["sumo", *arguments])
-        except self.sumo.TraCIException as e:
-            raise ConfigError(f"env: SUMO: {' '.join(str(e).split())}") from None
-        self.time = 0.0
+            self.sumo.start(["sumo", *arguments])
+            if scene.start > self.sumo.simulation.getTime():
+                self.sumo.simulationStep(scene.start)
+        except (self.sumo.TraCIException, self.sumo.FatalTraCIError) as e:
+            raise _rejected(e) from None
+        self.time, self.colliding = 0.0, set()
+        self.new_collisions = self.collisions = self.teleports = self.most = 0
 
-    def advance(self) -> None:
-        """One step of SUMO's."""
-        self.sumo.simulationStep()
+    def _end(self) -> None:
+        """Close the open episode, which completes its outputs, and keep these."""
+        whole = False
+        if self.sumo.simulation.isLoaded():
+            whole = self.over
+            self.sumo.close()
+        room, self.room = self.room, None
+        if room is None:
+            return
+        with room:
+            if self.outputs is not None and self.time and (whole or not self.has_whole):
+                self.has_whole = whole
+                for file in Path(room.name).iterdir():
+                    self.outputs.mkdir(parents=True, exist_ok=True)
+                    shutil.move(file, self.outputs / file.name)
+
+    def advance(self, vary: bool = True) -> None:
+        """One step of SUMO's; `vary`: all vehicles that depart get the episode's drivers.
+
+        Raises:
+            ConfigError: SUMO stops for an error in its files, such as a trip without a route.
+        """
+        s = self.sumo.simulation
+        try:
+            self.sumo.simulationStep()
+        except (self.sumo.TraCIException, self.sumo.FatalTraCIError) as e:
+            raise _rejected(e) from None
         self.time += self.options.step
+        colliding = {frozenset((c.collider, c.victim)) for c in s.getCollisions()}  # one may last for several steps
+        self.new_collisions, self.colliding = len(colliding - self.colliding), colliding
+        self.collisions += self.new_collisions
+        self.teleports += s.getStartingTeleportNumber()
+        self.most = max(self.most, self.sumo.vehicle.getIDCount())
+        if vary and self.draw.drivers:
+            self.vary(self.departed())
+
+    def departed(self) -> list[str]:
+        """The vehicles that have entered the network in the last step and are still in it."""
+        arrived = self.sumo.simulation.getArrivedIDList()
+        return [name for name in self.sumo.simulation.getDepartedIDList() if name not in arrived]
+
+    def vary(self, vehicles: Iterable[str]) -> None:
+        """Give vehicles the episode's drivers."""
+        for name in vehicles if self.draw.drivers else ():
+            self.draw.apply(self.sumo.vehicle, name, self.options.step)
+
+    def play(self, seed: int, *additional: str) -> None:
+        """A whole episode without agents."""
+        self.begin(seed, *additional)
+        while not self.over:
+            self.advance()
 
     @property
     def over(self) -> bool:
@@ -187,8 +157,39 @@ class Simulation:
         s, hourly = self.sumo.simulation, 3600 / self.options.step
         return {
             "arrived_per_hour": s.getArrivedNumber() * hourly,
-            "collisions_per_hour": s.getCollidingVehiclesNumber() * hourly,
+            "collisions_per_hour": self.new_collisions * hourly,
             "teleports_per_hour": s.getStartingTeleportNumber() * hourly,
+        }
+
+    def figures(self) -> dict[str, float]:
+        """The episode so far, over the vehicles that have arrived, are on the road, or wait to enter.
+
+        A vehicle's delay is SUMO's `timeLoss` plus its `departDelay`.
+        """
+        s, vehicle = self.sumo.simulation, self.sumo.vehicle
+        arrived = np.zeros(5)  # count, and the sums of the four means
+        for kind in ("vehicleTripStatistics", "bikeTripStatistics"):
+            keys = "count", "timeLoss", "departDelay", "routeLength", "duration"
+            count, *means = (float(s.getParameter("", f"device.tripinfo.{kind}.{key}")) for key in keys)
+            arrived += count * np.array([1, *means])
+        driving, pending, now = (
+            {*vehicle.getIDList(), *vehicle.getTeleportingIDList()},
+            s.getPendingVehicles(),
+            s.getTime(),
+        )
+        count = arrived[0] + len(driving) + len(pending)
+        delay = arrived[1] + arrived[2] + math.fsum(map(vehicle.getTimeLoss, driving))
+        delay += math.fsum(map(vehicle.getDepartDelay, [*driving, *pending]))
+        way = arrived[3] + math.fsum(max(0.0, vehicle.getDistance(name)) for name in driving)
+        duration = arrived[4] + math.fsum(now - vehicle.getDeparture(name) for name in driving)
+        return {
+            "delay": float(delay / max(count, 1)),
+            "speed": float(way / max(duration, 1e-9)),
+            "vehicles": float(count),
+            "not_entered": len(pending),
+            "most_at_once": self.most,
+            "collisions": self.collisions,
+            "teleports": self.teleports,
         }
 
     def render(self) -> Array:
@@ -203,5 +204,8 @@ class Simulation:
         """End the simulation; another may have its place."""
         if Simulation.holder is not None and Simulation.holder() is self:
             Simulation.holder = None
-            if self.sumo.simulation.isLoaded():
-                self.sumo.close()
+            self._end()
+
+
+def _rejected(error: Exception) -> ConfigError:
+    return ConfigError(f"env: SUMO: {' '.join(str(error).split())}")

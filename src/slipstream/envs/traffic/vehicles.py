@@ -6,11 +6,13 @@ Per-step values are read for all vehicles at once; the next signal and turn only
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 
 import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs.multi_agent.rows import Seen
+from slipstream.envs.traffic.conflicts import Conflicts
 from slipstream.envs.traffic.rows import Traffic
 from slipstream.envs.traffic.simulation import STANDING, Simulation
 from slipstream.errors import ConfigError
@@ -18,7 +20,7 @@ from slipstream.rollout import Array
 
 AHEAD = 100.0  # metres that a driver looks ahead and back
 SOON = 30.0  # seconds
-FEATURES = (  # of what a vehicle observes, each with what it is divided by
+FEATURES = (  # each with what it is divided by; with `lanes` one follows: the lane changes that the route needs
     "speed, of what is allowed",
     "speed allowed (30 m/s)",
     "way to the vehicle ahead (100 m)",
@@ -35,6 +37,10 @@ FEATURES = (  # of what a vehicle observes, each with what it is divided by
     "there is a lane to the left",
     "time spent standing (30 s)",
 )
+OF_FOES = 10  # the last features, in a network with junctions without signals; see `Vehicles._foes`
+UNMOTORIZED = ("bicycle", "scooter", "wheelchair", "pedestrian", "tram", "subway", "rail", "ship", "cable_car")
+"""Beginnings of the names of vehicle classes that are never agents."""
+REQUESTED_ONLY = 0b10_0000_0000  # SUMO's lane change mode: none of its own, and ours only into safe gaps
 TURNS = {"r": -1.0, "R": -0.5, "s": 0.0, "L": 0.5, "l": 1.0, "t": 1.0}
 # Above this fraction of the action range SUMO's driver decides, and also yields to lane changes.
 FREE = 0.77
@@ -54,14 +60,23 @@ class Vehicles:
         driving: bool `[rows]`, there is a vehicle, whoever drives it.
         steered: bool `[rows]`, and its driver is the agent.
         held: bool `[rows]`, the agent has set its speed.
+        halted: bool `[rows]`, it is parked or at a scheduled stop, which is no delay.
+        sides: bool `[rows, 2]`, it may use the lane to its right, and that to its left.
     """
 
-    def __init__(self, simulation: Simulation, seen: Seen) -> None:
+    baselines = ("SUMO's drivers",)
+
+    def __init__(self, simulation: Simulation, seen: Seen, revised: bool) -> None:
+        """`revised`: see `Run.revised_traffic`."""
         o, n = simulation.options, simulation.options.vehicles
         if seen != Seen():
             raise ConfigError("policies: vehicles come and go, so all share one network with local observations")
         simulation.possible_agents = [f"vehicle_{i}" for i in range(n)]
-        simulation.observed = spaces.Box(-10, 10, (len(FEATURES),), np.float32)
+        self.revised, self.changes_alone = revised, revised and o.lanes
+        simulation.begin(0)
+        self.conflicts = found if revised and (found := Conflicts(simulation.sumo)).lanes else None
+        size = len(FEATURES) + self.changes_alone + (OF_FOES if self.conflicts else 0)
+        simulation.observed = spaces.Box(-10, 10, (size,), np.float32)
         lanes = [spaces.Discrete(3)] if o.lanes else []  # right, stay, left
         if o.choices:
             simulation.acted = spaces.MultiDiscrete([5, 3]) if lanes else spaces.Discrete(5)
@@ -74,7 +89,10 @@ class Vehicles:
         self.free: list[int] = []
         self.vacated: list[int] = []
         self.taken: list[int] = []
-        self.driving, self.steered, self.held = np.zeros((3, n), bool)
+        self.driving, self.steered, self.held, self.halted = np.zeros((4, n), bool)
+        self.sides, self.offset, self.top_speed = np.zeros((n, 2), bool), np.zeros(n), np.full(n, np.inf)
+        self.classes = [""] * n
+        self.beside: dict[tuple[str, str], tuple[bool, bool]] = {}  # `sides` by lane and vehicle class
         self.speed, self.at, self.allowed, self.waited, self.departed = np.zeros((5, n))
         self.faster, self.slower = np.zeros((2, n))  # metres a second, each second, that the vehicle is able to
         self.lane = np.full(n, -1)
@@ -88,6 +106,10 @@ class Vehicles:
         """The rows are there."""
         self.rows = rows
 
+    def play(self, baseline: str, seed: int) -> None:
+        """An episode in which SUMO drives all vehicles."""
+        self.simulation.play(seed)
+
     # -- roads -------------------------------------------------------------------------------------
 
     def _survey(self) -> None:
@@ -95,15 +117,11 @@ class Vehicles:
         sumo = self.simulation.sumo
         names = self.names = sumo.lane.getIDList()
         self.known = {name: i for i, name in enumerate(names)}
-        number = [int(name.rpartition("_")[2]) for name in names]
-        count: dict[str, int] = {}
-        for name in names:
-            edge = name.rpartition("_")[0]
-            count[edge] = count.get(edge, 0) + 1
-        last = [count[name.rpartition("_")[0]] - 1 for name in names]
         self.length = np.array([sumo.lane.getLength(name) for name in names])
         self.limit = np.array([sumo.lane.getMaxSpeed(name) for name in names])
-        self.right, self.left = np.array(number) > 0, np.array(number) < np.array(last)
+        self.approach = np.full(len(names), -1)  # of each lane, its index among the conflicts
+        for i, name in enumerate(self.conflicts.lanes if self.conflicts else ()):
+            self.approach[self.known[name]] = i
         self.lights = sumo.trafficlight.getIDList()
         sizes = [len(sumo.trafficlight.getRedYellowGreenState(light)) for light in self.lights]
         self.first = dict(zip(self.lights, np.cumsum([0, *sizes]).tolist(), strict=False))
@@ -118,14 +136,28 @@ class Vehicles:
         if coming:
             light, link, far, _ = coming[0]
             self.signal[i], self.signal_at[i] = self.first[light] + link, self.at[i] + far
+        self.sides[i] = self._sides(lane, self.classes[i])
         if lane.startswith(":"):
             return  # on a junction
+        if self.changes_alone and self.steered[i]:
+            self.offset[i] = next((best[3] for best in vehicle.getBestLanes(name) if best[0] == lane), 0)
         number, place = vehicle.getRouteID(name), vehicle.getRouteIndex(name)
         if number not in self.routes:  # that of a ring road is long
             self.routes[number] = vehicle.getRoute(name)
         route = self.routes[number]
         following = route[place + 1] if 0 <= place < len(route) - 1 else ""
         self.turn[i] = self._direction(lane, following) if following else 0.0
+
+    def _sides(self, lane: str, kind: str) -> tuple[bool, bool]:
+        """Whether there is a lane to the right and to the left that vehicles of a class may use; "": any class."""
+        if (lane, kind) not in self.beside:
+            road, _, number = lane.rpartition("_")
+            right, left = (
+                other in self.known and (not kind or kind not in self.simulation.sumo.lane.getDisallowed(other))
+                for other in (f"{road}_{int(number) - 1}", f"{road}_{int(number) + 1}")
+            )
+            self.beside[lane, kind] = right, left
+        return self.beside[lane, kind]
 
     def _direction(self, lane: str, following: str) -> float:
         key = lane.rpartition("_")[0], following
@@ -147,6 +179,7 @@ class Vehicles:
         self.routes.clear()
         self.driving[:], self.steered[:], self.lane[:] = False, False, -1
         self.share = np.random.default_rng(seed).random()
+        self._admit(self.simulation.sumo.vehicle.getIDList())  # those of a saved state
         self._go_on()
         self._look()
 
@@ -158,14 +191,14 @@ class Vehicles:
     def _go_on(self) -> None:
         """Simulate a step, and on until an agent is there or the episode is over."""
         while True:
-            self.simulation.advance()
+            self.simulation.advance(vary=False)
             self._come_and_go()
             if self.steered.any() or self.simulation.over:
                 return
 
     def _come_and_go(self) -> None:
         """Rows for those that have departed, none for those that have left."""
-        s, o = self.simulation.sumo.simulation, self.simulation.options
+        s = self.simulation.sumo.simulation
         arrived = [self.row.pop(name) for name in s.getArrivedIDList() if name in self.row]
         for i in arrived:
             self.rows.infos.add(0, {"travel_seconds": self.simulation.time - self.departed[i]})
@@ -174,20 +207,30 @@ class Vehicles:
         self.vacated += (left := [*arrived, *taken])
         for i in left:
             self.who[i], self.driving[i], self.steered[i], self.lane[i] = "", False, False, -1
-        for name in (*s.getDepartedIDList(), *s.getEndingTeleportIDList()):
+        departed, gone = self.simulation.departed(), s.getArrivedIDList()
+        self._admit([*departed, *(name for name in s.getEndingTeleportIDList() if name not in gone)])
+        self.simulation.vary(name for name in departed if name not in self.row or not self.steered[self.row[name]])
+
+    def _admit(self, names: Iterable[str]) -> None:
+        """Give vehicles rows, and make a fraction of the motor vehicles agents."""
+        vehicle, o = self.simulation.sumo.vehicle, self.simulation.options
+        for name in names:
             if name in self.row or not self.free:
                 continue
-            self.share += o.controlled
+            kind = vehicle.getVehicleClass(name) if self.revised else ""
+            self.share += 0 if kind.startswith(UNMOTORIZED) else o.controlled
             ours, self.share = self.share >= 1, self.share % 1
             i = self.free.pop()
             self.row[name], self.who[i], self.driving[i], self.steered[i] = i, name, True, ours
-            self.waited[i], self.departed[i] = 0.0, self.simulation.time
+            self.waited[i], self.departed[i], self.classes[i] = 0.0, self.simulation.time, kind
+            self.top_speed[i] = vehicle.getMaxSpeed(name) if self.revised else np.inf
             self.rows.there += ours
             self.held[i] = False
             if ours:
-                vehicle = self.simulation.sumo.vehicle
                 vehicle.setImperfection(name, 0.0)  # people dawdle at random
                 self.faster[i], self.slower[i] = vehicle.getAccel(name), vehicle.getDecel(name)
+                if self.changes_alone:
+                    vehicle.setLaneChangeMode(name, REQUESTED_ONLY)
 
     # -- what they see and do ----------------------------------------------------------------------
 
@@ -196,9 +239,17 @@ class Vehicles:
         vehicle, rows = self.simulation.sumo.vehicle, np.flatnonzero(self.driving)
         names, n = [self.who[i] for i in rows.tolist()], len(rows)
         speed = np.fromiter(map(vehicle.getSpeed, names), float, n)
-        lane = np.fromiter(map(self.known.__getitem__, map(vehicle.getLaneID, names)), int, n)
-        self.speed[rows], self.allowed[rows] = speed, self.limit[lane]
-        self.waited[rows] = np.where(speed < STANDING, self.waited[rows] + self.simulation.options.step, 0.0)
+        lane = np.fromiter((self.known.get(on, -1) for on in map(vehicle.getLaneID, names)), int, n)
+        parked, standing = lane < 0, speed < STANDING
+        self.halted[rows] = parked
+        if parked.any():  # they are on no lane, and keep their last one
+            lane[parked], speed[parked] = np.maximum(self.lane[rows[parked]], 0), 0.0
+        if self.simulation.scene.users and self.revised:
+            for k in np.flatnonzero(standing & ~parked).tolist():
+                self.halted[rows[k]] = vehicle.isStopped(names[k])
+        self.speed[rows], self.allowed[rows] = speed, np.minimum(self.limit[lane], self.top_speed[rows])
+        waiting = standing & ~self.halted[rows]
+        self.waited[rows] = np.where(waiting, self.waited[rows] + self.simulation.options.step, 0.0)
         return rows, names, lane
 
     def _look(self) -> None:
@@ -211,16 +262,22 @@ class Vehicles:
             return
         n, speed = len(rows), self.speed[rows]
         at = np.fromiter(map(vehicle.getLanePosition, names), float, n)
+        at = np.where(at < 0, self.at[rows], at) if self.revised else at  # SUMO has no position for some parked ones
         ahead = [vehicle.getLeader(name, AHEAD) for name in names]
         self.at[rows] = at
         for k in np.flatnonzero(lane != self.lane[rows]).tolist():
             self._enter(int(rows[k]), names[k], self.names[lane[k]])
         self.lane[rows] = lane
 
-        seen = np.zeros((n, len(FEATURES)), np.float32)
-        seen[:, 0], seen[:, 1] = speed / self.limit[lane], self.limit[lane] / 30
+        seen = np.zeros((n, self.rows.features.shape[1]), np.float32)
+        seen[:, 0], seen[:, 1] = speed / self.allowed[rows], self.allowed[rows] / 30
         seen[:, [2, 4]] = 1.0
         place = dict(zip(names, range(n), strict=True))
+        if self.revised:  # SUMO may report a leader beyond the distance that is asked for
+            ahead = [found if found and found[1] < AHEAD else None for found in ahead]
+            for k, found in enumerate(ahead):
+                if found and found[0] not in place:  # there are more vehicles than rows
+                    seen[k, 2:4] = found[1] / AHEAD, (vehicle.getSpeed(found[0]) - speed[k]) / 10
         pairs = [(k, place[found[0]], found[1]) for k, found in enumerate(ahead) if found and found[0] in place]
         if pairs:
             behind, before, gap = (np.array(column) for column in zip(*pairs, strict=True))
@@ -236,10 +293,28 @@ class Vehicles:
             seen[lit, 7], seen[lit, 8] = np.isin(colours[link], (71, 103)), np.isin(colours[link], (89, 121))
             seen[lit, 9] = np.minimum(left[self.of_light[link]] / SOON, 1.0)
         seen[:, 10] = np.minimum((self.length[lane] - at) / AHEAD, 1.0)
-        seen[:, 11], seen[:, 12], seen[:, 13] = self.turn[rows], self.right[lane], self.left[lane]
+        seen[:, 11], seen[:, 12:14] = self.turn[rows], self.sides[rows]
+        if self.changes_alone:
+            seen[:, 15] = self.offset[rows]
         seen[:, 14] = np.minimum(self.waited[rows] / SOON, 1.0)
+        if self.conflicts:
+            seen[:, -OF_FOES:] = self._foes(
+                self.conflicts, np.where(self.halted[rows], -1, self.approach[lane]), seen[:, 10], speed
+            )
         self.rows.features[rows] = np.clip(seen, -10, 10) * self.steered[rows, None]
         self.rows.present[0] = self.steered
+
+    def _foes(self, conflicts: Conflicts, approach: Array, way: Array, speed: Array) -> Array:
+        """The conflicting traffic of each vehicle on an `approach`: distance and speed of its first vehicle, distance
+        of its last, and their number."""
+        on = np.flatnonzero(approach >= 0)
+        on = on[np.argsort(way[on], kind="stable")]
+        features, found = np.tile([1.0, 0, 0, 0], (len(conflicts.lanes), 1)), np.zeros((len(approach), OF_FOES))
+        lanes, first, counts = np.unique(approach[on], return_index=True, return_counts=True)
+        features[lanes, 0], features[lanes, 1], features[lanes, 3] = way[on[first]], speed[on[first]] / 10, counts / 10
+        np.maximum.at(features[:, 2], approach[on], way[on])
+        found[on] = conflicts.of_foes(features)[approach[on]]
+        return found
 
     def _signals(self) -> tuple[Array, Array]:
         """The colours of all links as bytes (GgYyrR…), and seconds until each light changes."""
@@ -278,8 +353,7 @@ class Vehicles:
         for k, speed in zip(asked.tolist(), wanted[asked].tolist(), strict=True):
             vehicle.setSpeed(names[k], speed)
         if change is not None and decided:
-            lane = self.lane[rows]
-            able = ((change > 0) & self.left[lane]) | ((change < 0) & self.right[lane])
+            able = (((change > 0) & self.sides[rows, 1]) | ((change < 0) & self.sides[rows, 0])) & ~self.halted[rows]
             for k in np.flatnonzero(able).tolist():
                 vehicle.changeLaneRelative(names[k], int(change[k]), o.step)
 
@@ -325,9 +399,9 @@ class Vehicles:
             elif name == "flow":
                 rate = np.full(len(rows), (self.speed[self.driving] / self.allowed[self.driving]).mean())
             elif name == "delay":
-                rate = np.minimum(share, 1.0) - 1.0
+                rate = (np.minimum(share, 1.0) - 1.0) * ~self.halted[rows]
             elif name == "waiting":
-                rate = -(speed < STANDING).astype(float)
+                rate = -((speed < STANDING) & ~self.halted[rows]).astype(float)
             elif name == "gentle":
                 rate = -np.square((speed - before) / o.step) / 9
             else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -50,6 +51,7 @@ def request(
         exclusive=bool(run.exclusive),
         levels=(run.hierarchy.every, run.hierarchy.reach) if run.hierarchy.every else None,
         discrete=find_algorithm(run.algorithm).by_value,
+        revised_traffic=bool(run.revised_traffic),
     )
 
 
@@ -60,13 +62,17 @@ def make_environment(
     sequence: np.random.SeedSequence,
     training: bool = False,
     first: int = 0,
+    outputs: Path | None = None,
 ) -> Environment:
     """`copies` of the run's environment; `training`: with the run's `time_limit`; `first`: see `request`.
+
+    `outputs`: see `registry.Request`.
 
     Raises:
         ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
     """
-    asked = replace(request(run, objects, copies, sequence, first), time_limit=run.time_limit if training else 0)
+    asked = request(run, objects, copies, sequence, first)
+    asked = replace(asked, time_limit=run.time_limit if training else 0, outputs=outputs)
     family = registry.family_of(asked.env)
     if family.copies is not None and run.copies > family.copies:
         raise ConfigError(

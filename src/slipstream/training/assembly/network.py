@@ -75,7 +75,15 @@ def compiled_network(library: Library, run: Run, env: Description) -> Compiled:
     return CompiledPolicy(library, group.shape, group.head, net, own=group.own, relative=relative)
 
 
+def magnet_update(run: Run) -> float | None:
+    """The Polyak coefficient of the run's magnet, which is stored as a target network; None if it has none."""
+    rule = find_algorithm(run.algorithm).magnet_update
+    return None if rule is None else rule(run.algo)
+
+
 def target_update(run: Run) -> TargetUpdate | None:
     """How the target network follows the online one (see `SharedOptimizer`), where the algorithm has one."""
+    if (tau := magnet_update(run)) is not None:
+        return lambda since: tau
     rule: Callable[..., float] | None = find_algorithm(run.algorithm).target_update
     return None if rule is None else partial(rule, run.algo)

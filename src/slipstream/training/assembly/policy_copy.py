@@ -7,7 +7,7 @@ from slipstream.store.layout import Snapshot
 from slipstream.training.assembly import low_level_policy
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_exploration
-from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
+from slipstream.training.assembly.network import AnyNetwork, flat_network, magnet_update, target_update
 from slipstream.training.assembly.normalization import make_normalizer
 
 
@@ -19,7 +19,9 @@ class PolicyCopy:
         self.flat = flat_network(run, objects, env, learns)
         self.network, weights, self.gradient = self.flat.network, self.flat.weights, self.flat.gradient
         target = flat_network(run, objects, env, learns) if learns and target_update(run) is not None else None
-        self.target: AnyNetwork | None = None if target is None else target.network
+        follower = None if target is None else target.network
+        self.target: AnyNetwork | None = follower if magnet_update(run) is None else None
+        self.magnets = () if follower is self.target else (follower,)  # for `prepare`, where the loss gets a target
         followed = None if target is None else target.weights
         self.normalizer = make_normalizer(run, env)
         self.exploration = make_exploration(run, env)

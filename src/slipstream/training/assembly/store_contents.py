@@ -14,6 +14,7 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 
 from slipstream.config.checks import unused
+from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
@@ -27,6 +28,8 @@ from slipstream.envs.core.infos import KeptInfo
 from slipstream.envs.core.spaces import is_image, leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent import rows as agents
+from slipstream.envs.turn_based.alternating import Alternating
+from slipstream.envs.turn_based.rows import Turns, players_of
 from slipstream.envs.wrappers.hierarchy import Levels
 from slipstream.errors import ConfigError
 from slipstream.experience import inference_client
@@ -226,19 +229,30 @@ def check_opponents(run: Run, env: Environment) -> None:
     """Reject a pool where there is no opponent.
 
     Raises:
-        ConfigError: the environment is no board game, the policy is recurrent, or an anchor cannot play.
+        ConfigError: the environment is no game, the policy is recurrent, or an anchor cannot play.
     """
+    algorithm = find_algorithm(run.algorithm)
+    if isinstance(env, Turns) and not (algorithm.TURNS or algorithm.REPLAY or run.algorithm == "nstep_q"):
+        raise ConfigError(
+            f"algorithm: {run.algorithm!r} lacks `TURNS = True`, and players of {run.env} wait for their turn"
+        )
     if run.self_play == "mirror":
         return
-    if not isinstance(env, boards.Boards):
-        raise ConfigError(f"self_play: {run.self_play!r} is for games of two players, which {run.env} is not")
+    if not isinstance(env, boards.Boards | Turns) or env.head.kind != "categorical" or players_of(env) < 2:
+        raise ConfigError(
+            f"self_play: {run.self_play!r} is for games of two players or more with discrete moves, "
+            f"which {run.env} is not"
+        )
     if run.net.core != "none":
         raise ConfigError(
-            f"net.core: {run.net.core!r} is incompatible with self_play: {run.self_play}: opponents observe single "
-            "positions "
-            "(the whole state in these games); use none"
+            f"net.core: {run.net.core!r} is incompatible with self_play: {run.self_play}: opponents keep no hidden "
+            "state; use none, or self_play: mirror"
         )
     for anchor in run.pool.anchors:
+        if anchor == "random":
+            continue
+        if isinstance(env, Turns | Alternating):
+            raise ConfigError(f"pool.anchors: {anchor!r} cannot play {run.env}; only random can")
         program(anchor, env.game, np.random.default_rng(0), "pool.anchors")
 
 

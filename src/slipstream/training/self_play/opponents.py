@@ -20,6 +20,8 @@ from slipstream.envs.board_games.positions import Position
 from slipstream.envs.board_games.programs import program
 from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.envs.random_play import random_actions
+from slipstream.envs.turn_based.rows import Turns, players_of
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved
@@ -50,14 +52,16 @@ class Member:
 
 
 class Opponents:
-    """Gives each game of a `Boards` an opponent, or none where the policy plays itself.
+    """Gives each game an opponent, or none where the policy plays itself.
 
     Attributes:
-        seat: int8 `[B]`, the player whose moves are learned from; -1: both.
+        seat: int8 `[B]`, the player whose moves are learned from; -1: all.
         number: int32 `[B]`, the member opposite, from 1 on; 0: none.
     """
 
-    def __init__(self, run: Run, objects: UserObjects, env: Boards, room: Path, worker: int, incarnation: int) -> None:
+    def __init__(
+        self, run: Run, objects: UserObjects, env: Boards | Turns, room: Path, worker: int, incarnation: int
+    ) -> None:
         """`room`: where the members are."""
         self.run, self.objects, self.env, self.room = run, objects, env, room
         self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.OPPONENTS, worker, incarnation)))
@@ -69,6 +73,8 @@ class Opponents:
         self.catch_up(0)
 
     def _program(self, spec: str) -> Member:
+        if isinstance(self.env, Turns):  # which has only `random`
+            return Member(spec, lambda positions, obs, mask: random_actions(self.env.head, len(obs), self.rng, mask))
         played = program(spec, self.env.game, self.rng, "pool.anchors")
         return Member(spec, lambda positions, obs, mask: played(positions))
 
@@ -119,7 +125,7 @@ class Opponents:
         if not self.shortlist or self.rng.random() >= self.run.pool.share:
             self.seat[row], self.number[row] = -1, 0
             return
-        seat, at = self.rng.integers(2), self.rng.integers(SHORTLIST)
+        seat, at = self.rng.integers(players_of(self.env)), self.rng.integers(SHORTLIST)
         self.seat[row], self.number[row] = seat, 1 + self.shortlist[at]
 
     def _drawn(self) -> int:
@@ -139,7 +145,7 @@ class Opponents:
         for number in np.unique(numbers):
             mine = np.flatnonzero(numbers == number)
             member = self.members[number - 1]
-            out[mine] = member.moves([positions[i] for i in mine.tolist()], obs[mine], mask[mine])
+            out[mine] = member.moves([positions[i] for i in mine.tolist()] if positions else (), obs[mine], mask[mine])
         return out.tolist()  # type: ignore[no-any-return]
 
     def over(self, row: int, result: float) -> None:

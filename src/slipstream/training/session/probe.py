@@ -23,6 +23,7 @@ from slipstream.envs.core.goals import outermost
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.description import describe
 from slipstream.envs.random_play import RandomPlay
+from slipstream.envs.turn_based.game import MOST_MOVES
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.nets.images import image_like, small_layout
 from slipstream.rollout import Environment
@@ -56,7 +57,10 @@ def _one(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 def play(run: Run, env: Environment, seconds: float = SECONDS) -> RandomPlay:
     """The random play from which a run's configuration is derived."""
     rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
-    return random_play.play(env, min(STEPS, run.total_steps // 20), EPISODES, seconds, rng)
+    played = random_play.play(env, min(STEPS, run.total_steps // 20), EPISODES, seconds, rng)
+    if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
+        return random_play.play(env, MOST_MOVES + 1, 1, 5 * seconds, rng)  # a game that never ends is rejected now
+    return played
 
 
 def independence(run: Run, objects: UserObjects) -> random_play.Independence:
@@ -83,6 +87,10 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         agents=d.agents,
         policies=run.policies,
         two_players=d.two_players,
+        turns=d.turns,
+        mixed_strategies=d.mixed_strategies,
+        largest=played.largest,
+        length=float(np.mean(played.lengths or 0)),
         horizon=played.horizon,
         terminates=any(n != played.horizon for n in played.lengths),
         offset=offset,

@@ -36,7 +36,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
     Raises:
         ConfigError: the directory named is in use or cannot be made.
     """
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", run.env.split(":")[-1])
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", re.sub(r"^/.*/", "", run.env.split(":")[-1]))  # a file without its folder
     base = (
         Path(wanted)
         if wanted

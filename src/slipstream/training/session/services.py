@@ -75,6 +75,10 @@ class OpponentPool(Service):
         return [self.pool.metrics()]
 
 
+def _is_game(described: Json) -> bool:
+    return bool(described["two_players"] or (described["team"] or {}).get("turns"))
+
+
 class NoProgressAlarm(Service):
     """Warns when the return is still that of random play after half of the budget."""
 
@@ -84,7 +88,7 @@ class NoProgressAlarm(Service):
         self.check: StillRandom = StillRandom(context.run, context.random_returns)
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, NoProgressAlarm))
-        elif context.loaded is not None or context.parts["environment"]["two_players"]:
+        elif context.loaded is not None or _is_game(context.parts["environment"]):
             self.check.over = True  # there is no random play to compare with
 
     def poll(self) -> None:

@@ -6,7 +6,7 @@ import json
 import os
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from numbers import Integral
 from pathlib import Path
 from typing import Any
@@ -25,6 +25,7 @@ from slipstream.experience.replay_buffer.demonstrations import Episodes
 from slipstream.rollout import Array
 from slipstream.store import checkpoint, policy_file
 from slipstream.training.assembly.user_objects import environment_given, with_arguments
+from slipstream.training.trained import baselines as traffic_baselines
 from slipstream.training.trained.loading import load as load
 from slipstream.training.trained.policy import Policy as Policy
 from slipstream.training.trained.policy import opened
@@ -37,9 +38,10 @@ class Evaluation:
 
     Attributes:
         iqm: interquartile mean; `iqm_low`, `iqm_high` its 95 % bootstrap interval.
-        agents: multi-agent: each agent's mean return; `returns` are their sums.
+        agents: multi-agent: each agent's mean return; `returns` are their sums, in games the first player's.
         cut: episodes truncated at the step limit, which count with their return so far.
         success_rate: the fraction of episodes with `is_success` in `info`; None if the environment has no such key.
+        baselines: traffic, if asked for: delay, speed, collisions and so on of the policy and of each baseline.
     """
 
     run: str
@@ -59,6 +61,7 @@ class Evaluation:
     returns: list[float]
     agents: dict[str, float]
     success_rate: float | None = None
+    baselines: dict[str, dict[str, float]] = field(default_factory=dict)
 
     def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
@@ -66,10 +69,10 @@ class Evaluation:
 
 
 def evaluate(
-    run: str | os.PathLike[str] | Policy, episodes: Any = None, *, deterministic: bool = True, copies: int = 16,
+    run: str | os.PathLike[str] | Policy, episodes: Any = None, *, deterministic: bool | None = None, copies: int = 16,
     seed: int | None = None, max_episode_steps: int = 100_000, env: Any = None,
     torso: Callable[..., Any] | None = None, save: str | os.PathLike[str] | None = None,
-    env_kwargs: dict[str, Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None, baselines: bool = False,
 ) -> Evaluation:  # fmt: skip
     """Evaluate a run's latest policy, or a loaded one, in fresh environments.
 
@@ -79,7 +82,8 @@ def evaluate(
     Args:
         run: a run directory, a checkpoint in it, the result of `train`, or a `Policy`.
         episodes: 100 by default; 5 for traffic. An environment here is taken as `env`.
-        deterministic: take the deterministic action, else a sample.
+        deterministic: take the deterministic action, else a sample; default: sample only in games of hidden
+            information.
         copies: parallel environments; an environment that exists once has one.
         seed: of the episodes; default: the run's.
         max_episode_steps: truncates an episode.
@@ -87,6 +91,7 @@ def evaluate(
         torso: the torso's factory, for a run trained with a callable.
         save: a file for the episodes, as demonstrations (`replay.demonstrations`).
         env_kwargs: arguments that override the run's, such as test data.
+        baselines: traffic: also simulate the same episodes with the untrained policy and with SUMO's controllers.
 
     Raises:
         ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
@@ -120,22 +125,33 @@ def evaluate(
             run=str(place),
             save=save,
             objects=objects,
+            baselines=baselines,
+            outputs=None if policy.file else checkpoint.home(place) / "outputs" / "evaluation",
         )
 
 
 def measure(
-    policy: Policy, options: Run, episodes: int, deterministic: bool = True, copies: int = 16,
+    policy: Policy, options: Run, episodes: int, deterministic: bool | None = None, copies: int = 16,
     max_episode_steps: int = 100_000, run: str = "", save: str | os.PathLike[str] | None = None, *,
-    objects: UserObjects | None = None,
+    objects: UserObjects | None = None, baselines: bool = False, outputs: Path | None = None,
 ) -> Evaluation:  # fmt: skip
     """As `evaluate`, of a policy that is loaded, in the environment of `options` and `objects`."""
     copies = max(1, min(copies, episodes))
-    rows = opened(policy, options, objects or policy.objects, copies)
+    deterministic = policy.deterministic if deterministic is None else deterministic
+    objects, simulated = objects or policy.objects, []
+    if baselines:
+        traffic_baselines.check(options, objects)
+    rows: Any = opened(policy, options, objects, copies, outputs)
+
+    def note() -> None:
+        if baselines:
+            simulated.append((rows.seeds[0], rows.figures))
+
     how = policy, rows, episodes, deterministic, max_episode_steps
     with closing(rows):
         kept = None if save is None else _episodes(rows, options.env, Path(save))
         if isinstance(rows, Agents):
-            returns, lengths, cut, agents, succeeded = _together(policy, rows, *how[2:])
+            returns, lengths, cut, agents, succeeded = _together(policy, rows, *how[2:], note)
         else:
             returns, lengths, cut, agents, succeeded = _play(*how, kept)
     if kept is not None and save is not None:
@@ -161,6 +177,7 @@ def measure(
         returns=[float(r) for r in returns],
         agents=agents,
         success_rate=succeeded,
+        baselines=traffic_baselines.compare(policy, options, objects, simulated, deterministic) if baselines else {},
     )
 
 
@@ -234,8 +251,10 @@ def _play(
     return np.array(returns), np.array(steps), cut, {}, float(np.mean(succeeded)) if succeeded else None
 
 
-def _together(policy: Policy, env: Agents, episodes: int, deterministic: bool, limit: int) -> Played:
-    """The same for multi-agent environments."""
+def _together(
+    policy: Policy, env: Agents, episodes: int, deterministic: bool, limit: int, ended: Callable[[], None]
+) -> Played:
+    """The same for multi-agent environments; `ended` is called after each whole episode."""
     quota, cut = _quota(episodes, env.copies), 0
     done: list[tuple[float, int]] = []
     each: dict[str, list[float]] = {name: [] for name in env.names}
@@ -256,6 +275,8 @@ def _together(policy: Policy, env: Agents, episodes: int, deterministic: bool, l
                     each[env.names[who - 1]].append(total)
                 quota[c] -= 1
                 cut += not env.ended[c]
+                if env.ended[c]:
+                    ended()
             env.replace(int(c) * env.agents)
         for b in np.flatnonzero(step.starts):
             policy.reset(int(b))

@@ -61,6 +61,11 @@ class Policy:
         self.starts: Array = np.ones(0, bool)
         self.reset()
 
+    @property
+    def deterministic(self) -> bool:
+        """Whether it acts deterministically by default: yes, except a stochastic policy under hidden information."""
+        return by_value(self.run) or not self.description.mixed_strategies
+
     @cached_property
     def network(self) -> Any:
         """The policy as a torch module, which shares its weights with `act`."""
@@ -95,7 +100,7 @@ class Policy:
 
     def reset(self, row: int | None = None) -> None:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
-        if isinstance(self.env, Levels):
+        if isinstance(self.env, Levels) or self.description.turns:
             self.env.forget()
         if row is None:
             self.state = None
@@ -105,7 +110,7 @@ class Policy:
     def act(
         self,
         obs: object,
-        deterministic: bool = True,
+        deterministic: bool | None = None,
         action_mask: object = None,
         batched: bool | None = None,
     ) -> Any:
@@ -113,8 +118,10 @@ class Policy:
 
         Args:
             obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary by
-                agent, as PettingZoo returns it. A hierarchical policy needs `reset` at each episode's start.
+                agent, as PettingZoo returns it. A hierarchical policy needs `reset` at each episode's start. In a
+                game in turns, the dictionary has the player to move.
             deterministic: the deterministic action, else a sample (epsilon = 0.05 for value-based algorithms).
+                Default: `self.deterministic`.
             action_mask: `[actions]` or `[B, actions]`, True where an action is allowed; multi-agent: a dictionary.
             batched: whether `obs` is a batch; inferred from its shape if not given.
 
@@ -133,9 +140,9 @@ class Policy:
             elif not isinstance(e, ConfigError):
                 why = f"obs is not in {self.description.observation_space} ({type(e).__name__}: {e})"
             raise ArgumentError(f"act: {why}") from None
-        raw = self.choose(rows, deterministic, mask)
+        raw = self.choose(rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
-            self.starts = ~self.env.present[0]  # absent agents reset their hidden state
+            self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
             return self.env.decided(raw)
         chosen = self.env.decoder.decode(raw)
         return self.env.decoder.unpack(chosen if many else chosen[0])
@@ -159,14 +166,10 @@ class Policy:
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
         """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
-        if self.normalizer.obs:
-            seen = np.zeros(rows.shape, np.float32)
-            self.normalizer.observations(rows, out=seen)
-            rows = seen
         if self.state is None or len(self.state) != len(rows):
             self.state = np.zeros((len(rows), self.state_size), np.float32)
             self.starts = np.ones(len(rows), bool)
-        params, self.state = self.forward(np.ascontiguousarray(rows), self.state, self.starts)
+        params, self.state = self.forward(self._normalized(rows), self.state, self.starts)
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
             return distributions.mode(self.env.head, params, mask)
@@ -175,6 +178,17 @@ class Policy:
             choose.epsilon[:] = 0.05
             return choose(params, self.rng, mask)
         return distributions.sample(self.env.head, params, self.rng, mask)
+
+    def outputs(self, rows: Array) -> Array:
+        """The logits or Q-values for encoded observations `[B, *shape]`, each as the first of an episode."""
+        state = np.zeros((len(rows), self.state_size), np.float32)
+        return np.array(self.forward(self._normalized(rows), state, np.ones(len(rows), bool))[0])
+
+    def _normalized(self, rows: Array) -> Array:
+        if not self.normalizer.obs:
+            return np.ascontiguousarray(rows)
+        self.normalizer.observations(rows, out=(seen := np.zeros(rows.shape, np.float32)))
+        return seen
 
     def _batched(self, obs: Any) -> bool:
         path, leaf = next(paths(self.env.encoder.space))
@@ -185,7 +199,7 @@ class Policy:
 
 def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
     """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", policy.run.env.split(":")[-1])
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", re.sub(r"^/.*/", "", policy.run.env.split(":")[-1]))
     return (run.parent if policy.file else checkpoint.home(run)) / room / f"{name}-step{policy.steps}{suffix}"
 
 
@@ -195,14 +209,16 @@ def _length(obs: Any, space: Any) -> int:
     return len(obs)
 
 
-def opened(policy: Policy, options: Run, objects: UserObjects, copies: int) -> Environment:
+def opened(policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None) -> Environment:
     """Environments for a policy to act in: `copies`, or the one that there is.
 
     Raises:
         ConfigError: they have other spaces than the policy was trained with.
     """
     once = options.exclusive or (isinstance(objects.env, Instance) and objects.env.borrowed)
-    rows = make_environment(options, objects, 1 if once else copies, seeds(options, Role.EVALUATION, 1))
+    rows = make_environment(
+        options, objects, 1 if once else copies, seeds(options, Role.EVALUATION, 1), outputs=outputs
+    )
     if not policy.description.fits(found := description.describe(rows)):
         rows.close()
         raise ConfigError(f"env: it has {found}, but the policy was trained with {policy.description}")

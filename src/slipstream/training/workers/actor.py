@@ -40,7 +40,8 @@ class Actor:
         run, objects, index, incarnation = context.run, context.objects, context.index, context.incarnation
         self.context = context
         seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
-        self.env = make_environment(run, objects, run.columns, seed, training=True, first=index * run.copies)
+        first, outputs = index * run.copies, context.directory / "outputs" / f"worker{index}"
+        self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
         self.policy = PolicyCopy(run, objects, self.env, learns)
         self.opponents = join(run, objects, self.env, context.pool, index, incarnation)
         envs = [self.env]

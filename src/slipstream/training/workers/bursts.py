@@ -29,6 +29,7 @@ from slipstream.store import recording
 from slipstream.store.counters import STALENESS_BINS, Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import CHECKSUM_EVERY, Store
+from slipstream.training.assembly.network import target_update
 from slipstream.training.assembly.updates import weight_decay
 from slipstream.training.workers.gradients import Gradients
 
@@ -56,6 +57,7 @@ class Bursts:
         self.gradients, self.store, self.context = gradients, store, gradients.context
         self.net: Any = gradients.policy.network
         self.snapshot, self.run = gradients.policy.snapshot, gradients.context.run
+        self.tau = rule(1) if (rule := target_update(self.run)) is not None else 0.0
         self.program: Program | None = None
         self.recorded_for: tuple[object, int] = None, 0  # the experience and the steps that the program holds
         self.watched = np.array([[Word.STOP, 0], [Word.SAMPLE_WANTED, 0], [Word.PAUSE, 0]], np.int64)
@@ -120,7 +122,7 @@ class Bursts:
             store.all_slots, tick, holder, context.index, store.lock.fd, store.recorder.fd if store.recorder else -1,
             recording.HEADER, snapshot.header, self.gradients.policy.gradient, program.terms, program.limits,
             self.net.resting[0][1] if self.net.resting else 0, until, hyper.max_gradient_norm, rate, hyper.epsilon,
-            0.0 if snapshot.target is None else hyper.tau, entries.view(np.uint8).reshape(len(order), -1), done, log,
+            self.tau, entries.view(np.uint8).reshape(len(order), -1), done, log,
         )  # fmt: skip
         context.row[Counter.PHASE], snapshot.held, begun = Phase.GRADIENT, -1, perf_counter()
         library.repeat([(library.pull, pull), *program.calls, (library.commit, commit)])
@@ -172,7 +174,12 @@ def bursts_of(gradients: Gradients, store: Store, source: object = None) -> Call
         and not (run.cluster or run.check_reads or weight_decay(run))
     )
     if locked and plain and len(gradients.policy.gradient) <= LARGEST:
-        if isinstance(net, CompiledPolicy) and net.recordable and run.algorithm in ("ppo", "appo"):
+        if (
+            isinstance(net, CompiledPolicy)
+            and net.recordable
+            and run.algorithm in ("ppo", "appo")
+            and run.algo.magnet_tau < 1
+        ):
             return Bursts(gradients, store).of_minibatches
         if isinstance(net, CompiledActorCritic) and net.recordable and isinstance(source, ReplayBatches):
             as_sampled = source.sampler.blind and not store.layout.moments  # no priorities, normalization or bonus

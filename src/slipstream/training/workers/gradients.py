@@ -74,7 +74,8 @@ class Gradients:
             self.learning.network()  # brings the newest weights to the device
             self.auxiliary = policy.exploration.before_update(experience, moments, self.context.numbers)
         if finite and algorithm.prepare is not None:
-            self._divide(algorithm.prepare(self.context.run.algo, self.learning.network(), experience, rng))
+            network = self.learning.network()
+            self._divide(algorithm.prepare(self.context.run.algo, network, experience, rng, *policy.magnets))
             self.left = len(self.data["order"])
 
     def _divide(self, data: dict[str, Any]) -> None:

@@ -60,7 +60,8 @@ def inherited(source: PolicyFile, asked: Json) -> Json:
     found = {
         name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED
     }
-    found |= {name: False for name in ("net.parts", "net.background") if name in found and found[name] is None}
+    switches = "net.parts", "net.background", "revised_traffic"
+    found |= {name: False for name in switches if name in found and found[name] is None}
     if algorithm == theirs["algorithm"]:
         found |= {name: theirs[name] for name in (f"algo.{part}" for part in OF_ALGORITHM) if name in theirs}
     else:

@@ -1,0 +1,108 @@
+"""The players of a game in turns (`envs/turn_based/`): trained policies, and `random`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.commands.arena.players import parted
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs import registry
+from slipstream.envs.board_games import rows as boards
+from slipstream.envs.core import infos
+from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.multi_agent.rows import observed_space
+from slipstream.envs.random_play import random_actions
+from slipstream.envs.turn_based.game import TurnGame
+from slipstream.errors import ConfigError
+from slipstream.training.assembly.environment import request
+from slipstream.training.trained.policy import Policy
+
+
+def plays_in_turns(policy: Policy) -> bool:
+    """Whether a policy was trained on such a game, and not on a board game of `envs/board_games/` or on no game."""
+    described = policy.description
+    return described.turns or (described.two_players and not boards.owns(policy.run.env))
+
+
+def reject_search(spec: str) -> None:
+    """Raise ConfigError for `RUN:N`."""
+    if parted(spec)[1]:
+        raise ConfigError(f"players: {spec} looks ahead, which needs a two-player board game of OpenSpiel")
+
+
+def game_of(policy: Policy | None, env: str | None) -> TurnGame:
+    """The game `env`, or else that of a policy's run; raises ConfigError if it is no game in turns."""
+    run, objects = (Run(env=env), UserObjects()) if env is not None else (policy.run, policy.objects)  # type: ignore[union-attr]
+    if policy is not None and env is not None:
+        run = replace(run, env_kwargs=policy.run.env_kwargs) if registry.find(env) == policy.run.env else run
+    return registry.turn_game(request(run, objects, 1, np.random.SeedSequence(0)))
+
+
+@dataclass(frozen=True)
+class Seat:
+    """A player of any seats of one game at a time.
+
+    Attributes:
+        begin: called before each game.
+        move: its action for the mover.
+        watch: called in its place when another player moves; a recurrent policy's state steps with every move.
+        repeats: it is deterministic.
+    """
+
+    name: str
+    move: Callable[[TurnGame], Any]
+    begin: Callable[[], None] = lambda: None
+    watch: Callable[[], object] = lambda: None
+    repeats: bool = False
+    policy: Policy | None = None
+
+
+def random_move(game: TurnGame, rng: np.random.Generator) -> Any:
+    """A uniformly random legal move."""
+    space, (_, mask) = game.action_space(game.possible_agents[game.mover]), game.observe()
+    if isinstance(space, spaces.Discrete):
+        legal = np.arange(space.n) if mask is None else np.flatnonzero(mask)
+        return int(space.start + legal[rng.integers(len(legal))])
+    decoder = actions(space)
+    allowed = None if mask is None else infos.whole(mask, decoder.head, space)[None]
+    return decoder.unpack(decoder.decode(random_actions(decoder.head, 1, rng, allowed))[0])
+
+
+def seat(spec: str | Policy, name: str, game: TurnGame, rng: np.random.Generator) -> Seat:
+    """The player of a policy or of `random`; raises ConfigError for other programs, and policies of other games."""
+    if isinstance(spec, str):
+        if spec != "random":
+            raise ConfigError(f"players: {spec} searches OpenSpiel's two-player board games; here use random or a run")
+        return Seat(name, lambda game: random_move(game, rng))
+    policy, team = spec, spec.description.team
+    policy.rng = rng
+    if not plays_in_turns(policy) or not _fits(policy, game):
+        raise ConfigError(f"players: {name} was trained on {policy.run.env}, whose players or spaces differ")
+
+    def move(game: TurnGame) -> Any:
+        (obs, mask), agent = game.observe(), game.possible_agents[game.mover]
+        if team is not None:
+            return policy.act({agent: obs}, action_mask={agent: mask})[agent]
+        return int(policy.act(infos.without_mask(obs), action_mask=mask))
+
+    def watch() -> None:
+        if policy.state_size and team is not None:
+            policy.act({})
+        elif policy.state_size:  # it has seen both players' observations in training
+            move(game)
+
+    return Seat(name, move, policy.reset, watch, policy.deterministic, policy)
+
+
+def _fits(policy: Policy, game: TurnGame) -> bool:
+    described, agents = policy.description, game.possible_agents
+    if described.team is not None and list(described.team.ids) != agents:
+        return False
+    own = described.team.spaces if described.team else [(described.observation_space, described.action_space)] * 2
+    theirs = [(observations(observed_space(game.observation_space(a))).shape, game.action_space(a)) for a in agents]
+    return theirs == [(observations(seen).shape, done) for seen, done in own]

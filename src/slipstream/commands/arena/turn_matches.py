@@ -1,0 +1,66 @@
+"""Matches of a game in turns between two players, one game at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from slipstream.commands.arena.match import TRIES, VARIED, Tally, check
+from slipstream.commands.arena.players import Seed
+from slipstream.commands.arena.seats import Seat, random_move
+from slipstream.envs.turn_based.game import TurnGame, check_move
+from slipstream.errors import ConfigError
+from slipstream.rollout import Array
+
+
+def play_game(game: TurnGame, seated: Sequence[Seat], seed: int, opening: int = 0) -> Array | None:
+    """Each seat's return in the game of a seed, after `opening` random moves; None if these end it."""
+    rng, totals, moves = np.random.default_rng(seed), np.zeros(len(seated)), 0
+    players = list({id(player): player for player in seated}.values())
+    game.begin(seed)
+    for player in players:
+        player.begin()
+    while game.mover >= 0:
+        mask = game.observe()[1]
+        check_move(game, mask if np.ndim(mask) == 1 else None, moves)
+        mover = seated[game.mover]
+        for player in players:
+            if player is not mover:
+                player.watch()
+        action = mover.move(game)
+        totals += game.move(random_move(game, rng) if moves < opening else action)
+        moves += 1
+    return totals if moves > opening else None
+
+
+def play_games(game: TurnGame, a: Seat, b: Seat, games: int, seed: Seed, opening: int | None = None) -> Tally:
+    """Pairs of games with the same seed: `a` has one seat and `b` the others, then the reverse; the results for `a`.
+
+    The seat rotates. The player in it wins if its return is above the mean of the others.
+    """
+    check(games, opening)
+    rng, n = np.random.Generator(np.random.PCG64(seed)), len(game.possible_agents)
+    varied = opening is None and a.repeats and b.repeats
+    plies, results, returns = VARIED if varied else opening or 0, [], []
+    for pair in range(games // 2):
+        alone = pair % n if n > 2 else 0
+        for _ in range(TRIES):
+            dealt = int(rng.integers(2**31))
+            first, second = (
+                play_game(game, [one if k == alone else rest for k in range(n)], dealt, plies)
+                for one, rest in ((a, b), (b, a))
+            )
+            if first is not None and second is not None:
+                break
+        else:
+            raise ConfigError(f"opening: {plies} random moves end the game; take fewer")
+        ahead = [totals[alone] - np.delete(totals, alone).mean() for totals in (first, second)]
+        results.append((1 + int(np.sign(ahead[0])), 1 - int(np.sign(ahead[1]))))
+        returns.append(
+            ((first[alone] + np.delete(second, alone).mean()), (second[alone] + np.delete(first, alone).mean()))
+        )
+    points = np.array(results)
+    own, other = (tuple(np.bincount(column, minlength=3)[::-1].tolist()) for column in points.T)
+    pairs, means = np.bincount(points.sum(1), minlength=5).tolist(), (np.mean(returns, 0) / 2).tolist()
+    return Tally((own, other), tuple(pairs), plies, varied, tuple(means))

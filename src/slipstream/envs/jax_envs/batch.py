@@ -1,0 +1,122 @@
+"""Parallel copies of an environment of pure functions, stepped by one compiled call."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import os
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.envs.core.spaces import Space
+from slipstream.errors import ConfigError
+from slipstream.rollout import Array
+
+
+class Outcome(NamedTuple):
+    """What one copy's step returns, as JAX arrays; `Batch` returns NumPy arrays with a leading axis of copies.
+
+    Attributes:
+        seen: a tree of all that is observed: after the last step of an episode, the true final observation.
+        info: scalars for the metrics.
+    """
+
+    seen: Any
+    reward: Any
+    terminated: Any
+    truncated: Any
+    info: dict[str, Any]
+
+
+@functools.cache
+def library(name: str) -> Any:
+    """Import JAX or a library of it: on the CPU with one thread unless the user has set otherwise, and with a cache."""
+    os.environ.setdefault("JAX_PLATFORMS", "cpu")
+    os.environ.setdefault("XLA_FLAGS", "--xla_cpu_multi_thread_eigen=false intra_op_parallelism_threads=1")
+    jax = importlib.import_module("jax")
+    if jax.config.jax_compilation_cache_dir is None:
+        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "slipstream" / "jax"
+        jax.config.update("jax_compilation_cache_dir", str(cache))
+    with contextlib.redirect_stdout(sys.stderr):  # JaxMARL prints which of its environments are missing
+        return importlib.import_module(name)
+
+
+def space_of(space: Any) -> Space:
+    """Gymnasium's space for one of gymnax or JaxMARL; raises ConfigError where there is none."""
+    kind = type(space).__name__
+    if kind == "Discrete":
+        return spaces.Discrete(int(space.n))
+    if kind == "MultiDiscrete":
+        return spaces.MultiDiscrete(np.asarray(space.num_categories))
+    if kind == "Box":
+        shape = (space.shape,) if isinstance(space.shape, int) else tuple(space.shape)
+        low, high = (np.broadcast_to(np.asarray(end, np.float32), shape) for end in (space.low, space.high))
+        return spaces.Box(low, high, shape, np.float32)
+    if kind == "Dict":
+        return spaces.Dict({key: space_of(part) for key, part in space.spaces.items()})
+    if kind == "Tuple":
+        return spaces.Tuple([space_of(part) for part in space.spaces])
+    raise ConfigError(
+        f"env: its space {kind} is not supported; supported are Box, Discrete, MultiDiscrete, Dict, Tuple"
+    )
+
+
+def scalars(info: dict[str, Any]) -> dict[str, Any]:
+    """The entries of one copy's `info` that are single numbers."""
+    return {key: value for key, value in info.items() if getattr(value, "shape", None) == ()}
+
+
+class Batch:
+    """Copies with a state and a random key each. A copy whose episode has ended is reset in its next step."""
+
+    def __init__(
+        self, reset: Callable[[Any], tuple[Any, Any]], step: Callable[[Any, Any, Any], tuple[Any, Outcome]],
+        copies: int, seeds: np.random.SeedSequence,
+    ) -> None:  # fmt: skip
+        """`reset(key) -> (state, seen)` and `step(key, state, action) -> (state, outcome)` are of one copy."""
+        self.jax = jax = library("jax")
+        where = jax.numpy.where
+
+        def begin(key: Any) -> tuple[Any, Any, Any]:
+            key, own = jax.random.split(key)
+            return key, *reset(own)
+
+        def advance(key: Any, state: Any, action: Any, again: Any) -> tuple[Any, Any, Outcome]:
+            key, for_step, for_reset = jax.random.split(key, 3)
+            (state, outcome), (fresh, first) = step(for_step, state, action), reset(for_reset)
+            state, seen = jax.tree.map(lambda new, old: where(again, new, old), (fresh, first), (state, outcome.seen))
+            return key, state, outcome._replace(seen=seen)
+
+        self._begin, self._advance = jax.jit(jax.vmap(begin)), jax.jit(jax.vmap(advance))
+        self.keys: Any = seeds.generate_state(2 * copies).reshape(copies, 2)
+        self.state: Any = None
+
+    def reset(self) -> Any:
+        """Begin an episode everywhere; returns what is observed."""
+        self.keys, state, seen = self._begin(self.keys)
+        self.state = self.jax.tree.map(np.asarray, state)  # without JAX's weak types, which would compile twice
+        return self.jax.tree.map(np.asarray, seen)
+
+    def step(self, action: Any, again: Array) -> Outcome:
+        """Step the copies, and reset those in `again` instead; their rewards, flags and `info` mean nothing."""
+        self.keys, self.state, outcome = self._advance(self.keys, self.state, action, again)
+        return self.jax.tree.map(np.asarray, outcome)  # type: ignore[no-any-return]
+
+    def save(self) -> dict[str, Array]:
+        """The keys and the states."""
+        leaves = self.jax.tree.leaves((self.keys, self.state))
+        return {f"leaf.{i}": np.array(leaf) for i, leaf in enumerate(leaves)}
+
+    def restore(self, arrays: dict[str, Array]) -> None:
+        """Continue from what `save` gave; raises ValueError if that is of another environment."""
+        leaves, tree = self.jax.tree.flatten((self.keys, self.state))
+        saved = [arrays.get(f"leaf.{i}") for i in range(len(leaves))]
+        if any(new is None or new.shape != old.shape for new, old in zip(saved, leaves, strict=True)):
+            raise ValueError("the saved states have other shapes than this environment's")
+        self.keys, self.state = self.jax.tree.unflatten(tree, saved)

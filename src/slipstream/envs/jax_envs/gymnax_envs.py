@@ -1,0 +1,90 @@
+"""gymnax's single-agent environments as a batch. `env_kwargs` are arguments of the environment or of its parameters."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.values import Json
+from slipstream.envs.core.infos import Infos
+from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.jax_envs.batch import Batch, Outcome, library, scalars, space_of
+from slipstream.errors import ConfigError, nearest
+from slipstream.rollout import Array, Saved, Step
+
+
+def _made(env: str, kwargs: dict[str, Any]) -> tuple[Any, Any]:
+    gymnax, name = library("gymnax"), env.partition(":")[2]
+    if name not in gymnax.registered_envs:
+        near = ", ".join(f"gymnax:{n}" for n in nearest(name, gymnax.registered_envs, cutoff=0.0))
+        raise ConfigError(f"env: no environment {env!r}. Did you mean {near}?")
+    made, params = gymnax.make(name)
+    fields = [f.name for f in dataclasses.fields(params)]
+    if own := {key: value for key, value in kwargs.items() if key not in fields}:
+        try:
+            made, params = gymnax.make(name, **own)
+        except TypeError as e:
+            raise ConfigError(
+                f"env_kwargs: {own} do not fit {env}, whose parameters are {', '.join(fields)}: {e}"
+            ) from None
+    return made, params.replace(**{key: value for key, value in kwargs.items() if key in fields})
+
+
+class Gymnax:
+    """Parallel environments. A finished one is reset in its next step, which is not valid."""
+
+    agents = 1
+
+    def __init__(
+        self, env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int
+    ) -> None:
+        """Raises ConfigError where there is no such environment or argument."""
+        made, params = _made(env, kwargs)
+        self.copies, self.max_restarts = copies, failures  # pure functions do not fail: none is ever replaced
+        self.encoder = observations(space_of(made.observation_space(params)))
+        self.decoder = actions(space_of(made.action_space(params)))
+        self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
+
+        def reset(key: Any) -> tuple[Any, Any]:
+            obs, state = made.reset_env(key, params)
+            return state, obs
+
+        def step(key: Any, state: Any, action: Any) -> tuple[Any, Outcome]:
+            obs, state, reward, terminated, info = made.step_env(key, state, action, params)
+            info = {name: value for name, value in scalars(info).items() if name != "discount"}
+            return state, Outcome(obs, reward, terminated, made.is_truncated(state, params), info)
+
+        self.batch, self.ended, self.infos = Batch(reset, step, copies, seeds), np.zeros(copies, bool), Infos(copies)
+
+    def reset(self) -> tuple[Array, Array | None]:
+        """Begin an episode in every environment."""
+        self.ended = np.zeros(self.copies, bool)
+        return np.array(self.encoder.encode(self.batch.reset(), (self.copies,))), None
+
+    def step(self, action: Array) -> Step:
+        """Step every environment, or reset it where its episode has ended."""
+        starts, valid, n = self.ended, ~self.ended, self.copies
+        found = self.batch.step(self.decoder.unpack(self.decoder.decode(action)), starts)
+        terminated, truncated = (flag.reshape(n).astype(bool) & valid for flag in (found.terminated, found.truncated))
+        self.ended = terminated | truncated
+        self.infos.add_batch(found.info, valid)
+        obs, reward = np.array(self.encoder.encode(found.seen, (n,))), np.where(valid, found.reward.reshape(n), 0)
+        return Step(obs, reward.astype(np.float32), terminated, truncated, valid, starts, **self.infos.take())
+
+    def replace(self, row: int) -> None:
+        """Begin a new episode in one environment at its next step."""
+        self.ended[row] = True
+
+    def save(self) -> Saved | None:
+        """The states of all environments."""
+        return {}, self.batch.save() | {"ended": self.ended.copy()}
+
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
+        """Continue from what `save` gave."""
+        self.batch.restore(arrays)
+        self.ended = arrays["ended"].astype(bool)
+
+    def close(self) -> None:
+        """Nothing: the environments hold nothing outside this process."""

@@ -1,0 +1,172 @@
+"""JaxMARL's multi-agent environments as a batch. All agents act until the episode ends, as the library expects."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.config.values import Json
+from slipstream.envs.core.spaces import Space
+from slipstream.envs.jax_envs import smax
+from slipstream.envs.jax_envs.batch import Batch, Outcome, library, scalars, space_of
+from slipstream.envs.multi_agent.rows import Agents, Seen
+from slipstream.errors import ConfigError, nearest
+from slipstream.rollout import Array, Saved, Step
+
+STATE = "world_state"  # JaxMARL's key of the global state among the observations
+
+
+def _made(env: str, kwargs: dict[str, Any]) -> Any:
+    jaxmarl, name = library("jaxmarl"), env.partition(":")[2]
+    known = [*jaxmarl.registered_envs, *smax.names()]
+    if name not in known:
+        near = ", ".join(f"jaxmarl:{n}" for n in nearest(name, known, cutoff=0.0))
+        raise ConfigError(f"env: no environment {env!r}. Did you mean {near}?")
+    name, arguments = smax.request(name, kwargs)
+    try:
+        return jaxmarl.make(name, **arguments)
+    except TypeError as e:
+        raise ConfigError(f"env_kwargs: {kwargs} do not fit {env}: {e}") from None
+
+
+class Form:
+    """The spaces of an environment, as `Agents` reads them, and its image."""
+
+    metadata: ClassVar[dict[str, Any]] = {"render_fps": 6}
+
+    def __init__(self, made: Any) -> None:
+        jax = library("jax")
+        self.made, self.possible_agents = made, list(made.agents)
+        obs, _ = jax.eval_shape(made.reset, jax.random.PRNGKey(0))
+        self.shapes = {agent: getattr(obs[agent], "shape", None) for agent in made.agents}
+        self.global_state_size = int(obs[STATE].size) if STATE in obs else 0
+        self.rows: JaxAgents | None = None
+
+    def observation_space(self, agent: str) -> Space:
+        """What an agent observes: the shape that `reset` returns, which some environments do not declare rightly."""
+        if self.shapes[agent] is None:
+            return space_of(self.made.observation_space(agent))
+        return spaces.Box(-np.inf, np.inf, self.shapes[agent], np.float32)
+
+    def action_space(self, agent: str) -> Space:
+        """What an agent does."""
+        return space_of(self.made.action_space(agent))
+
+    def render(self) -> Array:
+        """An image of the first battle."""
+        assert self.rows is not None
+        return smax.drawn(self.made, library("jax").tree.map(lambda x: np.asarray(x[0]), self.rows.batch.state))
+
+    def close(self) -> None:
+        """Nothing: the environment holds nothing outside this process."""
+
+
+class JaxAgents(Agents):
+    """Rows of all copies, stepped by one compiled call. A centralized critic sees the global state, if any."""
+
+    def __init__(
+        self, env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int, seen: Seen
+    ) -> None:
+        """Raises ConfigError where there is no such environment or argument."""
+        self.made = made = _made(env, kwargs)
+        form, jnp = Form(made), library("jax.numpy")
+        super().__init__(lambda: form, copies, seeds, failures, seen, made=1)
+        form.rows, self.battle = self, smax.is_battle(made)
+        offers = type(made).get_avail_actions is not library("jaxmarl.environments").MultiAgentEnv.get_avail_actions
+        self.has_masks = offers and self.head.kind == "categorical"
+        self.masked = self.masked or self.has_masks
+
+        def observed(obs: dict[str, Any], state: Any) -> dict[str, Any]:
+            found = {"obs": [obs[agent] for agent in self.ids], STATE: obs.get(STATE)}
+            return found | ({"masks": [*map(made.get_avail_actions(state).get, self.ids)]} if self.has_masks else {})
+
+        def reset(key: Any) -> tuple[Any, Any]:
+            obs, state = made.reset(key)
+            return state, observed(obs, state)
+
+        def step(key: Any, state: Any, chosen: list[Any]) -> tuple[Any, Outcome]:
+            obs, state, rewards, dones, info = made.step_env(key, state, dict(zip(self.ids, chosen, strict=True)))
+            over, info = jnp.reshape(dones["__all__"], ()), scalars(info)
+            if self.battle:
+                decided, info["is_success"] = smax.result(made, state)
+                late = ~decided
+            else:
+                late = getattr(state, "step", -1) >= getattr(made, "max_steps", np.inf)
+            reward = jnp.stack([jnp.reshape(rewards[agent], ()) for agent in self.ids])
+            return state, Outcome(observed(obs, state), reward, over & jnp.logical_not(late), over & late, info)
+
+        self.batch = Batch(reset, step, copies, seeds)
+
+    def _look(self, seen: dict[str, Any]) -> None:
+        n, offsets = self.copies, self.view.offsets
+        for i, (encoder, obs) in enumerate(zip(self.encoders, seen["obs"], strict=True)):
+            self.obs[:, offsets[i] : offsets[i + 1]] = encoder.encode(obs, (n,)).reshape(n, -1)
+        if self.view.state:
+            self.obs[:, offsets[-1] : offsets[-1] + self.view.state] = seen[STATE].reshape(n, -1)
+        for i, mask in enumerate(seen.get("masks", ())):
+            allowed = mask.reshape(n, -1) > 0
+            self.mask[:, i, : allowed.shape[1]] = allowed | ~allowed.any(1, keepdims=True)  # none: the episode is over
+
+    def reset(self) -> tuple[Array, Array | None]:
+        """Begin an episode in every environment."""
+        self.present[:], self.totals[:], self.ages[:], self.ended[:] = True, 0.0, 0, False
+        self._look(self.batch.reset())
+        return self._rows()
+
+    def step(self, action: Array) -> Step:
+        """Step every environment, or reset it where its episode is over."""
+        again, raw = self.ended.copy(), action.reshape(self.copies, self.agents, *action.shape[1:])
+        own = (
+            raw[:, i] if raw.ndim == 2 else raw[:, i, : len(d.head.sizes) + d.head.numbers]
+            for i, d in enumerate(self.decoders)
+        )
+        found = self.batch.step([d.unpack(d.decode(a)) for d, a in zip(self.decoders, own, strict=True)], again)
+        reward = np.where(again[:, None], 0, found.reward).astype(np.float32)
+        terminated, truncated = found.terminated & ~again, found.truncated & ~again
+        self.totals += reward
+        self.ages += 1
+        self.totals[again], self.ages[again], self.ended = 0.0, 0, terminated | truncated
+        self.present[:] = ~self.ended[:, None]
+        if self.battle:
+            self.success[:] = found.info.pop("is_success")
+        self.infos.add_batch(found.info, ~again)
+        self._look(found.seen)
+        obs, mask = self._rows()
+        starts = np.repeat(again, self.agents)
+        return Step(
+            obs=obs,
+            reward=reward.reshape(-1),
+            terminated=np.repeat(terminated, self.agents),
+            truncated=np.repeat(truncated, self.agents),
+            valid=~starts,
+            starts=starts,
+            mask=mask,
+            lost=np.ones(len(starts), bool),
+            over=tuple(one for c in np.flatnonzero(self.ended).tolist() for one in self.standing(c)),
+            info=self.infos.take().get("info"),
+        )
+
+    def save(self) -> Saved:
+        """The states of all environments, and the open episodes' returns."""
+        return {}, self.batch.save() | {name: getattr(self, name).copy() for name in ("totals", "ages", "ended")}
+
+    def restore(self, values: Json, arrays: dict[str, Array]) -> None:
+        """Continue from what `save` gave."""
+        self.batch.restore(arrays)
+        self.totals, self.ages, self.ended = (
+            arrays["totals"].copy(),
+            arrays["ages"].copy(),
+            arrays["ended"].astype(bool),
+        )
+
+
+def rendered(
+    env: str, seeds: np.random.SeedSequence, kwargs: dict[str, Any], seen: Seen, mode: str
+) -> tuple[Agents, float]:
+    """One battle that draws itself, and its frames a second; raises ConfigError for other environments and windows."""
+    rows = JaxAgents(env, 1, seeds, kwargs, 0, seen) if env.startswith("jaxmarl:") and mode == "rgb_array" else None
+    if rows is None or not rows.battle:
+        raise ConfigError(f"env: {env} does not render {mode!r}; of JAX environments, SMAX is drawn, into a file")
+    return rows, Form.metadata["render_fps"]

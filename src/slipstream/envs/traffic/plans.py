@@ -1,0 +1,122 @@
+"""A signal plan as stages, between which an agent chooses, and the intergreen phases that lead from one to another.
+
+A state has one of SUMO's letters for each link: G (priority), g (yield), y, r, u (red and yellow), and so on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from xml.sax.saxutils import quoteattr
+
+from slipstream.envs.traffic.options import YELLOW
+
+LONGEST_CLEARANCE = 10.0  # seconds; a longer phase after yellow with some green is a stage even if no link gains
+ACTUATED = 5.0, 50.0  # shortest and longest green, where the plan gives no range: netconvert's defaults
+Timed = tuple[str, float]  # a state and its seconds
+
+
+@dataclass(frozen=True)
+class Phase:
+    """One phase of a program; `shortest` and `longest` equal `seconds` unless it is actuated."""
+
+    state: str
+    seconds: float
+    shortest: float
+    longest: float
+
+
+def _green(letter: str) -> bool:
+    return letter in "Gg"
+
+
+def _changing(state: str) -> bool:
+    return any(letter in "yYu" for letter in state)
+
+
+class Plan:
+    """The stages of a cyclic program. Yellow, all-red and pedestrian clearance are no stages.
+
+    Attributes:
+        stages: their phases' indices, in the plan's order; of equal ones the first.
+        states: of the stages.
+    """
+
+    def __init__(self, phases: Sequence[Phase], crossings: frozenset[int], yellow: float | None = None) -> None:
+        """`crossings`: the links of pedestrians; `yellow`: seconds that replace the plan's."""
+        self.phases, self.crossings, self.yellow = list(phases), crossings, yellow
+        self.all_stages = [i for i in range(len(phases)) if self._is_stage(i)]
+        self.states = list(dict.fromkeys(phases[i].state for i in self.all_stages))
+        self.stages = [next(i for i in self.all_stages if phases[i].state == state) for state in self.states]
+
+    def _is_stage(self, i: int) -> bool:
+        """Whether phase `i` gives some link a green, or after yellow the priority, that the phase before did not."""
+        phase, before = self.phases[i], self.phases[i - 1].state
+        if _changing(phase.state) or not any(map(_green, phase.state)):
+            return False
+        pairs, after_yellow = list(zip(before, phase.state, strict=True)), _changing(before)
+        if any(_green(new) and not _green(old) for old, new in pairs):
+            return True
+        ended = any(k in self.crossings and _green(old) and not _green(new) for k, (old, new) in enumerate(pairs))
+        if ("g", "G") in pairs and (after_yellow or not ended):
+            return True
+        return after_yellow and phase.seconds > LONGEST_CLEARANCE
+
+    def least_green(self, stage: int) -> float:
+        """The `minDur` of a stage; 0 if the plan has none."""
+        phase = self.phases[self.stages[stage]]
+        return phase.shortest if phase.shortest < phase.longest else 0.0
+
+    def _following(self, i: int) -> tuple[list[Phase], str]:
+        """The phases between the stage of phase `i` and the next, and the next stage's state."""
+        n = len(self.phases)
+        gap = next(k for k in range(1, n + 1) if (i + k) % n in self.all_stages)
+        return [self.phases[(i + k) % n] for k in range(1, gap)], self.phases[(i + gap) % n].state
+
+    def intergreen(self, old: int, new: int) -> list[Timed]:
+        """What is shown between two stages: the plan's own phases where it has this change, else its times.
+
+        Crossings turn red first, then vehicles get yellow, then red.
+        """
+        before, after = self.states[old], self.states[new]
+        for i in self.all_stages if self.yellow is None else ():
+            between, then = self._following(i)
+            if (self.phases[i].state, then) == (before, after):
+                return [(phase.state, phase.seconds) for phase in between]
+        pairs = enumerate(zip(before, after, strict=True))
+        losing = {k for k, (a, b) in pairs if (_green(a) and not _green(b)) or (a, b) == ("G", "g")}
+        walkers, drivers = losing & self.crossings, losing - self.crossings
+        yellow, red = (max(times) for times in zip((0.0, 0.0), *map(self._ending, drivers), strict=True))
+        if drivers:
+            yellow = self.yellow if self.yellow is not None else yellow or self._any_yellow()
+        clearance = max((sum(self._ending(k)) for k in walkers), default=0.0)
+
+        def shown(letter: str) -> str:
+            return "".join("r" if k in walkers else (letter or a) if k in drivers else a for k, a in enumerate(before))
+
+        steps = (shown(""), clearance - yellow - red), (shown("y"), yellow), (shown("r"), red)
+        return [(state, seconds) for state, seconds in steps if seconds > 0]
+
+    def _ending(self, link: int) -> tuple[float, float]:
+        """The longest yellow of a link in the plan, and the longest red from then until the next stage."""
+        yellow = red = 0.0
+        for i in self.all_stages:
+            if _green(self.phases[i].state[link]):
+                between, _ = self._following(i)
+                yellow = max(yellow, sum(p.seconds for p in between if p.state[link] in "yY"))
+                red = max(red, sum(p.seconds for p in between if p.state[link] in "ru"))
+        return yellow, red
+
+    def _any_yellow(self) -> float:
+        return max((p.seconds for p in self.phases if "y" in p.state.lower()), default=YELLOW)
+
+    def actuated(self, light: str) -> str:
+        """The plan as a gap-based actuated program, in SUMO's XML."""
+        phases = ""
+        for i, p in enumerate(self.phases):
+            low, high = (
+                (p.shortest, p.longest) if p.shortest < p.longest else (ACTUATED[0], max(ACTUATED[1], p.seconds))
+            )
+            limits = f' minDur="{low:g}" maxDur="{high:g}"' if i in self.all_stages else ""
+            phases += f'<phase duration="{p.seconds:g}" state="{p.state}"{limits}/>'
+        return f'<tlLogic id={quoteattr(light)} type="actuated" programID="slipstream" offset="0">{phases}</tlLogic>'

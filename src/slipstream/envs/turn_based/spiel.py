@@ -1,0 +1,176 @@
+"""A sequential game of OpenSpiel as a `TurnGame`; `board_games/` has those of two players and perfect information.
+
+A player observes its information state where information is hidden, else the position, and then its own number one-hot.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import random
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.config.machine import installed
+from slipstream.envs.board_games import positions
+from slipstream.envs.core.spaces import Space
+from slipstream.envs.turn_based import text_image
+from slipstream.errors import ConfigError
+from slipstream.rollout import Array
+
+
+def owns(env: object) -> bool:
+    """Whether a name is that of a game of OpenSpiel that the faster path of `board_games/` does not take."""
+    return isinstance(env, str) and env.startswith("openspiel:") and _beyond_boards(env)
+
+
+@functools.lru_cache(256)
+def _beyond_boards(env: str) -> bool:
+    try:
+        game = positions.spiel_game(env)
+    except ConfigError:  # the family of board games reports it
+        return False
+    return bool(positions.refusals(game.get_type(), game.num_players()))
+
+
+def refusal(kind: Any) -> str:
+    """Why a kind of game cannot be trained; empty if it can."""
+    dynamics = type(kind.dynamics)
+    if kind.dynamics == dynamics.SIMULTANEOUS:
+        return (
+            f"has simultaneous moves; in turns it is openspiel:turn_based_simultaneous_game(game={kind.short_name}())"
+        )
+    if kind.dynamics != dynamics.SEQUENTIAL:
+        return "is a mean-field game, not one in turns"
+    if not (kind.provides_observation_tensor or kind.provides_information_state_tensor):
+        return "provides neither an observation tensor nor an information state tensor for a network"
+    return ""
+
+
+def names() -> list[str]:
+    """The games of OpenSpiel that can be trained without parameters; none if it is not installed."""
+    kinds = importlib.import_module("pyspiel").registered_games() if installed("pyspiel") else []
+    return [f"openspiel:{kind.short_name}" for kind in kinds if kind.default_loadable and not refusal(kind)]
+
+
+def load(env: str) -> Any:
+    """OpenSpiel's game of a name; raises ConfigError where there is none, or it cannot be trained."""
+    game = positions.spiel_game(env)
+    if reason := refusal(game.get_type()):
+        raise ConfigError(f"env: {env} {reason}")
+    return game
+
+
+class SpielGame:
+    """See `TurnGame`.
+
+    Attributes:
+        game: OpenSpiel's game.
+        state: its state.
+    """
+
+    turns = True
+    render_mode = "rgb_array"
+
+    def __init__(self, env: str) -> None:
+        self.game = game = load(env)
+        kind, self.players = game.get_type(), game.num_players()
+        self.hidden = kind.information != type(kind.information).PERFECT_INFORMATION
+        self.mixed_strategies = self.hidden and self.players > 1 and kind.utility != type(kind.utility).IDENTICAL
+        self.recall = kind.provides_information_state_tensor and (self.hidden or not kind.provides_observation_tensor)
+        self.size = game.information_state_tensor_size() if self.recall else game.observation_tensor_size()
+        self.observer = self._observer()
+        self.observed = spaces.Box(-np.inf, np.inf, (self.size + self.players,), np.float32)
+        self.acted: Space = spaces.Discrete(game.num_distinct_actions())
+        self.actions, self.most_moves = game.num_distinct_actions(), game.max_game_length() + 1
+        self.possible_agents: list[Any] = [f"player_{i}" for i in range(self.players)]
+        self.metadata = {"render_modes": ["rgb_array"], "render_fps": 1}
+        self.state: Any = None
+        self.mover, self.totals, self.rng = -1, [0.0] * self.players, random.Random(0)
+        self.left: dict[int, Any] = {}
+
+    def _observer(self) -> Any:
+        """What writes tensors without a list of Python floats; None where the game has none for our tensor."""
+        module = importlib.import_module("open_spiel.python.observation")
+        observer = module.make_observation(self.game, module.INFO_STATE_OBS_TYPE if self.recall else None)
+        return observer if getattr(getattr(observer, "tensor", None), "size", 0) == self.size else None
+
+    def observation_space(self, agent: Any) -> Space:
+        """What a player observes."""
+        return self.observed
+
+    def action_space(self, agent: Any) -> Space:
+        """A player's moves."""
+        return self.acted
+
+    def begin(self, seed: int) -> None:
+        """Begin a game; the seed determines chance."""
+        self.state, self.totals, self.left = self.game.new_initial_state(), [0.0] * self.players, {}
+        self.rng.seed(seed)
+        self._find_mover()
+
+    def _find_mover(self) -> None:
+        state = self.state
+        while state.is_chance_node():
+            left = self.rng.random()
+            for outcome, probability in state.chance_outcomes():  # noqa: B007  (rounding ends at the last one)
+                if (left := left - probability) < 0:
+                    break
+            state.apply_action(outcome)
+        self.mover = max(state.current_player(), -1)
+        if self.mover < 0:
+            self.left = dict.fromkeys(range(self.players))
+
+    def observe(self) -> tuple[Array, Array]:
+        """The mover's observation and action mask."""
+        return self.seen(self.state)
+
+    def seen(self, state: Any) -> tuple[Array, Array]:
+        """The same in any state in which a player is to move."""
+        player, obs, mask = (
+            state.current_player(),
+            np.zeros(self.size + self.players, np.float32),
+            np.zeros(self.actions, bool),
+        )
+        if self.observer is not None:
+            self.observer.set_from(state, player)
+            obs[: self.size] = self.observer.tensor
+        else:
+            obs[: self.size] = (state.information_state_tensor if self.recall else state.observation_tensor)(player)
+        obs[self.size + player] = 1
+        mask.put(state.legal_actions(), True)
+        return obs, mask
+
+    def move(self, action: Any) -> list[float]:
+        """Make a legal move; returns every player's reward for it and for the chance events after it."""
+        self.state.apply_action(action)
+        self._find_mover()
+        before, self.totals = self.totals, self.state.returns()
+        return [now - then for now, then in zip(self.totals, before, strict=True)]
+
+    def info(self, player: int) -> dict[str, Any]:
+        """Nothing: OpenSpiel's games have none."""
+        return {}
+
+    def text(self, player: int | None = None) -> str:
+        """The state, or where information is hidden a player's part of it."""
+        if player is None or not self.hidden:
+            return str(self.state)
+        kind = self.game.get_type()
+        if kind.provides_information_state_string:
+            return str(self.state.information_state_string(player))
+        return str(self.state.observation_string(player)) if kind.provides_observation_string else ""
+
+    def move_name(self, action: int) -> str:
+        """OpenSpiel's name of a move of the mover."""
+        return str(self.state.action_to_string(self.mover, action))
+
+    def render(self) -> Array:
+        """The state's text as an image."""
+        result = f"\nreturns: {self.totals}" if self.mover < 0 else ""
+        return text_image.drawn(self.text() + result)
+
+    def close(self) -> None:
+        """Nothing: the game holds nothing outside this process."""

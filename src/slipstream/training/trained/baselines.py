@@ -1,0 +1,66 @@
+"""A traffic policy beside the untrained one and controllers that do not learn, on the same traffic."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from slipstream.config.run import Hierarchy, Run, UserObjects
+from slipstream.envs.traffic import scenes
+from slipstream.errors import ConfigError
+from slipstream.training.trained.loading import untrained
+from slipstream.training.trained.policy import Policy, opened
+
+Figures = dict[str, float]  # see `Simulation.figures`
+COLUMNS = {  # heading and format
+    "delay": ("delay, s", ".1f"),
+    "speed": ("speed, m/s", ".2f"),
+    "not_entered": ("not entered", ".1f"),
+    "collisions": ("collisions", ".1f"),
+    "teleports": ("teleports", ".1f"),
+}
+
+
+def check(options: Run, objects: UserObjects) -> None:
+    """Raise ConfigError unless the environment has baselines."""
+    if not scenes.owns(objects.env or options.env):
+        raise ConfigError(
+            f"baselines: are for traffic (sumo:...), not for {options.env}; games have `slipstream arena`"
+        )
+
+
+def compare(
+    policy: Policy, options: Run, objects: UserObjects, played: list[tuple[int, Figures]], deterministic: bool
+) -> dict[str, Figures]:
+    """The mean figures of each controller, for the seeds of the episodes that the policy has `played`."""
+    if not played:
+        raise ConfigError("baselines: no episode has ended within max_episode_steps")
+    found = {"trained policy": [figures for _, figures in played]}
+    fresh = untrained(replace(options, init="", hierarchy=Hierarchy()), objects)
+    rows: Any = opened(policy, options, objects, 1)
+    with closing(rows):
+        found["untrained policy"] = [_episode(fresh, rows, seed, deterministic) for seed, _ in played]
+        found |= {name: [rows.baseline(name, seed) for seed, _ in played] for name in rows.baselines}
+    return {name: {key: float(np.mean([one[key] for one in each])) for key in each[0]} for name, each in found.items()}
+
+
+def _episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> Figures:
+    policy.reset()
+    obs, mask = rows.begin(seed)
+    while not rows.ended[0]:
+        step = rows.step(policy.choose(obs, deterministic, mask))
+        obs, mask, policy.starts = step.obs, step.mask, step.starts
+    return dict(rows.figures)
+
+
+def table(figures: dict[str, Figures]) -> str:
+    """What `compare` returned, as text."""
+    width = max(map(len, figures))
+    lines = [" " * width + "".join(f"{heading:>13}" for heading, _ in COLUMNS.values())]
+    for name, own in figures.items():
+        lines.append(f"{name:<{width}}" + "".join(f"{own[key]:>13{form}}" for key, (_, form) in COLUMNS.items()))
+    note = "Means over the same episodes. Delay is time lost on the road plus the wait to enter it, for each vehicle."
+    return "\n".join([*lines, note])
