@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 EXTRAS := dev,box2d,atari,mujoco,openspiel,pettingzoo,minari,minigrid,federated,sumo,robotics,mlflow,wandb
 
-.PHONY: demo test test-lowest evidence docs lint browser bench clean
+.PHONY: demo test test-lowest test-jax evidence docs lint browser bench clean
 
 # uv takes seconds where pip takes minutes, but ignores pip's configuration; so pip is the fallback.
 define install
@@ -80,9 +80,17 @@ test-lowest:
 	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS),robotics,federated]'
 	$(LOWEST_PYTEST) -m "slow or not slow" tests/commands/test_federated.py tests/envs/test_robot_arms.py
 
+# In an environment of its own, as gymnax needs an older Gymnasium. It also has the environments of tuples of agents.
+JAX := .venv-jax
+test-jax: $(VENV)/.core
+	test -x $(JAX)/bin/python || $(PYTHON) -m venv $(JAX)
+	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python torch==2.13.0 \
+	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env
+	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py
+
 bench: $(VENV)/.dev
 	@$(call install,-e '.[bench]')
 	$(BIN)/python -m benchmarks.versus.cartpole
 
 clean:
-	rm -rf $(VENV) $(LOWEST) build *.egg-info src/*.egg-info
+	rm -rf $(VENV) $(LOWEST) $(JAX) build *.egg-info src/*.egg-info

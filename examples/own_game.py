@@ -1,4 +1,7 @@
-"""A game of your own: Nim as a PettingZoo AEC environment, trained by self-play and then played against."""
+"""A game of your own: Nim as a PettingZoo AEC environment, trained by self-play and then played against.
+
+Run it with: python examples/own_game.py
+"""
 
 import numpy as np
 from gymnasium import spaces

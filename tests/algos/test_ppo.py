@@ -197,3 +197,25 @@ def test_schedules_and_the_stop():
     assert not too_far(hyper, {"approx_kl": 0.03})
     assert too_far(hyper, {"approx_kl": 0.031})
     assert not too_far(Hyperparameters(), {"approx_kl": 9.0})
+
+
+def test_the_magnet_adds_the_gradient_of_the_kl_divergence():
+    """In one state whose three actions are sampled as often as the policy takes them."""
+    policy, _, gradient, r = made(T=1, B=600)
+    magnet, magnet_weights, _ = helpers.network(helpers.HEADS["categorical"], seed=1)
+    magnet_weights *= 5
+    r.obs[:], r.valid[:] = r.obs[0, 0], True
+    seen = [torch.from_numpy(x) for x in (r.obs[:1, :1], r.state[:1], r.starts[:1, :1])]
+    ours, theirs = (torch.log_softmax(net(*seen)[0][0][0, 0], -1) for net in (policy, magnet))
+    r.action[0] = np.searchsorted(ours.detach().exp().cumsum(0), (np.arange(600) + 0.5) / 600)
+    (0.7 * (ours.exp() * (ours - theirs.detach())).sum()).backward()
+    expected, found = gradient.copy(), []
+    hyper = Hyperparameters(epochs=1, minibatches=1, normalize_over="rollout", magnet=0.7)
+    for given in (magnet, None):
+        gradient[:] = 0
+        loss(hyper, policy, minibatch(prepare(hyper, policy, r, np.random.default_rng(0), given), 0), 0, HORIZON)[
+            0
+        ].backward()
+        found.append(gradient.copy())
+    assert np.abs(expected).max() > 1e-3
+    np.testing.assert_allclose(found[0] - found[1], expected, atol=0.03 * np.abs(expected).max())

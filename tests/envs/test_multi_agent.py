@@ -290,7 +290,7 @@ def test_environments_without_a_row_for_everybody_are_rejected():
     with pytest.raises(ConfigError, match="env: it has no possible_agents"):
         pettingzoo_envs.parallel(generated.parallel_env(), "it")
     board = pytest.importorskip("pettingzoo.classic.tictactoe_v3")
-    with pytest.raises(ConfigError, match=r"move in turns, .* those of openspiel:NAME"):
+    with pytest.raises(ConfigError, match="move in turns"):
         pettingzoo_envs.parallel(board.env(), "it")
 
 

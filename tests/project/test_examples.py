@@ -48,7 +48,7 @@ def summary(run: Path) -> dict[str, Any]:
 def test_every_example_is_run_by_a_test() -> None:
     here = Path(__file__).read_text() + (Path(__file__).parents[1] / "commands/test_export.py").read_text()
     names = sorted(f.name for f in EXAMPLES.glob("*.py"))
-    assert len(names) == 7
+    assert len(names) == 8
     for name in names:
         assert f'"{name}"' in here, name
         module = (EXAMPLES / name).read_text()
@@ -74,6 +74,16 @@ def test_own_environment(tmp_path: Path) -> None:
     saved = load_config(tmp_path / "one" / "config.yaml")
     assert saved.env == "Parking"
     assert saved.env_kwargs == {"limit": 50}
+
+
+@pytest.mark.slow
+def test_own_game(tmp_path: Path) -> None:
+    pytest.importorskip("pettingzoo")
+    run = script("own_game.py", tmp_path).split()[-1]
+    command = [sys.executable, "-m", "slipstream", "play", run, "--seat", "1", "--json"]
+    moves = "0\n3\n7\n" * 40  # one match from the first heap that has any
+    done = subprocess.run(command, cwd=tmp_path, input=moves, capture_output=True, text=True, check=True)
+    assert json.loads(done.stdout)["result"] == "lost"
 
 
 @pytest.mark.slow

@@ -189,7 +189,8 @@ def _or_tuples(r: Request, made: Any, factory: Factory) -> Environment:
         return tuples.TupleAgents(unused.pop() if unused else factory(**r.kwargs))
 
     try:
-        return agents.Agents(build, r.copies, r.seeds, r.failures, r.seen)
+        seeds = np.random.SeedSequence(r.seeds.entropy, spawn_key=r.seeds.spawn_key)  # as before `made` spawned from it
+        return agents.Agents(build, r.copies, seeds, r.failures, r.seen)
     except ConfigError:
         made.close()
         raise

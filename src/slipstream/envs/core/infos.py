@@ -119,7 +119,8 @@ def as_reward(reward: object) -> float:
     value = np.asarray(reward, np.float64)
     if value.size != 1:
         raise ConfigError(
-            f"env: a reward is one number, this one has shape {value.shape}; add its parts up in a wrapper"
+            f"env: a reward is one number, this one has shape {value.shape}; add its parts up in a wrapper, or if they "
+            "are several agents', give the environment Tuple spaces and n_agents"
         )
     return float(value.item())
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import importlib
+import io
 import os
 import sys
 from collections.abc import Callable
@@ -43,8 +43,13 @@ def library(name: str) -> Any:
     if jax.config.jax_compilation_cache_dir is None:
         cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "slipstream" / "jax"
         jax.config.update("jax_compilation_cache_dir", str(cache))
-    with contextlib.redirect_stdout(sys.stderr):  # JaxMARL prints which of its environments are missing
+    # JaxMARL prints which of its environments are missing, and resets the streams to those of the interpreter's start
+    streams = {key: getattr(sys, key) for key in ("stdout", "__stdout__", "stderr")}
+    vars(sys).update(dict.fromkeys(("stdout", "__stdout__"), io.StringIO()))
+    try:
         return importlib.import_module(name)
+    finally:
+        vars(sys).update(streams)
 
 
 def space_of(space: Any) -> Space:
@@ -83,24 +88,29 @@ class Batch:
         self.jax = jax = library("jax")
         where = jax.numpy.where
 
+        def typed(x: Any, like: Any) -> Any:
+            """With one type in every state, and no weak one, a step is compiled once."""
+            return jax.lax.convert_element_type(x, jax.numpy.result_type(like))
+
         def begin(key: Any) -> tuple[Any, Any, Any]:
             key, own = jax.random.split(key)
-            return key, *reset(own)
+            state, seen = reset(own)
+            return key, jax.tree.map(lambda x: typed(x, x), state), seen
 
         def advance(key: Any, state: Any, action: Any, again: Any) -> tuple[Any, Any, Outcome]:
             key, for_step, for_reset = jax.random.split(key, 3)
-            (state, outcome), (fresh, first) = step(for_step, state, action), reset(for_reset)
-            state, seen = jax.tree.map(lambda new, old: where(again, new, old), (fresh, first), (state, outcome.seen))
-            return key, state, outcome._replace(seen=seen)
+            (after, outcome), (fresh, first) = step(for_step, state, action), reset(for_reset)
+            after, seen = jax.tree.map(lambda new, old: where(again, new, old), (fresh, first), (after, outcome.seen))
+            return key, jax.tree.map(typed, after, state), outcome._replace(seen=seen)
 
         self._begin, self._advance = jax.jit(jax.vmap(begin)), jax.jit(jax.vmap(advance))
         self.keys: Any = seeds.generate_state(2 * copies).reshape(copies, 2)
         self.state: Any = None
 
-    def reset(self) -> Any:
-        """Begin an episode everywhere; returns what is observed."""
-        self.keys, state, seen = self._begin(self.keys)
-        self.state = self.jax.tree.map(np.asarray, state)  # without JAX's weak types, which would compile twice
+    def reset(self, example: Any) -> Any:
+        """Begin an episode everywhere; returns what is observed. The step is compiled now, for actions like `example`."""
+        self.keys, self.state, seen = self._begin(self.keys)
+        self._advance(self.keys, self.state, example, np.zeros(len(self.keys), bool))
         return self.jax.tree.map(np.asarray, seen)
 
     def step(self, action: Any, again: Array) -> Outcome:

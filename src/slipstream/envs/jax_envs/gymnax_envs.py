@@ -61,12 +61,16 @@ class Gymnax:
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         self.ended = np.zeros(self.copies, bool)
-        return np.array(self.encoder.encode(self.batch.reset(), (self.copies,))), None
+        seen = self.batch.reset(self._decoded(np.zeros((self.copies, *self.head.action_shape), self.head.action_dtype)))
+        return np.array(self.encoder.encode(seen, (self.copies,))), None
+
+    def _decoded(self, action: Array) -> Any:
+        return self.decoder.unpack(self.decoder.decode(action))
 
     def step(self, action: Array) -> Step:
         """Step every environment, or reset it where its episode has ended."""
         starts, valid, n = self.ended, ~self.ended, self.copies
-        found = self.batch.step(self.decoder.unpack(self.decoder.decode(action)), starts)
+        found = self.batch.step(self._decoded(action), starts)
         terminated, truncated = (flag.reshape(n).astype(bool) & valid for flag in (found.terminated, found.truncated))
         self.ended = terminated | truncated
         self.infos.add_batch(found.info, valid)

@@ -112,17 +112,22 @@ class JaxAgents(Agents):
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         self.present[:], self.totals[:], self.ages[:], self.ended[:] = True, 0.0, 0, False
-        self._look(self.batch.reset())
+        example = np.zeros((self.copies * self.agents, *self.head.action_shape), self.head.action_dtype)
+        self._look(self.batch.reset(self._decoded(example)))
         return self._rows()
+
+    def _decoded(self, action: Array) -> list[Any]:
+        """Each agent's actions in all copies."""
+        raw, found = action.reshape(self.copies, self.agents, *action.shape[1:]), []
+        for i, decoder in enumerate(self.decoders):
+            own = raw[:, i] if raw.ndim == 2 else raw[:, i, : len(decoder.head.sizes) + decoder.head.numbers]
+            found.append(decoder.unpack(decoder.decode(own)))
+        return found
 
     def step(self, action: Array) -> Step:
         """Step every environment, or reset it where its episode is over."""
-        again, raw = self.ended.copy(), action.reshape(self.copies, self.agents, *action.shape[1:])
-        own = (
-            raw[:, i] if raw.ndim == 2 else raw[:, i, : len(d.head.sizes) + d.head.numbers]
-            for i, d in enumerate(self.decoders)
-        )
-        found = self.batch.step([d.unpack(d.decode(a)) for d, a in zip(self.decoders, own, strict=True)], again)
+        again = self.ended.copy()
+        found = self.batch.step(self._decoded(action), again)
         reward = np.where(again[:, None], 0, found.reward).astype(np.float32)
         terminated, truncated = found.terminated & ~again, found.truncated & ~again
         self.totals += reward

@@ -1,6 +1,7 @@
 """A sequential game of OpenSpiel as a `TurnGame`; `board_games/` has those of two players and perfect information.
 
 A player observes its information state where information is hidden, else the position, and then its own number one-hot.
+Where a game has no tensor of these, their text is hashed into features.
 """
 
 from __future__ import annotations
@@ -8,7 +9,9 @@ from __future__ import annotations
 import functools
 import importlib
 import random
+import re
 from typing import Any
+from zlib import crc32
 
 import numpy as np
 from gymnasium import spaces
@@ -19,6 +22,8 @@ from slipstream.envs.core.spaces import Space
 from slipstream.envs.turn_based import text_image
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
+
+HASHED = 1024  # features of a text
 
 
 def owns(env: object) -> bool:
@@ -44,8 +49,8 @@ def refusal(kind: Any) -> str:
         )
     if kind.dynamics != dynamics.SEQUENTIAL:
         return "is a mean-field game, not one in turns"
-    if not (kind.provides_observation_tensor or kind.provides_information_state_tensor):
-        return "provides neither an observation tensor nor an information state tensor for a network"
+    if getattr(kind, "action_structs_only", False):
+        return "has no numbered actions"
     return ""
 
 
@@ -61,6 +66,13 @@ def load(env: str) -> Any:
     if reason := refusal(game.get_type()):
         raise ConfigError(f"env: {env} {reason}")
     return game
+
+
+def _hashed(text: str) -> list[int]:
+    """The features of a text: one for the whole, and one for each token at its place in its line."""
+    lines = enumerate(re.findall(r"\w+|\S", line) for line in text.splitlines())
+    tokens = (f"{y} {x} {token}" for y, line in lines for x, token in enumerate(line))
+    return [crc32(token.encode()) % HASHED for token in (text, *tokens)]
 
 
 class SpielGame:
@@ -79,9 +91,12 @@ class SpielGame:
         kind, self.players = game.get_type(), game.num_players()
         self.hidden = kind.information != type(kind.information).PERFECT_INFORMATION
         self.mixed_strategies = self.hidden and self.players > 1 and kind.utility != type(kind.utility).IDENTICAL
+        self.tensor = kind.provides_information_state_tensor or kind.provides_observation_tensor
         self.recall = kind.provides_information_state_tensor and (self.hidden or not kind.provides_observation_tensor)
-        self.size = game.information_state_tensor_size() if self.recall else game.observation_tensor_size()
-        self.observer = self._observer()
+        self.size, self.observer = HASHED, None
+        if self.tensor:
+            self.size = game.information_state_tensor_size() if self.recall else game.observation_tensor_size()
+            self.observer = self._observer()
         self.observed = spaces.Box(-np.inf, np.inf, (self.size + self.players,), np.float32)
         self.acted: Space = spaces.Discrete(game.num_distinct_actions())
         self.actions, self.most_moves = game.num_distinct_actions(), game.max_game_length() + 1
@@ -137,6 +152,8 @@ class SpielGame:
         if self.observer is not None:
             self.observer.set_from(state, player)
             obs[: self.size] = self.observer.tensor
+        elif not self.tensor:
+            obs[_hashed(self._known(state, player))] = 1
         else:
             obs[: self.size] = (state.information_state_tensor if self.recall else state.observation_tensor)(player)
         obs[self.size + player] = 1
@@ -156,12 +173,15 @@ class SpielGame:
 
     def text(self, player: int | None = None) -> str:
         """The state, or where information is hidden a player's part of it."""
-        if player is None or not self.hidden:
-            return str(self.state)
+        return str(self.state) if player is None else self._known(self.state, player)
+
+    def _known(self, state: Any, player: int) -> str:
         kind = self.game.get_type()
+        if not self.hidden:
+            return str(state)
         if kind.provides_information_state_string:
-            return str(self.state.information_state_string(player))
-        return str(self.state.observation_string(player)) if kind.provides_observation_string else ""
+            return str(state.information_state_string(player))
+        return str(state.observation_string(player)) if kind.provides_observation_string else ""
 
     def move_name(self, action: int) -> str:
         """OpenSpiel's name of a move of the mover."""
