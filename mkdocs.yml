@@ -38,6 +38,7 @@ nav:
       - guides/hierarchical.md
       - guides/multi-agent.md
       - guides/self-play.md
+      - guides/jax.md
       - guides/atari.md
       - guides/traffic.md
       - guides/exporting.md

@@ -329,7 +329,7 @@ def test_presets_load_check_and_name_environments_that_exist(env):
         for start, package in families.items():
             if env.startswith(start):
                 pytest.importorskip(package)
-        assert env.endswith((".xml", ".gz", ".sumocfg")) or any(fnmatch.fnmatchcase(k, env) for k in gym.registry)
+        assert env.endswith((".xml", ".gz", "cfg", "smax/*")) or any(fnmatch.fnmatchcase(k, env) for k in gym.registry)
     elif scenes.owns(env):
         assert env.removeprefix(scenes.PREFIX) in scenes.SCENES
         return

@@ -408,7 +408,10 @@ def test_options_of_the_pool_are_checked(options, said):
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"env": "CartPole-v1"}, "self_play: 'uniform' is for games of two players, which CartPole-v1 is not"),
+        (
+            {"env": "CartPole-v1"},
+            "self_play: 'uniform' is for games of two players or more with discrete moves, which CartPole-v1 is not",
+        ),
         ({"net": {"core": "lstm"}}, "net.core: 'lstm' is incompatible with self_play: uniform"),
         ({"pool": {"anchors": ["gredy"]}}, "pool.anchors: 'gredy' is none of .* Did you mean 'greedy'"),
         ({"pool": {"anchors": ["mcts:x"]}}, "pool.anchors: 'mcts:x' needs a number"),

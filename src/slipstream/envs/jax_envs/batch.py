@@ -108,7 +108,7 @@ class Batch:
         self.state: Any = None
 
     def reset(self, example: Any) -> Any:
-        """Begin an episode everywhere; returns what is observed. The step is compiled now, for actions like `example`."""
+        """Begin an episode everywhere, and compile the step for actions like `example`; returns what is observed."""
         self.keys, self.state, seen = self._begin(self.keys)
         self._advance(self.keys, self.state, example, np.zeros(len(self.keys), bool))
         return self.jax.tree.map(np.asarray, seen)
