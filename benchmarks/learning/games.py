@@ -70,7 +70,7 @@ def kuhn(seeds: int) -> None:
     report("openspiel:kuhn_poker", 1, "without the magnet", exploitability, **{"algo.magnet": 0.0})
 
 
-def leduc(seeds: int, steps: int = 3_000_000) -> None:
+def leduc(seeds: int, steps: int = 5_000_000) -> None:
     """NFSP gets as many seconds as each of our runs took."""
     for seed, run in enumerate(
         report("openspiel:leduc_poker", seeds, "exploitability", exploitability, total_steps=steps)
@@ -101,7 +101,7 @@ PARTS: dict[str, Callable[[int], object]] = {
     "nim": lambda seeds: report(NIM, seeds, "winning moves", winning_moves),
     "go": lambda seeds: report(
         "pettingzoo:classic/go_v6", seeds, "score", lambda policy: arena([policy, "random"], 400).score(0, 1),
-        env_kwargs={"board_size": 5}, total_steps=500_000,
+        env_kwargs={"board_size": 5}, total_steps=300_000,
     ),
     "kuhn": kuhn,
     "leduc": leduc,

@@ -260,10 +260,8 @@ def _self_play(algorithm: str, facts: Facts, asked: Options, cores: int) -> Deri
     options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9}
     lines = [f"self-play in {workers} x {copies} games: for a budget of {budget:,} moves"]
     if facts.mixed_strategies:
-        options |= {
-            "algo.minibatches": 4, "algo.learning_rate": 1e-3, "algo.normalize_over": "rollout", "algo.entropy": 0.05,
-            "algo.entropy_schedule": "linear", "algo.magnet": 0.5,
-        }  # fmt: skip
+        # the entropy stays: as it decays to 0, the policy becomes exploitable again
+        options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.entropy": 0.1, "algo.magnet": 0.2}
         lines.append("magnetic mirror descent (algo.magnet), as information is hidden; its policy is sampled")
     else:  # beside advantages in units of the result, entropy counts most where no move matters
         entropy = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")

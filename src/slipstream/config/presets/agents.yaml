@@ -23,7 +23,7 @@ smax/*:  # `jaxmarl:smax/MAP`: recurrent MAPPO
   algorithm: ppo
   update: sync
   copies: 64
-  total_steps: 30_000_000
+  total_steps: 10_000_000
   normalize_observations: true
   normalize_rewards: true
   agent_id: true
