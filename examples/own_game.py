@@ -57,5 +57,5 @@ class Nim(AECEnv):
 
 
 if __name__ == "__main__":
-    run = ss.train(Nim, total_steps=300_000)
+    run = ss.train(f"{__file__}:Nim", total_steps=300_000)  # by this name, later commands find the class
     print(f"Play against it: slipstream play {run.directory}")

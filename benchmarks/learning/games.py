@@ -3,7 +3,7 @@
 python -m benchmarks.learning.games --parts nim go kuhn leduc
 python -m benchmarks.learning.games --parts 2s3z 3s5z --seeds 1   # needs the extra jax
 
-nim        `examples/own_game.py`: the winning positions in which the policy makes a winning move
+nim        `examples/own_game.py`: the fraction of all defences that the policy beats from the opening position
 go         PettingZoo's Go on 5 x 5: score against random play
 kuhn       exploitability, with magnetic mirror descent and without the magnet
 leduc      exploitability, beside OpenSpiel's NFSP given the same time (pip install dm-tree)
@@ -13,13 +13,11 @@ leduc      exploitability, beside OpenSpiel's NFSP given the same time (pip inst
 from __future__ import annotations
 
 import argparse
-import itertools
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
-from functools import partial, reduce
-from operator import xor
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -46,17 +44,24 @@ def report(env: str, seeds: int, what: str, score: Score, **options: Any) -> lis
     return runs
 
 
-def winning_moves(policy: ss.Policy) -> float:
-    """A position is won by the move after which the heaps' sizes xor to 0 (Bouton 1901)."""
-    game, right = factories.Named(NIM)(), []
+def defences_beaten(policy: ss.Policy) -> float:
+    """The exact probability of winning as the first player against uniform replies; 1 is perfect play."""
+    game = factories.Named(NIM)()
     game.reset()
-    for heaps in itertools.product(*(range(size + 1) for size in game.heaps)):
-        if reduce(xor, heaps):
-            game.heaps = list(heaps)
-            heap, count = game.moves[policy.act({"first": game.observe("first")})["first"]]
-            game.heaps[heap] -= count
-            right.append(not reduce(xor, game.heaps))
-    return sum(right) / len(right)
+
+    def after(heaps: tuple[int, ...], heap: int, count: int) -> tuple[int, ...]:
+        return tuple(size - count * (i == heap) for i, size in enumerate(heaps))
+
+    @cache
+    def wins(heaps: tuple[int, ...]) -> float:
+        if not any(heaps):
+            return 0.0
+        game.heaps = list(heaps)
+        left = after(heaps, *game.moves[policy.act({"first": game.observe("first")})["first"]])
+        replies = [wins(after(left, heap, count)) for heap, count in game.moves if left[heap] >= count]
+        return sum(replies) / len(replies) if replies else 1.0
+
+    return wins(tuple(game.heaps))
 
 
 def exploitability(policy: ss.Policy) -> float:
@@ -98,7 +103,7 @@ def battles(name: str, seeds: int) -> None:
 
 
 PARTS: dict[str, Callable[[int], object]] = {
-    "nim": lambda seeds: report(NIM, seeds, "winning moves", winning_moves),
+    "nim": lambda seeds: report(NIM, seeds, "defences beaten", defences_beaten),
     "go": lambda seeds: report(
         "pettingzoo:classic/go_v6", seeds, "score", lambda policy: arena([policy, "random"], 400).score(0, 1),
         env_kwargs={"board_size": 5}, total_steps=300_000,

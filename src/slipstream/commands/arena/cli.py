@@ -10,6 +10,7 @@ import tyro
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.errors import ConfigError
 
 
 @dataclass(frozen=True)
@@ -61,6 +62,8 @@ class PlayOptions:
     """Your seat: the number of a player, from 0, or random."""
     hints: bool = False
     """Show the policy's probabilities or Q-values for your moves."""
+    env: str | None = None
+    """Your own game as `file.py:Name`, where the run cannot import it."""
     json: bool = False
     """Print one JSON object after the game; the game itself then goes to standard error."""
 
@@ -73,7 +76,9 @@ def play_command(arguments: list[str]) -> int:
     policy, write = players.loaded(a.run), sys.stderr if a.json else sys.stdout
     if seats.plays_in_turns(policy):
         seats.reject_search(a.run)
-        played = turn_human.against(policy, a.run, a.seat, a.hints, sys.stdin, write)
+        played = turn_human.against(policy, a.run, a.seat, a.hints, sys.stdin, write, a.env)
+    elif a.env is not None:
+        raise ConfigError(f"env: is for a game of your own; {a.run} plays {policy.run.env}")
     else:
         played = human.against(a.run, a.seat, a.hints, sys.stdin, write)
     if a.json:

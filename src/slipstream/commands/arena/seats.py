@@ -36,10 +36,10 @@ def reject_search(spec: str) -> None:
 
 
 def game_of(policy: Policy | None, env: str | None) -> TurnGame:
-    """The game `env`, or else that of a policy's run; raises ConfigError if it is no game in turns."""
-    run, objects = (Run(env=env), UserObjects()) if env is not None else (policy.run, policy.objects)  # type: ignore[union-attr]
-    if policy is not None and env is not None:
-        run = replace(run, env_kwargs=policy.run.env_kwargs) if registry.find(env) == policy.run.env else run
+    """The game `env`, or else that of a policy's run, with that run's arguments; raises ConfigError if it is none."""
+    run, objects = (Run(), UserObjects()) if policy is None else (policy.run, policy.objects)
+    if env is not None:
+        objects = replace(objects, env=registry.find(env))
     return registry.turn_game(request(run, objects, 1, np.random.SeedSequence(0)))
 
 

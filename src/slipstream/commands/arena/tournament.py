@@ -38,6 +38,7 @@ class Arena:
         nash: NashConv, where it can be computed.
         unknown: why it cannot be computed for other trained players.
         seats: the players of one game.
+        by_return: the players are ranked by mean return, as in poker, where winning more hands may lose chips.
     """
 
     env: str
@@ -50,6 +51,7 @@ class Arena:
     nash: dict[int, float]
     unknown: list[str]
     seats: int = 2
+    by_return: bool = False
 
     def score(self, i: int, j: int) -> float:
         """The fraction of the points that i has won against j."""
@@ -83,7 +85,8 @@ class Arena:
 
     def table(self) -> str:
         """The players, best first, and how their games went, as text."""
-        order = sorted(range(len(self.players)), key=lambda i: -self.ratings[i].elo)
+        merit = [(self.mean_return(i) or 0.0) if self.by_return else r.elo for i, r in enumerate(self.ratings)]
+        order = sorted(range(len(self.players)), key=lambda i: -merit[i])
         width = max(6, *(len(name) for name in self.players))
         head = "".join(f"{k:>7}" for k in range(1, len(order) + 1))
         last = "   return" * (self.mean_return(0) is not None) + "  NashConv  exploitability" * bool(self.nash)
@@ -123,6 +126,8 @@ class Arena:
             notes.append(
                 "NashConv: what best responses gain, summed over the seats (exploitability: averaged); 0 is optimal."
             )
+        if self.by_return:
+            notes.append("The order is by mean return: scores and Elo count games won, whatever their stakes.")
         if self.seats > 2:
             notes.append(
                 "In each game one player has one seat and the other all the rest; the higher mean return wins."
@@ -183,6 +188,7 @@ def arena(
             len(game.possible_agents),
             partial(turn_matches.play_games, game),
             lambda seat: exploitability.nash_conv(game, seat.policy),
+            game.mixed_strategies,
         )
         return _round_robin(rules, seated, games, opening, (seed, seeds[-1]), tell)
 
@@ -200,6 +206,7 @@ class Rules:
     seats: int
     match: Callable[..., Tally]
     nash_conv: Callable[[Any], float]
+    by_return: bool = False
 
 
 def _round_robin(
@@ -229,6 +236,7 @@ def _round_robin(
         nash=nash,
         unknown=unknown,
         seats=rules.seats,
+        by_return=rules.by_return,
     )
 
 

@@ -17,8 +17,12 @@ from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy
 
 
-def against(policy: Policy, name: str, place: str, hints: bool, read: TextIO, write: TextIO) -> Played:
+def against(
+    policy: Policy, name: str, place: str, hints: bool, read: TextIO, write: TextIO, env: str | None = None
+) -> Played:
     """Play one game from the seat `place`, a number or `random`. The person sees only what that player may see.
+
+    `env` names the game, where the run cannot import it.
 
     Raises:
         ConfigError: there is no such seat, or moves are not discrete.
@@ -28,7 +32,7 @@ def against(policy: Policy, name: str, place: str, hints: bool, read: TextIO, wr
         print(text, end=end, file=write, flush=True)
 
     rng = np.random.default_rng()
-    with closing(game_of(policy, None)) as game:
+    with closing(game_of(policy, env)) as game:
         opponent, n = seat(policy, name, game, rng), len(game.possible_agents)
         if place != "random" and not (place.isdecimal() and int(place) < n):
             raise ConfigError(f"seat: {place!r} is neither random nor a number from 0 to {n - 1}")

@@ -25,9 +25,11 @@ RANGE = 100.0  # metres before the junction in which vehicles are observed one b
 FRONT = 6  # the most vehicles of an approach that are read one by one
 BRAKING = 3.5  # m/s², to give way
 MARGIN = 2.0  # metres before the junction at which a vehicle that gives way stops
+FULL = 10.0  # metres of lane for each vehicle, below which a lane holds back those behind it
+SPILLBACK = 3  # junctions over which a queue is followed upstream
 NEAR = (25.0, 60.0)  # metres; vehicles are counted within each
 # of an approach: distance and speed of its first vehicle, and of its leader; vehicles within each of NEAR, on the whole
-# lane, standing, and waiting to enter the network; whether it gave way
+# lane, standing, and in its backlog; whether it gave way
 OF_APPROACH = 10
 
 
@@ -54,6 +56,12 @@ class Leaders:
         self.junction = np.unique([sumo.edge.getToJunction(road) for road in self.roads], return_inverse=True)[1]
         self.length = [sumo.lane.getLength(lane) for lane in self.lanes]
         self.limit = np.array([sumo.lane.getMaxSpeed(lane) for lane in self.lanes])
+        place = {lane: i for i, lane in enumerate(self.lanes)}
+        feeds = [
+            (i, place[to], 1 / len(own)) for i, own in enumerate(self.conflicts.exits) for to in own if to in place
+        ]
+        before, after, self.turning = np.array(feeds).reshape(-1, 3).T  # approaches that lead to others
+        self.before, self.after = before.astype(int), after.astype(int)
         self.abreast = np.array([self.roads.count(road) for road in self.roads])
         simulation.possible_agents = list(self.lanes)
         simulation.observed = spaces.Box(0, np.inf, (3 * OF_APPROACH + 3,), np.float32)
@@ -138,6 +146,7 @@ class Leaders:
         self.outside = {v: known.get(v) or sumo.vehicle.getRoute(v)[0] for v in sumo.simulation.getPendingVehicles()}
         entering = Counter(self.outside.values())
         backlog = np.array([entering[road] for road in self.roads]) / self.abreast
+        backlog = self._spillback(backlog, number, standing)
         own = np.empty((n, OF_APPROACH))
         own[:, :6] = [self._front(i, on) for i, on in enumerate(names)]
         own[:, 6:9], own[:, 9] = np.sqrt(np.stack([number, standing, backlog], -1) / 10), self.gave_way
@@ -146,6 +155,17 @@ class Leaders:
         self.rows.present[0], self.rows.mask[0, :, GIVE_WAY] = True, [bool(name) for name in self.leader]
         self.rows.infos.add(0, {"vehicles": sumo.vehicle.getIDCount(), "queue": float((standing + backlog).mean())})
         return self._rates(number, standing, backlog)
+
+    def _spillback(self, outside: Array, number: Array, standing: Array) -> Array:
+        """The backlog of each approach: vehicles outside the network, and if it is full, the queues that lead to it.
+
+        Without these a full lane's cost would stop growing, and the policy would learn to leave it standing.
+        """
+        full, backlog = number * FULL >= self.length, outside
+        for _ in range(SPILLBACK):
+            queued = (standing + backlog)[self.before] * self.turning
+            backlog = outside + full * np.bincount(self.after, queued, len(outside))
+        return backlog
 
     def _rates(self, number: Array, standing: Array, backlog: Array) -> Array:
         lane, n = self.simulation.sumo.lane, len(self.lanes)

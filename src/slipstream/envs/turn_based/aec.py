@@ -148,6 +148,7 @@ class AecGame:
 def _printed(value: Any) -> str:
     """An array as text; of a board `[rows, columns, planes]` of flags, the number of each cell's first set plane."""
     if value.ndim == 3 and np.isin(value, (0, 1)).all():
+        value = value * ~value.all((0, 1))  # a full plane is a flag, such as whose turn it is
         marks = np.where(value.any(-1), value.argmax(-1).astype(str), ".")
         return "\n".join(" ".join(f"{mark:>2}" for mark in row) for row in marks)
     return str(value.astype(int) if value.dtype == bool else value)
