@@ -18,6 +18,7 @@ from slipstream.envs.multi_agent.rows import Agents
 class Echo(gym.Env):
     """Each of two agents is rewarded for repeating what it observes; the second's reward is 2."""
 
+    n_agents = 2
     observation_space = spaces.Tuple([spaces.Discrete(3)] * 2)
     action_space = spaces.Tuple([spaces.Discrete(3)] * 2)
 
@@ -53,6 +54,13 @@ def test_each_agent_gets_its_own_observation_and_reward(env: Any, flags_each: bo
 
 def test_tuples_with_one_reward_stay_one_agent() -> None:
     assert not isinstance(registry.make(registry.Request(Echo, 2, np.random.SeedSequence(0), {"summed": True})), Agents)
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+def test_a_wrapper_that_adds_the_rewards_up_makes_one_agent(exclusive: bool) -> None:
+    for make, several in ((Echo, True), (lambda: gym.wrappers.TransformReward(Echo(), sum), False)):
+        made = registry.make(registry.Request(make, 1, np.random.SeedSequence(0), exclusive=exclusive))
+        assert isinstance(made, Agents) == several
 
 
 def test_they_learn(tmp_path: Path) -> None:

@@ -24,12 +24,12 @@ def holds_agents(env: Any, may_step: bool) -> bool:
     An environment that may not be stepped for this must have `n_agents`.
     """
     seen, done = env.observation_space, env.action_space
-    if not (isinstance(seen, spaces.Tuple) and isinstance(done, spaces.Tuple) and len(seen) == len(done)):
+    if not (isinstance(seen, spaces.Tuple) and isinstance(done, spaces.Tuple) and len(seen) == len(done) > 1):
         return False
-    if getattr(getattr(env, "unwrapped", env), "n_agents", None) == len(seen):
-        return True
-    if not may_step or len(seen) < 2:
-        return False
+    if not may_step:
+        while type(env).__module__ == "gymnasium.wrappers.common":  # any other wrapper may add the rewards up
+            env = env.env
+        return getattr(env, "n_agents", None) == len(seen)
     space = copy.deepcopy(done)
     space.seed(0)
     try:

@@ -24,7 +24,9 @@ from slipstream.training.assembly.environment import critics_of
 from slipstream.training.assembly.user_objects import environment_given, places
 
 # Names that only select an environment of an installed library; any other with a colon may import a module.
-REGISTERED = re.compile(rf"[^:]*|(openspiel|envpool):[^:]*|pettingzoo:({'|'.join(pettingzoo_envs.FAMILIES)})/\w+_v\d+")
+REGISTERED = re.compile(
+    rf"[^:]*|(openspiel|envpool|gymnax|jaxmarl):[^:]*|pettingzoo:({'|'.join(pettingzoo_envs.FAMILIES)})/\w+_v\d+"
+)
 
 
 def contents(run: Run, objects: UserObjects, pieces: list[Piece], weights: Array, moments: Array) -> PolicyFile:

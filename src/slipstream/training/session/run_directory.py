@@ -16,7 +16,7 @@ from slipstream.errors import ConfigError, shell_word
 OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
     "schedule.bin", "parameters.bin", "summary.json", "demonstrations.npz", "lower.safetensors", "init.safetensors",
-    "arguments", "checkpoints", "pool", "tensorboard", "workers",
+    "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers",
 )  # fmt: skip
 
 
