@@ -1,4 +1,4 @@
-"""Traffic simulated by SUMO: what pace learning leaves, and what is learned beside SUMO's own drivers and lights.
+"""Traffic simulated by SUMO: what is learned beside SUMO's own drivers and signals, and how fast the simulation runs.
 
 python -m benchmarks.learning.traffic --parts ring signals --seeds 5
 python -m benchmarks.learning.traffic --parts cities --resco FOLDER   # with cologne1/cologne1.sumocfg and so on

@@ -158,6 +158,19 @@ def test_a_vehicle_taken_out_of_the_way_has_not_arrived() -> None:
         env.close()
 
 
+def test_a_teleported_agent_stays_the_agent() -> None:
+    env: Any = rows("sumo:figure-eight", seconds=400, every=20)
+    try:
+        env.begin(0)
+        (agent,) = (env.kind.who[i] for i in np.flatnonzero(env.kind.steered))
+        while not env.ended[0]:  # it stands until SUMO moves it on
+            env.step(np.full((14, 1), -1, np.float32))
+        assert env.figures["teleports"]
+        assert [env.kind.who[i] for i in np.flatnonzero(env.kind.steered)] == [agent]
+    finally:
+        env.close()
+
+
 def test_an_episode_without_agents_is_rejected(tmp_path: Path) -> None:
     env = rows("sumo:grid", **{**SMALL, "controlled": 0})
     try:

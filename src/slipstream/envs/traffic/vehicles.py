@@ -89,6 +89,7 @@ class Vehicles:
         self.free: list[int] = []
         self.vacated: list[int] = []
         self.taken: list[int] = []
+        self.teleported: dict[str, bool] = {}  # whether each is an agent again when it is back
         self.driving, self.steered, self.held, self.halted = np.zeros((4, n), bool)
         self.sides, self.offset, self.top_speed = np.zeros((n, 2), bool), np.zeros(n), np.full(n, np.inf)
         self.classes = [""] * n
@@ -177,6 +178,7 @@ class Vehicles:
         n = self.places
         self.who, self.row, self.free, self.vacated = [""] * n, {}, list(range(n - 1, -1, -1)), []
         self.routes.clear()
+        self.teleported.clear()
         self.driving[:], self.steered[:], self.lane[:] = False, False, -1
         self.share = np.random.default_rng(seed).random()
         self._admit(self.simulation.sumo.vehicle.getIDList())  # those of a saved state
@@ -204,6 +206,8 @@ class Vehicles:
             self.rows.infos.add(0, {"travel_seconds": self.simulation.time - self.departed[i]})
         taken = [self.row.pop(name) for name in s.getStartingTeleportIDList() if name in self.row]
         self.taken += taken
+        if self.revised:
+            self.teleported |= {self.who[i]: bool(self.steered[i]) for i in taken}
         self.vacated += (left := [*arrived, *taken])
         for i in left:
             self.who[i], self.driving[i], self.steered[i], self.lane[i] = "", False, False, -1
@@ -218,8 +222,8 @@ class Vehicles:
             if name in self.row or not self.free:
                 continue
             kind = vehicle.getVehicleClass(name) if self.revised else ""
-            self.share += 0 if kind.startswith(UNMOTORIZED) else o.controlled
-            ours, self.share = self.share >= 1, self.share % 1
+            self.share += 0 if kind.startswith(UNMOTORIZED) or name in self.teleported else o.controlled
+            ours, self.share = self.teleported.pop(name, self.share >= 1), self.share % 1
             i = self.free.pop()
             self.row[name], self.who[i], self.driving[i], self.steered[i] = i, name, True, ours
             self.waited[i], self.departed[i], self.classes[i] = 0.0, self.simulation.time, kind
