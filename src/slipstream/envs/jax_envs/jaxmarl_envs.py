@@ -112,7 +112,7 @@ class JaxAgents(Agents):
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         self.present[:], self.totals[:], self.ages[:], self.ended[:] = True, 0.0, 0, False
-        example = np.zeros((self.copies * self.agents, *self.head.action_shape), self.head.action_dtype)
+        example: Array = np.zeros((self.copies * self.agents, *self.head.action_shape), self.head.action_dtype)
         self._look(self.batch.reset(self._decoded(example)))
         return self._rows()
 
