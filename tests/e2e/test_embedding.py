@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import gc
+import importlib
 import os
 import signal
 import subprocess
 import sys
 import threading
 import time
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -106,6 +108,8 @@ def test_a_policy_is_used_with_one_thread(tmp_path: Path) -> None:
     """Several wait for each other at each small layer; the user's own come back."""
     pytest.importorskip("imageio_ffmpeg")
     pytest.importorskip("pygame")
+    if find_spec("libsumo"):  # its BLAS shares torch's OpenMP setting
+        importlib.import_module("libsumo")
     seen: set[int] = set()
 
     class Watched(gym.Wrapper[Any, Any, Any, Any]):

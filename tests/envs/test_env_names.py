@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from slipstream.commands import catalogue
-from slipstream.envs import families
-from slipstream.envs.board_games import positions
+from slipstream.envs import families, registry
 from slipstream.envs.gym import find
+from slipstream.envs.turn_based import spiel
 from slipstream.errors import ConfigError
 
 
@@ -43,7 +43,7 @@ def test_what_is_installed_is_listed() -> None:
 
 
 def test_what_is_not_installed_is_listed_with_its_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (catalogue, families, positions):
+    for module in (catalogue, families, spiel):
         monkeypatch.setattr(module, "installed", lambda _: False)
     found = {e["id"]: e["needs"] for e in catalogue.environments()}
     assert found["Fetch*"] == "needs gymnasium_robotics: pip install 'slipstream-rl[robotics]'"
@@ -52,11 +52,11 @@ def test_what_is_not_installed_is_listed_with_its_extra(monkeypatch: pytest.Monk
 
 def test_listed_games_can_be_loaded() -> None:
     pytest.importorskip("pyspiel")
-    names = positions.spiel_names()
-    assert {"openspiel:chess", "openspiel:connect_four"} <= set(names)
-    assert "openspiel:kuhn_poker" not in names
+    names = spiel.names()
+    assert {"openspiel:chess", "openspiel:connect_four", "openspiel:kuhn_poker"} <= set(names)
+    assert "openspiel:goofspiel" not in names
     for name in names:
-        assert positions.load_spiel(name).name == name
+        assert registry.find(name) == name
 
 
 def test_a_broken_package_keeps_nobody_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:

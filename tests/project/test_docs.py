@@ -56,6 +56,9 @@ LATER = {
     "init.safetensors",
     "lower.safetensors",
     "bad/",
+    "outputs/",
+    "outputs/worker0/",
+    "outputs/evaluation/",
     "trace.json",
     "evaluation.json",
     "videos/",
@@ -267,7 +270,7 @@ def test_options_named_exist(page: str) -> None:
         f"--{n}"
         for n in ("config", "run", "show", "notify", "json", "help", "episodes", "sample", "until-update", "live")
     }
-    every |= {"--format", "--out", "--tolerance", "--save"}
+    every |= {"--format", "--out", "--tolerance", "--save", "--baselines", "--deterministic"}
     every |= {f"--{name.replace('_', '-')}" for name in Federation.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Searching.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}

@@ -132,7 +132,7 @@ def one_thread(needs_torch: bool = True) -> Iterator[None]:
     from threadpoolctl import threadpool_limits
 
     with ExitStack() as restore:
-        if needs_torch:
+        if needs_torch or "torch" in sys.modules:  # restoring an OpenMP BLAS, such as libsumo's, also sets torch's
             import torch
 
             restore.callback(torch.set_num_threads, torch.get_num_threads())
