@@ -12,6 +12,7 @@ from kernels import needs_kernels
 
 import slipstream as ss
 from slipstream.store import recording
+from slipstream.training.session.reporting import Reporting
 from slipstream.training.workers import bursts
 
 pytestmark = needs_kernels
@@ -49,6 +50,7 @@ def made(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def test_one_worker_gives_the_same_record_and_metrics(
     env: str, algo: dict[str, Any], made: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(Reporting, "poll", lambda *_: None)  # leaves the last line of metrics: means over all updates
     options = SMALL | PPO | {"workers": 1, "algo": EPOCHS | algo, "trace": True}
     results = [ss.train(env, run=tmp_path / "fast", **options)]
     assert sum(made) > results[0].updates / 2
@@ -57,15 +59,9 @@ def test_one_worker_gives_the_same_record_and_metrics(
     fast, slow = (recording.read(tmp_path / name / "schedule.bin") for name in ("fast", "slow"))
     assert fast.tobytes() == slow.tobytes()
     assert np.count_nonzero(fast["checksum"]) == len(fast) // 100
+    means = [json.loads((tmp_path / name / "metrics.jsonl").read_text()) for name in ("fast", "slow")]
     for key in ("loss", "approx_kl", "gradient_norm", "clipped_share", "explained_variance"):
-        assert total(tmp_path / "fast", key) == pytest.approx(total(tmp_path / "slow", key), rel=0.05, abs=1e-3)
-
-
-def total(run: Path, key: str) -> float:
-    """The mean of a metric over all updates, to within the updates between two counters' reads."""
-    lines = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
-    counts = np.diff([0, *(line["updates"] for line in lines)])
-    return float(np.average([line.get(key) or 0 for line in lines], weights=counts))
+        assert means[0][key] == pytest.approx(means[1][key], rel=1e-6)
 
 
 @pytest.mark.parametrize(
