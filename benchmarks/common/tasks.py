@@ -66,15 +66,15 @@ def one_seed(task: Task, seed: int, place: Path, extra: list[str]) -> dict[str, 
     wall = time.monotonic() - begun
     found: dict[str, Any] = {"task": task.name, "seed": seed, "wall": wall}
     if trained.returncode != 0:
-        return {**found, "met": False, "error": trained.stderr[-2000:]}
+        return {**found, "reached": False, "error": trained.stderr[-2000:]}
     t = json.loads(trained.stdout)
     evaluated = subprocess.run(evaluate, capture_output=True, text=True)
     if evaluated.returncode != 0:
-        return {**found, "met": False, "error": evaluated.stderr[-2000:]}
+        return {**found, "reached": False, "error": evaluated.stderr[-2000:]}
     e = json.loads(evaluated.stdout)
-    met = e["mean"] >= task.target if task.above else e["mean"] < task.target
+    reached = e["mean"] >= task.target if task.above else e["mean"] < task.target
     return {
-        **found, "met": met, "steps": t["steps"], "steps_per_second": t["steps_per_second"],
+        **found, "reached": reached, "steps": t["steps"], "steps_per_second": t["steps_per_second"],
         "training_return": t["mean_return"], "workers": t["workers"], "update": t["update"],
         "success_rate": e.get("success_rate"),
         **{k: e[k] for k in ("mean", "std", "iqm", "iqm_low", "iqm_high", "minimum", "maximum")},
@@ -84,13 +84,13 @@ def one_seed(task: Task, seed: int, place: Path, extra: list[str]) -> dict[str, 
 def report(task: Task, runs: list[dict[str, Any]]) -> list[str]:
     """Markdown of one environment: a line for each seed, and a summary."""
     good = [r for r in runs if "error" not in r]
-    wanted = f"{'>=' if task.above else '<'} {task.target:g}"
+    threshold = f"{'>=' if task.above else '<'} {task.target:g}"
     lines = [
         f"## {task.name}",
         "",
-        f"Wanted: mean over 100 evaluated episodes {wanted}. Published: {task.published}.",
+        f"Threshold: mean over 100 evaluated episodes {threshold}. Published: {task.published}.",
         "",
-        "| seed | mean | IQM (95 % interval) | std | succeeded | steps | steps/s | wall, s | |",
+        "| seed | mean | IQM (95 % interval) | std | succeeded | steps | steps/s | wall, s | reached |",
         "| --- | --- | --- | --- | --- | --- | --- | --- | --- |",
     ]
     for r in runs:
@@ -103,14 +103,14 @@ def report(task: Task, runs: list[dict[str, Any]]) -> list[str]:
         lines.append(
             f"| {r['seed']} | {r['mean']:.1f} | {r['iqm']:.1f} ({r['iqm_low']:.1f} to {r['iqm_high']:.1f}) | "
             f"{r['std']:.1f} | {success} | {r['steps']:,} | {r['steps_per_second']:,.0f} | {r['wall']:.0f} | "
-            f"{'met' if r['met'] else 'NOT MET'} |"
+            f"{'yes' if r['reached'] else 'no'} |"
         )
     if good:
         means = [r["mean"] for r in good]
         lines += [
             "",
             f"Median of the seeds {statistics.median(means):.1f} (least {min(means):.1f}, greatest {max(means):.1f}); "
-            f"{sum(r['met'] for r in runs)} of {len(runs)} seeds as wanted; median wall "
+            f"{sum(r['reached'] for r in runs)} of {len(runs)} seeds reach the threshold; median wall "
             f"{statistics.median(r['wall'] for r in good):.0f} s.",
         ]
     return [*lines, ""]
@@ -146,4 +146,4 @@ def main(known: list[Task] = TASKS, about: str | None = __doc__) -> int:
                     a.out.with_suffix(".md").write_text("\n".join([*text, *report(task, runs)]))
             text += report(task, runs)
     print("\n".join(text))
-    return 0 if all(r["met"] for r in everything) else 1
+    return 0 if all(r["reached"] for r in everything) else 1

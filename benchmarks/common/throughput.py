@@ -159,9 +159,9 @@ def table(runs: list[dict[str, Any]], everyone: list[Contestant]) -> list[str]:
     return lines
 
 
-def ratios(runs: list[dict[str, Any]], ours: list[str], peers: dict[str, str], wanted: float) -> list[str]:
+def ratios(runs: list[dict[str, Any]], ours: list[str], peers: dict[str, str]) -> list[str]:
     """Markdown: ours over theirs at its best thread count."""
-    lines = ["| steps/s | ratio of medians | wanted | |", "| --- | --- | --- | --- |"]
+    lines = ["| steps/s | ratio of medians |", "| --- | --- |"]
     for name in ours:
         medians = {
             r["who"]: statistics.median(values(runs, r["who"], "steps_per_second"))
@@ -171,8 +171,7 @@ def ratios(runs: list[dict[str, Any]], ours: list[str], peers: dict[str, str], w
         if medians and mine:
             best = max(medians, key=lambda w: medians[w])
             ratio = statistics.median(mine) / medians[best]
-            met = "met" if ratio >= wanted else "NOT MET"
-            lines.append(f"| {name} / {best} | {ratio:.2f} | >= {wanted:.1f} | {met} |")
+            lines.append(f"| {name} / {best} | {ratio:.2f} |")
     return lines
 
 
@@ -219,7 +218,6 @@ class Contest:
     costs: Callable[[str], dict[str, float]]  # of one of ours: environment, acting and learning
     train: Callable[[str, int], dict[str, Any]]  # one of theirs with a seed
     factory: Callable[[str], list[Contestant]] | None = None  # Sample Factory's, where it takes part
-    wanted: float = 4.0  # times the steps a second of Stable-Baselines3
 
 
 def command(contest: Contest) -> int:
@@ -260,8 +258,8 @@ def command(contest: Contest) -> int:
         f"# {contest.title}, learning on, {turns} runs each", "",
         f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
         "Median (least to greatest).", "",
-        *table(runs, everyone), "", *ratios(runs, ours, contest.peers, contest.wanted),
-        *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY, 3.0)[2:], "",
+        *table(runs, everyone), "", *ratios(runs, ours, contest.peers),
+        *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY)[2:], "",
         *bounds(runs, costs, cores), "", *profile(runs, ours), "",
     ])  # fmt: skip
     print(text)

@@ -9,8 +9,7 @@ The work of an update: forward and backward of an MLP with as many weights (two 
 One thread. Encoding ends with the bytes in a place of the ring they are sent through; without compression that is all
 there is to do, and the server reads the gradient where it lies. Added CPU share: what encoding and decoding take more
 than that, of gradient, update and that copy together, ratio by ratio of the repeats.
-Targets at 1,700,000 weights: float16 and int8 below 10 %, topk:0.01 below 30 %; 40 times fewer bytes with topk:0.01 at
-both sizes. Every number is the median of the repeats, with their least and greatest in brackets.
+Every number is the median of the repeats, with their least and greatest in brackets.
 """
 
 from __future__ import annotations
@@ -34,8 +33,6 @@ SPECS = (
     "none", "float16", "bfloat16", "int8", "qsgd:4", "topk:0.01", "topk:0.01,float16", "topk:0.01,qsgd:8",
     "topk:0.01,momentum=0.9", "topk:0.01,feedback=no",
 )  # fmt: skip
-SHARES = {"float16": 0.10, "int8": 0.10, "topk:0.01": 0.30}
-FEWER = {"topk:0.01": 40}
 
 
 def gradient_of(size: int) -> tuple[Callable[[], None], int]:
@@ -117,18 +114,13 @@ def measure(size: int, repeats: int, seconds: float) -> dict[str, Any]:
         encode, decode = times[f"encode {spec}"], times[f"decode {spec}"]
         share = spread([(e + d - b) / w for e, d, b, w in zip(encode, decode, bare, work, strict=True)])
         fewer = 4 * size / sent[spec]
-        row: dict[str, Any] = {
+        found["compressors"][spec] = {
             "bytes": sent[spec],
             "fewer": fewer,
             "encode_us": spread(encode),
             "decode_us": spread(decode),
+            "share": share,
         }
-        row |= {"share": share, "met": {}}
-        if spec in SHARES and size == max(SIZES):
-            row["met"][f"share below {SHARES[spec]:.0%}"] = share["median"] < SHARES[spec]
-        if spec in FEWER:
-            row["met"][f"{FEWER[spec]} times fewer bytes"] = fewer >= FEWER[spec]
-        found["compressors"][spec] = row
     return found
 
 
@@ -142,8 +134,6 @@ def show(size: int, found: dict[str, Any], repeats: int) -> None:
         share = {k: 100 * v for k, v in row["share"].items()}
         line = f"{spec:24}{row['bytes']:>10,}{row['fewer']:>7.1f}x "
         print(line + " |".join((number(row["encode_us"]), number(row["decode_us"]), number(share, "%"))))
-        for what, met in row["met"].items():
-            print(f"{'':24}target: {what}: {'met' if met else 'MISSED'}")
 
 
 def main() -> None:

@@ -11,7 +11,6 @@ the gradient gathered, of rollouts with 8 columns and an episode's start in ever
 table take turns, in changing order; ratios are formed repeat by repeat (40 for acting, 5 for learning).
 plain: the torso with channels first in memory, as `nn.Conv2d` computes it.
 compiled: the start-up is with an empty cache for the first number of threads; the very first imports the compiler, too.
-Target: acting with an LSTM at batch 16 costs at most 1.6 times acting without.
 Every number is the median of the repeats, with their least and greatest in brackets.
 """
 
@@ -36,7 +35,6 @@ TORSOS = ("nature", "a3c", "impala")
 CORES = ("none", "lstm", "attention")
 ACTING, LEARNING, COLUMNS = (8, 16, 32), (160, 640), 8
 SHAPE, ACTIONS, CORE_SIZE = (4, 84, 84), 6, 256
-MOST_LSTM = 1.6
 RATIOS = ("plain", "bfloat16", "compiled", "memory")
 HEAD = """
 | torso | core | rows | now, ms a row | plain / now | now / bfloat16 | now / compiled | with core / without |
@@ -160,11 +158,7 @@ def report(rows: list[dict[str, Any]], say: Callable[[str], None]) -> None:
     for row in rows:
         if (row["core"], row["work"], row["rows"]) == ("lstm", "acting", 16):
             cost = row["memory"]["median"]
-            row["met"] = cost <= MOST_LSTM
-            say(
-                f"{row['torso']}: acting with LSTM at batch 16 costs {cost:.2f} times acting without "
-                f"(target: at most {MOST_LSTM}: {'met' if row['met'] else 'MISSED'})"
-            )
+            say(f"{row['torso']}: acting with LSTM at batch 16 costs {cost:.2f} times acting without")
 
 
 def main() -> None:

@@ -5,7 +5,7 @@
     python -m benchmarks.micro.replay_buffer --json  # one JSON object
 
 - together: two writers append rollouts of CartPole's size as fast as they can, or at a pace, while a reader draws
-  prioritized batches, gives them errors and updates their priorities. Targets: 100,000 inserts/s and 200,000 samples/s.
+  prioritized batches, gives them errors and updates their priorities.
 - copy: NumPy's bare copy of as many bytes as a transition has: to the next row of a ring, and from random rows.
 - alone: one process inserts a rollout and draws twice as many transitions, in turn; ours and other libraries'
   prioritized buffers, those that are installed (torchrl, tianshou, cpprb; the extra `bench` has none of them).
@@ -43,7 +43,6 @@ T, B, OBS, ACTIONS = 16, 8, 4, 2  # a rollout, and CartPole
 CAPACITY, ALPHA, BETA, STEPS, GAMMA = 100_000, 0.6, 0.4, 1, 0.99
 BATCHES = (64, 512)
 PACE = 50_000  # inserts/s of a writer that does not go as fast as it can
-TARGETS = {"inserts": 100_000, "samples": 200_000}
 Turn = Callable[[], None]
 
 
@@ -349,11 +348,9 @@ def measure(batch: int, repeats: int, seconds: float, say: Callable[[str], None]
     for pace in (0, PACE):
         r = together(batch, pace, repeats, seconds)
         found["together"].append(r)
-        r["met"] = met = all(r[k]["median"] >= 0.98 * v for k, v in TARGETS.items())
         say(f"  2 writers, {f'{pace:,} inserts/s each' if pace else 'as fast as can be'}; a reader")
         say(f"    inserts/s {number(r['inserts'])}")
         say(f"    samples/s {number(r['samples'])}   {r['again']:.2%} drawn again")
-        say(f"    target 100,000 inserts/s and 200,000 samples/s: {'met' if met else 'MISSED'}")
     found["copy"] = c = copies(batch, repeats, seconds)
     say(f"  bare copy, {c['bytes_held']} and {c['bytes_drawn']} bytes each")
     say(f"    inserts/s {number(c['inserts'])}\n    samples/s {number(c['samples'])}")

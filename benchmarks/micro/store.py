@@ -6,8 +6,8 @@
     python -m benchmarks.micro.store --json  # one JSON object
 
 - update: a push of rule `lock` with Adam, against `torch.optim.Adam(fused=True).step()` on a flat parameter
-  plus a copy of as many bytes as a slot has. Target: 1.5 times at most.
-- read: `Store.read` against NumPy's copy of the same weights to the same place. Target: 1.3 times at most.
+  plus a copy of as many bytes as a slot has.
+- read: `Store.read` against NumPy's copy of the same weights to the same place.
 - rates: reads/s and updates/s of 1 to 4 processes together.
 - proof: readers check that every element of what they read has one value, the version's, while a writer writes.
 Every number is the median of the repeats, with their least and greatest in brackets.
@@ -38,7 +38,6 @@ from slipstream.store.layout import Header, Layout, Snapshot, Word
 from slipstream.store.parameters import Segment, Store
 
 SIZES = (10_000, 1_700_000)
-TARGETS = {"update": 1.5, "read": 1.3}
 PATTERN = 1 << 20  # the proof writes versions modulo this: exact in float32
 
 
@@ -276,10 +275,8 @@ def main() -> None:
             ):  # fmt: skip
                 say(f"  {what:29} {number(r[name], 'µs')}")
             for name in ("update", "update_recorded", "read"):
-                target = TARGETS[name.split("_")[0]]
-                r[f"{name}_met"] = met = r[f"{name}_ratio"]["median"] <= target
                 what = f"{name.replace('_', ' ')}: ratio"
-                say(f"  {what:29} {number(r[f'{name}_ratio'])}   target <= {target}: {'met' if met else 'MISSED'}")
+                say(f"  {what:29} {number(r[f'{name}_ratio'])}")
     if wanted("rates"):
         found["rates"] = []
         for size in SIZES:

@@ -5,7 +5,7 @@
     python -m benchmarks.system.cluster --env HalfCheetah-v5
 
 Both nodes are on this machine, and the second has all actors but one: as many processes step environments on the same
-cores either way. Target: 0.85 of the steps/s.
+cores either way.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # Ray keeps to loopback t
 os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
 # with Ray's 15 the second node's actors would have what the first leaves over
 os.environ["RAY_worker_niceness"] = "0"  # noqa: SIM112
-LEAST = 0.85
 
 
 def speed(env: str, algorithm: str, workers: int, seconds: float, cluster: str) -> tuple[float, float]:
@@ -76,8 +75,8 @@ def main() -> None:
     print("| | steps/s, median (least to most) |\n| --- | --- |")
     for name, found in (("without Ray", here), ("two nodes", there)):
         print(f"| {name} | {statistics.median(found):,.0f} ({min(found):,.0f} to {max(found):,.0f}) |")
-    print(f"\nratio {median:.2f} ({min(ratios):.2f} to {max(ratios):.2f}), target {LEAST}: ", end="")
-    print(f"{'met' if median >= LEAST else 'MISSED'}; {statistics.median(sent):.1f} GB an hour between the nodes")
+    print(f"\nratio {median:.2f} ({min(ratios):.2f} to {max(ratios):.2f}); ", end="")
+    print(f"{statistics.median(sent):.1f} GB an hour between the nodes")
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@
 A run counts as identical if its replay found every rollout, loss, gradient norm and checksum the same, and the weights
 of the final checkpoint bit for bit. `speed` is environment steps for each second of CPU time, the replay's divided by
 that of all workers of the recorded run, their start and that of their replacements included (`--kills 0`: without
-these). Target: 20 of 20, and no speed below 0.5.
+these).
 """
 
 from __future__ import annotations

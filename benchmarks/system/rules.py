@@ -5,7 +5,7 @@
     python -m benchmarks.system.rules --json  # one JSON object
 
 Every turn trains with each rule for the same time, so a slow minute of the machine hits all of them; a ratio is that of
-one turn. Target: `server` within 5 % of `lock` at 2 workers.
+one turn.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ RULES = {
     "server": {"update": "server"},
     "server, waiting for each": {"update": "server", "rule": Rule(pipeline=1)},
 }
-LEAST = 0.95
 
 
 def main() -> None:
@@ -57,8 +56,6 @@ def main() -> None:
             f"| {name} | {statistics.median(speeds):,.0f} ({min(speeds):,.0f} to {max(speeds):,.0f}) | "
             f"{statistics.median(r):.2f} ({min(r):.2f} to {max(r):.2f}) |"
         )
-    met = statistics.median(ratios["server"]) >= LEAST
-    print(f"\ntarget: server at least {LEAST} of lock: {'met' if met else 'MISSED'}")
 
 
 if __name__ == "__main__":

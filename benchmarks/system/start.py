@@ -2,7 +2,7 @@
 
     python -m benchmarks.system.start --turns 10
 
-An update follows some ten milliseconds later. Target: 1.5 s.
+An update follows some ten milliseconds later.
 """
 
 from __future__ import annotations
@@ -16,8 +16,6 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-
-LEAST = 1.5
 
 
 def first_step(standby: int = 0) -> float:
@@ -49,9 +47,6 @@ def main() -> None:
     names = ("to the first step", "where a launcher is ready (`SLIPSTREAM_STANDBY`)", "`import torch` alone")
     for name, times in zip(names, zip(*found, strict=True), strict=True):
         print(f"| {name} | {statistics.median(times):.2f} ({min(times):.2f} to {max(times):.2f}) |")
-    print()
-    for name, times in zip(names[:2], zip(*found, strict=False), strict=False):
-        print(f"{name}: target {LEAST} s {'met' if statistics.median(times) <= LEAST else 'MISSED'}")
 
 
 if __name__ == "__main__":

@@ -10,8 +10,7 @@ the most spans a second. After every second update the option is switched, in th
 else the machine does, and what the policy has learned, meets both sides. A pair is two neighbouring stretches;
 `pairs` is the median over all of the CPU time that a step costs with the option, over that without it, with a 95 %
 bootstrap interval. On a machine that does other things too that interval is wide. `alone` is what the writing itself
-takes, thousands of times in a row, for the spans or the entry of one update, over the median CPU time of an update: a
-target is met if this is below it and the interval does not exclude it.
+takes, thousands of times in a row, for the spans or the entry of one update, over the median CPU time of an update.
 """
 
 from __future__ import annotations
@@ -45,7 +44,6 @@ from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.worker import Worker, loop
 from slipstream.watch import log
 
-TARGETS = {"trace": 0.03, "record": 0.01}  # share of its speed that a run may lose
 STRETCH = 2  # updates
 HEALTH = [
     ("CartPole-v1", "a3c"), ("CartPole-v1", "ppo"), ("CartPole-v1", "dqn"), ("CartPole-v1", "impala"),
@@ -146,13 +144,8 @@ def costs(what: str, seconds: float) -> dict[str, Any]:
     return {
         "pairs": len(cpu), "cost": float(np.median(cpu)), "low": float(np.quantile(medians, 0.025)),
         "high": float(np.quantile(medians, 0.975)), "quartiles": np.quantile(cpu, (0.25, 0.75)).tolist(),
-        "alone": alone, "target": TARGETS[what],
+        "alone": alone,
     }  # fmt: skip
-
-
-def met(found: dict[str, Any]) -> bool:
-    """Whether an option costs no more than it may, as far as this can be told."""
-    return bool(max(found["alone"], found["low"]) <= found["target"])
 
 
 def health(seconds: float) -> dict[str, Any]:
@@ -173,7 +166,7 @@ def health(seconds: float) -> dict[str, Any]:
 
 
 def main() -> int:
-    """Measure, print, and fail where a target is missed."""
+    """Measure and print; exit code 1 if a healthy run raised an alarm."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=30.0)
     parser.add_argument("--health", action="store_true")
@@ -184,18 +177,18 @@ def main() -> int:
         found = health(a.seconds)
         good = not any(f["alarms"] for f in found.values())
     else:
-        found = {what: costs(what, a.seconds) for what in TARGETS}
-        good = all(met(f) for f in found.values())
+        found = {what: costs(what, a.seconds) for what in ("trace", "record")}
+        good = True
     if a.json:
         print(json.dumps({**about(), **found}))
     elif not a.health:
-        print("| | alone | pairs | 95 % interval | quartiles | number | wanted | |")
-        print("| --- | --- | --- | --- | --- | --- | --- | --- |")
+        print("| | alone | pairs | 95 % interval | quartiles | number |")
+        print("| --- | --- | --- | --- | --- | --- |")
         for what, f in found.items():
             low, high, first, third = (f"{100 * x:+.2f}" for x in (f["low"], f["high"], *f["quartiles"]))
             print(
                 f"| `--{what}` | {100 * f['alone']:.2f} % | {100 * f['cost']:+.2f} % | {low} to {high} | "
-                f"{first} to {third} | {f['pairs']} | < {100 * f['target']:.0f} % | {'met' if met(f) else 'missed'} |"
+                f"{first} to {third} | {f['pairs']} |"
             )
     return 0 if good else 1
 

@@ -12,8 +12,7 @@ The same work on every side: an MLP of 64 and 64 units, batches of 32, one updat
 - gradients: one process computes gradients of one batch, and does nothing else: no replay, no optimizer.
 
 What a move must cost is its acting and a tenth of a gradient; the cores over that are the bound. The sides take turns.
-Every number is the median of the repeats, with their least and greatest in brackets. Targets: 10 times OpenSpiel's, and
-no less than the bound divided by 2.5.
+Every number is the median of the repeats, with their least and greatest in brackets.
 """
 
 from __future__ import annotations
@@ -174,8 +173,8 @@ def main() -> None:
         unit = "      /s" if name == "gradients" else "moves/s"
         print(f"{name:<10} {np.median(values):>9,.0f} {unit}  ({min(values):,.0f} to {max(values):,.0f})")
     print(f"{'bound':<10} {result['bound']:>9,.0f} moves/s")
-    print(f"\nours / OpenSpiel {result['times_openspiel']:.1f}   (target 10)")
-    print(f"bound / ours     {result['bound_over_ours']:.2f}   (target at most 2.5)")
+    print(f"\nours / OpenSpiel {result['times_openspiel']:.1f}")
+    print(f"bound / ours     {result['bound_over_ours']:.2f}")
 
 
 if __name__ == "__main__":

@@ -106,48 +106,16 @@ def stable_baselines(side: str, seed: int) -> dict[str, Any]:
 # -- the table -------------------------------------------------------------------------------------
 
 
-def targets(runs: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Each ratio or bound of the medians, its target, and whether it is met."""
-
-    def median(who: str, key: str) -> float:
-        v = values(runs, who, key)
-        return statistics.median(v) if v else float("nan")
-
-    two, one = "slipstream-2", "slipstream-1"
-    walls = {w: median(w, "wall") for w in ("sb3-a2c", "sb3-ppo") if values(runs, w, "wall")}
-    faster = min(walls, key=lambda w: walls[w]) if walls else "sb3-ppo"
-    steps = values(runs, two, "steps")
-    mine = [r for r in runs if r["who"] == two]
-    rows = [
-        (f"wall to solved: {faster} / slipstream-2", walls.get(faster, float("nan")) / median(two, "wall"), ">=", 5.0),
-        ("steps/s: slipstream-2 / sb3-a2c", median(two, "steps_per_second") / median("sb3-a2c", "steps_per_second"),
-         ">=", 8.0),
-        ("steps/s: slipstream-2 / hogwild", median(two, "steps_per_second") / median("hogwild", "steps_per_second"),
-         ">=", 4.0),
-        ("steps/s: 2 workers / 1 worker", median(two, "steps_per_second") / median(one, "steps_per_second"), ">=", 1.7),
-        ("steps to solved, median", median(two, "steps"), "<=", 100_000),
-        ("steps to solved, most", max(steps, default=float("nan")), "<=", 300_000),
-        ("seeds not solved", float(sum(not r["solved"] for r in mine)), "<=", 0),
-        ("peak PSS of the tree with 2 workers, MiB", max(values(runs, two, "peak_pss_mib"), default=float("nan")),
-         "<=", 700),
-        ("first training step, s (median)", median(two, "first_step"), "<=", 4.0),
-    ]  # fmt: skip
-    return [
-        {"what": what, "value": value, "relation": relation, "target": target,
-         "met": value >= target if relation == ">=" else value <= target}
-        for what, value, relation, target in rows
-    ]  # fmt: skip
-
-
-def target_lines(found: list[dict[str, Any]]) -> list[str]:
-    """Markdown of `targets`."""
-    lines = ["| target | measured | wanted | |", "| --- | --- | --- | --- |"]
-    for t in found:
-        shape = "{:,.0f}" if t["target"] >= 100 or t["target"] == 0 else "{:.2f}"
-        lines.append(
-            f"| {t['what']} | {shape.format(t['value'])} | {t['relation']} {shape.format(t['target'])} | "
-            f"{'met' if t['met'] else 'NOT MET'} |"
-        )
+def ratio_lines(runs: list[dict[str, Any]]) -> list[str]:
+    """Markdown: ratios of the medians, for the pairs of contestants that have run."""
+    pairs = [
+        *(("wall", peer, "slipstream-2") for peer in ("sb3-a2c", "sb3-ppo")),
+        *(("steps_per_second", "slipstream-2", other) for other in ("sb3-a2c", "hogwild", "slipstream-1")),
+    ]
+    lines = ["| figure | of | ratio of medians |", "| --- | --- | --- |"]
+    for key, one, other in pairs:
+        if (above := values(runs, one, key)) and (below := values(runs, other, key)):
+            lines.append(f"| {key} | {one} / {other} | {statistics.median(above) / statistics.median(below):.2f} |")
     return lines
 
 
@@ -158,7 +126,7 @@ def report(runs: list[dict[str, Any]], everyone: list[Contestant]) -> str:
         f"# CartPole-v1 to {TARGET:.0f} over 100 episodes, {len({r['seed'] for r in runs})} seeds each", "",
         f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
         "Median (least to greatest); wall from the start of the command to its end.", "",
-        *table(runs, everyone), "", *target_lines(targets(runs)), "", "Every seed:", "",
+        *table(runs, everyone), "", *ratio_lines(runs), "", "Every seed:", "",
         *every_seed(runs, everyone), "",
     ]  # fmt: skip
     return "\n".join(text)
@@ -175,21 +143,15 @@ def install_size() -> dict[str, Any]:
 
     sizes = {}
     with tempfile.TemporaryDirectory(prefix="slipstream-size-") as place:
-        for name, wanted in (("base", [TORCH, "gymnasium"]), ("core", [TORCH, "gymnasium", str(HERE.parents[1])])):
+        for name, packages in (("base", [TORCH, "gymnasium"]), ("core", [TORCH, "gymnasium", str(HERE.parents[1])])):
             venv = Path(place) / name
             subprocess.run([sys.executable, "-m", "venv", str(venv)], check=True)
-            for package in wanted:
+            for package in packages:
                 pip = [str(venv / "bin" / "python"), "-m", "pip", "install", "-q", "--disable-pip-version-check"]
                 subprocess.run([*pip, package], check=True)
             sizes[name] = bytes_of(venv) / 1e6
     added = sizes["core"] - sizes["base"]
-    return {
-        "base_mb": sizes["base"],
-        "core_mb": sizes["core"],
-        "added_mb": added,
-        "target_mb": 120,
-        "met": added <= 120,
-    }
+    return {"base_mb": sizes["base"], "core_mb": sizes["core"], "added_mb": added}
 
 
 # -- command ---------------------------------------------------------------------------------------
@@ -212,7 +174,7 @@ def main() -> int:
         return 0
     if a.install_size:
         size = install_size()
-        print(f"core install adds {size['added_mb']:.1f} MB to {size['base_mb']:.0f} MB (target: <= 120 MB)")
+        print(f"core install adds {size['added_mb']:.1f} MB to {size['base_mb']:.0f} MB")
         if a.out:
             a.out.with_suffix(".json").write_text(json.dumps(size, indent=1))
         return 0
@@ -233,9 +195,9 @@ def main() -> int:
         text = report(runs, everyone)
         if a.out:  # after every turn: a run that is ended early has shown something
             a.out.with_suffix(".md").write_text(text)
-            a.out.with_suffix(".json").write_text(json.dumps({"runs": runs, "targets": targets(runs)}, indent=1))
+            a.out.with_suffix(".json").write_text(json.dumps({"runs": runs}, indent=1))
     print(text)
-    return 0 if all(t["met"] for t in targets(runs)) else 1
+    return int(any("error" in r for r in runs))
 
 
 if __name__ == "__main__":

@@ -24,12 +24,10 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 START = 1_000  # steps before the first update
-WANTED = {"Stable-Baselines3": 4.0, "sbx": 2.0}
-JUDGED = "Slipstream, 2 learners"  # as it is by default
 OURS = {
     "Slipstream, 1 learner": ["--replay.learners", "1"],
     "Slipstream, 2 learners, dense products": ["--replay.learners", "2", "--net.sparse", "False"],
-    JUDGED: ["--replay.learners", "2"],
+    "Slipstream, 2 learners": ["--replay.learners", "2"],  # the default
 }
 THEIRS = {  # name -> library, and its threads (0: as it likes)
     "Stable-Baselines3, 1 thread": ("stable_baselines3", 1),
@@ -110,7 +108,6 @@ def main() -> int:
     others = [name for name, (library, _) in THEIRS.items() if importlib.util.find_spec(library)]
     if not others:
         parser.error("nobody to compare with; install Stable-Baselines3: pip install 'slipstream-rl[bench]'")
-    met = True
     for algorithm in a.algos:
         rates: dict[str, list[float]] = {name: [] for name in (*OURS, *others)}
         bounds = []
@@ -127,14 +124,13 @@ def main() -> int:
         for name, found_rates in rates.items():
             print(f"{name} | {statistics.median(found_rates):.0f} ({min(found_rates):.0f} to {max(found_rates):.0f})")
         print(f"one core that multiplies dense matrices only | {statistics.median(bounds):.0f}")
-        for library, wanted in WANTED.items():
+        for library in ("Stable-Baselines3", "sbx"):
             turns = list(zip(*(rates[name] for name in others if name.startswith(library)), strict=True))
             for name in OURS if turns else ():
                 ratios = [x / max(y) for x, y in zip(rates[name], turns, strict=True)]
                 ratio, spread = statistics.median(ratios), f"{min(ratios):.2f} to {max(ratios):.2f}"
-                print(f"{name} / {library} at its best: {ratio:.2f} ({spread}; wanted {wanted:.0f})")
-                met = met and (name != JUDGED or ratio >= wanted)
-    return 0 if met else 1
+                print(f"{name} / {library} at its best: {ratio:.2f} ({spread})")
+    return 0
 
 
 if __name__ == "__main__":

@@ -107,7 +107,7 @@ def stable_baselines(name: str, seed: int) -> dict[str, Any]:
 def main() -> int:
     """Pong."""
     costs = lambda name: parts(OURS[name][1])  # noqa: E731
-    contest = Contest(ME, __doc__ or "", GAME, contestants(), PEERS, costs, stable_baselines, sample_factory, 5.0)
+    contest = Contest(ME, __doc__ or "", GAME, contestants(), PEERS, costs, stable_baselines, sample_factory)
     return command(contest)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -218,7 +219,7 @@ def test_the_report_from_kept_times(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(script, "simulate", partial(model.simulate, rollouts=100))
     page, values = script.report(json.loads(json.dumps(times)), options)
     text = "\n".join(page)
-    assert "within 20% (the target): 0 of 1" in text
+    assert re.search(r"Error of the predictions: median 2\d\.\d %", text)
     assert values["validation"][1]["error"] == pytest.approx(0.25, abs=0.02)
     assert abs(values["validation"][0]["error"]) < 1e-6
     assert "- lock: from about 3 workers on" in text
