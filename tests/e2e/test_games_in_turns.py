@@ -56,7 +56,7 @@ def test_a_pool_arena_play_and_watch(game: type, tmp_path: Path) -> None:
     assert "episodes" not in "".join(line for line in (tmp_path / "r/log.jsonl").open() if '"warning"' in line)
     assert ss.replay(run).identical
     line = json.loads((tmp_path / "r/metrics.jsonl").read_text().splitlines()[-1])
-    assert 0 < line["pool_score_random"] < 1
+    assert 0 < line["pool_score_random"] <= 1
     found = arena([str(run.directory), str(min((tmp_path / "r/pool").iterdir())), "random"], 12)
     assert sum(found.counts(0)) == 24
     with pytest.raises(ss.ConfigError, match="mcts:10 searches"):

@@ -164,7 +164,8 @@ def test_a_treasure_is_found_that_chance_does_not_find(update: str, tmp_path: Pa
         total_steps=12 * 5_000, target_return=0.9, algo={"rollout_steps": 12}, run=tmp_path / "r", show="none",
     )  # fmt: skip
     last = json.loads((tmp_path / "r" / "metrics.jsonl").read_text().splitlines()[-1])
-    assert last["success_rate"] >= 0.9
+    assert run.summary["solved_at"]
+    assert last["success_rate"] >= 0.8  # some episodes end between the target and the stop
     assert 0 < last["exploration_bonus"] < 0.1
     assert ss.evaluate(run, episodes=5).mean == pytest.approx(0.99)
     if update != "hogwild":
