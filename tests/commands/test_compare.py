@@ -461,13 +461,13 @@ def test_the_csv_has_every_figure_of_every_seed(comparison: Comparison) -> None:
 def test_the_files(comparison: Comparison, tmp_path: Path) -> None:
     report.write(comparison, tmp_path)
     markdown, page = ((tmp_path / f"comparison.{e}").read_text() for e in ("md", "html"))
-    assert markdown.startswith("# CartPole-v1, to a mean return of 95: 2 ways, 3 seeds each\n")
+    assert markdown.startswith("# CartPole-v1, to a mean return of 95: 2 configurations, 3 seeds each\n")
     found = dataclasses.replace(comparison, target=0.81, target_given=False)
     assert "from the start of training." in report.notes(found)[-1]
     assert "start of its workers included." in report.notes(comparison)[-1]
     assert (
         report.title_of(found)
-        == "CartPole-v1, to a mean return of 0.81 (90 % of the way to the best): 2 ways, 3 seeds each"
+        == "CartPole-v1, to a mean return of 0.81 (90 % of the way to the best): 2 configurations, 3 seeds each"
     )
     assert "| a3c hogwild | 1/3 | 1 | > 4,000 |" in markdown
     assert r"worker 0 \| <ended>" in markdown

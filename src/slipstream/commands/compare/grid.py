@@ -411,7 +411,8 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
             finished(job)
         write_file(out / "plan.json", json.dumps({"options": dataclasses.asdict(options)}, indent=1).encode())
         said = EXPLORING if as_preset(options) else described([job.cell for job in jobs])
-        say(f"{len(runs)} configurations x {options.seeds} seeds = {len(jobs)} runs in {out}\n({said})")
+        size = f"{report.counted(len(runs), 'configuration')} x {report.counted(options.seeds, 'seed')}"
+        say(f"{size} = {report.counted(len(jobs), 'run')} in {out}\n({said})")
         try:
             aim = runs[0].target_return is not None
             measured = [_measure(job, f"[{n + 1}/{len(jobs)}]", aim, say) for n, job in enumerate(jobs)]

@@ -111,12 +111,18 @@ def title_of(c: Comparison) -> str:
     """One line that says what was compared."""
     aim = "no target" if c.target is None else f"to a mean return of {c.target:g}"
     aim += "" if c.target_given else f" ({100 * SHARE:.0f} % of the way to the best)"
-    return f"{c.env}, {aim}: {len(c.cells)} ways, {len({r.seed for r in c.runs})} seeds each"
+    seeds = len({r.seed for r in c.runs})
+    return f"{c.env}, {aim}: {counted(len(c.cells), 'configuration')}, {counted(seeds, 'seed')} each"
+
+
+def counted(number: int, noun: str) -> str:
+    """A number with its noun, such as `1 seed` or `3 seeds`."""
+    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def notes(c: Comparison) -> list[str]:
     """What must be known to judge the figures."""
-    lines = [f"Command: {c.command}", f"Ways: {c.grid}."]
+    lines = [f"Command: {c.command}", f"Configurations: {c.grid}."]
     for m in c.machines:
         versions = ", ".join(f"{k} {v}" for k, v in m["versions"].items())
         lines.append(f"{m['first']} to {m['last']}: {m['cpu']}, {m['cores']} usable cores, {m['system']}; {versions}")
