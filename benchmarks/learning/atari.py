@@ -1,7 +1,7 @@
 """The Atari preset: Pong until a mean return of 18, and the Atari-5 estimate of the median human-normalized score.
 
     python -m benchmarks.learning.atari pong --seeds 3   # about 7 minutes each on two cores
-    python -m benchmarks.learning.atari five             # about 30 minutes for each game
+    python -m benchmarks.learning.atari five             # 30 to 50 minutes for each game
 
 Runs are kept in --runs; a second call takes the finished ones as they are and resumes the others. Atari-5 (Aitchison et
 al. 2023, arXiv 2210.02019) plays with sticky actions; a game's score is the mean of its last 100 training episodes.
