@@ -12,6 +12,7 @@ import gymnasium as gym
 import numpy as np
 import own_envs
 import pytest
+from gymnasium.envs.registration import EnvSpec
 from own_envs import Corridor, Device, Locked, Reach, Robot
 from torch import nn
 
@@ -147,6 +148,39 @@ def test_evaluations_have_their_own_arguments_and_start_again_in_a_changed_envir
     assert (again.mean_return, again.summary["best_evaluation"]["mean"]) == (20, 20)
     assert ss.load(run, f"best-until-{run.steps}").steps <= run.steps
     assert ss.replay(run).identical
+
+
+@pytest.mark.parametrize("env", ["Own/Corridor-v0", "Own/Corridors-v0"])
+@pytest.mark.parametrize("algorithm", ["a3c", "impala"])
+def test_nothing_of_the_old_environment_continues_in_a_changed_one(env: str, algorithm: str) -> None:
+    """The first segment ends in the middle of its episodes."""
+    run = ss.train(f"own_envs:{env}", algorithm=algorithm, workers=1, copies=2, **SHORT)
+    assert run.steps % 20
+    again = ss.resume(run, total_steps=run.steps + 200, env_kwargs={"prize": 2}, show="none")
+    assert again.mean_return == 20
+    assert ss.replay(run).identical
+    shorter = ss.resume(run, total_steps=again.steps + 200, time_limit=4, show="none")
+    assert shorter.mean_return == 8
+    assert ss.resume(run, total_steps=shorter.steps + 200, time_limit=0, show="none").mean_return == 20
+    assert ss.replay(run).identical
+
+
+def test_an_edited_vectorized_environment_keeps_its_new_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Before(own_envs.Corridors):
+        def __init__(self, num_envs: int) -> None:
+            super().__init__(num_envs, 1.0)
+
+    class After(own_envs.Corridors):
+        def __init__(self, num_envs: int) -> None:
+            super().__init__(num_envs, 2.0)
+
+    After.__name__ = "Before"
+    monkeypatch.setitem(gym.registry, "Edited-v0", EnvSpec("Edited-v0", Corridor, vector_entry_point=Before))
+    steps = ss.train("Edited-v0", run="r", workers=1, **SHORT).steps
+    steps = ss.resume("r", total_steps=steps + 200, show="none").steps
+    assert "changed: env" not in log_of("r")
+    monkeypatch.setitem(gym.registry, "Edited-v0", EnvSpec("Edited-v0", Corridor, vector_entry_point=After))
+    assert ss.resume("r", total_steps=steps + 200, show="none").mean_return == 20
 
 
 def test_edited_code_is_a_changed_environment_and_a_comment_is_not() -> None:

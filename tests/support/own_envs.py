@@ -36,6 +36,26 @@ class Corridor(gym.Env):
         return np.full((16, 16, 3), self.t / 10)
 
 
+class Corridors(gym.vector.VectorEnv):
+    """`Corridor` in vectorized form: a checkpoint has all its attributes, the prize among them."""
+
+    metadata = {"autoreset_mode": gym.vector.AutoresetMode.SAME_STEP}  # noqa: RUF012
+    single_observation_space, single_action_space = Corridor.observation_space, Corridor.action_space
+
+    def __init__(self, num_envs: int, prize: float = 1.0) -> None:
+        self.num_envs, self.prize, self.t = num_envs, prize, 0
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        self.t = 0
+        return np.zeros((self.num_envs, 1), np.float32), {}
+
+    def step(self, action: Any) -> Any:
+        self.t = (self.t + 1) % 10
+        obs, ended = np.full((self.num_envs, 1), self.t, np.float32), np.full(self.num_envs, self.t == 0)
+        info = {"final_obs": obs + 10, "_final_obs": ended} if self.t == 0 else {}
+        return obs, np.full(self.num_envs, self.prize), ended, np.zeros(self.num_envs, bool), info
+
+
 class Locked(Corridor):
     """It cannot be pickled, and counts how often it is closed."""
 
@@ -118,3 +138,4 @@ class Target(gym.Env):
 
 
 gym.register("Own/Corridor-v0", entry_point=f"{__name__}:Corridor")
+gym.register("Own/Corridors-v0", entry_point=f"{__name__}:Corridor", vector_entry_point=f"{__name__}:Corridors")

@@ -382,7 +382,8 @@ class _Replayer:
             self._compare(loaded.path)
             self._open(index, loaded)
             return
-        states = {number: (worker.context.incarnation, state_of(worker)) for number, worker in self.workers.now.items()}
+        continuing = {} if part.get("episodes_restart") else self.workers.now
+        states = {number: (worker.context.incarnation, state_of(worker)) for number, worker in continuing.items()}
         self.workers.close()  # first: the environment may exist once
         self._use(self._enter(index), {})
         for number, (incarnation, state) in states.items():

@@ -25,6 +25,7 @@ from slipstream.envs.core import instances
 from slipstream.envs.core.fingerprint import fingerprint
 from slipstream.envs.core.goals import REACHED, WANTED, GoalFunction, goals_of, info_needed, outermost
 from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.spaces import is_image, leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent import rows as agents
@@ -86,10 +87,9 @@ def _layout(
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
     path = compute_path.choose(run, objects, described)
-    single = getattr(env, "envs", None) if registry.family_of(objects.env or run.env).wraps else None
     parts: Json = {
         "environment": described.to_dict(),
-        "fingerprint": fingerprint(single[0], callable(objects.env)) if single else None,
+        "fingerprint": _fingerprint(run, objects, env),
         "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
         "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
         "parameters": sum(int(np.prod(p.shape)) for p in places),
@@ -147,6 +147,14 @@ def _layout(
         decaying=traits.decaying if weight_decay(run) else (),
     )
     return made, weights, parts
+
+
+def _fingerprint(run: Run, objects: UserObjects, env: Environment) -> str | None:
+    """The checksum of an environment that may be the user's own code."""
+    if not registry.family_of(objects.env or run.env).wraps:
+        return None
+    own = [env.env] if isinstance(env, Native) else getattr(env, "envs", None)
+    return fingerprint(own[0], callable(objects.env)) if own else None
 
 
 def keep_info(run: Run, env: Environment) -> list[str]:

@@ -72,6 +72,7 @@ class Context:
         previous: the segment before it in the same call, as after a change of options.
         seconds_before, first_step: training time of such segments, and the step at which the first began.
         environment_changed: returns are not comparable with those of the checkpoint.
+        episodes_restart: the change concerns the environments of training, not only those of evaluations.
         random_returns: of the episodes of random play before a new run.
         signals: the names of the stop signals that have arrived.
         stop_reason: why the segment ends before `total_steps`.
@@ -87,6 +88,7 @@ class Context:
     seconds_before: float = 0.0
     first_step: int = 0
     environment_changed: bool = False
+    episodes_restart: bool = False
     random_returns: tuple[float, ...] = ()
     signals: list[str] = field(default_factory=list)
     stop_reason: str | None = None

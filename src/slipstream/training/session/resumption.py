@@ -20,7 +20,7 @@ from slipstream.training.session.context import Context
 
 
 def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -> None:
-    """Set `environment_changed`, and add to `changes` what the options do not show.
+    """Set `environment_changed` and `episodes_restart`, and add to `changes` what the options do not show.
 
     Raises:
         ConfigError: the policy cannot act in the new environment.
@@ -29,15 +29,26 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     was, now = description.stored(before), context.objects.description
     if was is not None and now is not None and not was.fits(now):
         raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
-    context.environment_changed = any(c.startswith(("env_kwargs:", "evaluate_env_kwargs:")) for c in changes)
-    if context.previous is not None or context.environment_changed:
-        return
-    objects = places(context.objects)
-    unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
-    if unknown or fingerprint.differ(before.get("fingerprint"), context.parts["fingerprint"]):
-        context.environment_changed = True
-        name = objects.get("env", {}).get("defined", context.run.env)
-        changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
+    options = {change.partition(":")[0] for change in changes}
+    context.episodes_restart = bool(options & {"env_kwargs", "time_limit"})
+    if context.previous is None and not context.episodes_restart:
+        objects = places(context.objects)
+        unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
+        if unknown or fingerprint.differ(before.get("fingerprint"), context.parts["fingerprint"]):
+            context.episodes_restart = True
+            name = objects.get("env", {}).get("defined", context.run.env)
+            changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
+    context.environment_changed = context.episodes_restart or "evaluate_env_kwargs" in options
+
+
+def saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
+    """The state that each process continues from.
+
+    In a changed environment only learners have one: a worker's holds the rewards of its open episodes, and all
+    attributes of a vectorized environment, its old arguments among them.
+    """
+    workers = context.run.worker_count
+    return {i: file for i, file in loaded.states(workers).items() if i >= workers or not context.episodes_restart}
 
 
 def refill_buffer(context: Context, states: dict[int, Path]) -> None:
@@ -63,6 +74,8 @@ def begin_recording(context: Context, states: dict[int, Path]) -> None:
         "entry": entries, "config": run_to_dict(run), "parts": context.parts,
         "callables": list(places(context.objects)), "given": places(context.objects), "machine": this_machine(),
     })  # fmt: skip
+    if context.episodes_restart:
+        parts[-1]["episodes_restart"] = True
     if loaded is not None and run.recorded:
         replicated = context.store.layout.replicas or "optimizer.replicas" in loaded.arrays
         if run.has_learner or replicated:  # only the checkpoint has the last rollouts, or each worker's weights

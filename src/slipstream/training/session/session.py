@@ -129,7 +129,7 @@ class Session:
         states = {}
         if loaded is not None:
             loaded.publish(context.store)
-            states = loaded.states(run.worker_count)
+            states = resumption.saved_states(context, loaded)
             resumption.refill_buffer(context, states)
             save_config(run, context.directory / "config.yaml")  # only now are these options known to work
             write_user_objects(context.directory, context.objects, run)
