@@ -132,6 +132,14 @@ def test_with_one_worker_resuming_is_not_having_stopped(way: dict[str, Any], tmp
         assert np.array_equal(a[name], b[name]), name
 
 
+def test_a_run_resumes_with_another_compression(tmp_path: Path) -> None:
+    run = ss.train("CartPole-v1", update="server", compress="qsgd:8", total_steps=500, run=tmp_path / "r", show="none")
+    for method in ("topk:0.1", "topk:0.1,qsgd:8", "qsgd:4"):
+        run = ss.resume(run, compress=method, total_steps=run.steps + 500, show="none")
+        assert run.summary["restarts"] == 0
+    assert ss.replay(run).identical
+
+
 @pytest.mark.quiet
 def test_a_worker_that_waits_for_the_server_has_a_heartbeat(slow: Path) -> None:  # noqa: F811
     """Workers that wait for a stopped server are not taken for hung."""

@@ -185,6 +185,7 @@ class Gradients:
                 f"new.{k}": v for k, v in self.auxiliary.items()
             }
         if self.compressor is not None:
+            values["compress"] = self.context.run.compress
             values["compressor"], kept = self.compressor.save()
             arrays |= {f"compressor.{k}": v for k, v in kept.items()}
         return values, arrays
@@ -197,4 +198,8 @@ class Gradients:
         self.auxiliary = {k[4:]: v for k, v in arrays.items() if k.startswith("new.")}
         if self.compressor is not None and "compressor" in values:
             kept = {k[11:]: v for k, v in arrays.items() if k.startswith("compressor.")}
-            self.compressor.restore(values["compressor"], kept)
+            try:
+                self.compressor.restore(values["compressor"], kept)
+            except KeyError:  # the run resumes with another method, which starts without a state
+                if values.get("compress") == self.context.run.compress:
+                    raise
