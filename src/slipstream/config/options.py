@@ -296,6 +296,8 @@ class Replay:
     """Fraction of each batch that comes from the demonstrations."""
     clip_demonstrations: bool | None = on_in_new_runs()
     """The rewards of demonstrations are clipped where the environment's are."""
+    list_cells: bool | None = on_in_new_runs()
+    """While few cells hold a transition, uniform replay samples from a list of them instead of by rejection."""
     learners: int = 1
     """Number of learner processes; 0: two if there are two cores."""
     save_mib: int = 1024

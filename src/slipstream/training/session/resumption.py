@@ -59,7 +59,9 @@ def refill_buffer(context: Context, states: dict[int, Path]) -> None:
     saved = checkpoint.read_part(file)[1] if file else {}
     if not refill(context.store, context.parts["memory"], saved):
         why = "it was too large for the checkpoint (replay.save_mib)"
-        if "memory.flags" in saved:
+        if file is None:
+            why = "the checkpoint has no state of the learner"
+        elif "memory.flags" in saved:
             why = "the saved one has another number of environments"
         context.log("warning", f"the replay buffer starts empty: {why}")
 

@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 from slipstream.rollout import Array
 
 Cells = NDArray[np.int64]
+SCANNED = 32  # empty cells that are scanned in the time of one random number
 
 
 class Sampler:
@@ -17,6 +18,7 @@ class Sampler:
 
     def __init__(self, cells: int, options: object) -> None:
         self.valid = np.zeros(cells, bool)
+        self.may_list = bool(getattr(options, "list_cells", False))
         self.size = 0  # cells that hold a transition
         self.filled = 0  # none from here on has been named
 
@@ -33,7 +35,12 @@ class Sampler:
         """`count` cells for each of `batches`, and their weights in the loss (all 1)."""
         found: list[Cells] = []
         missing = count = count * batches
-        while missing:  # rejection: most cells hold a transition, but for the first turn of several actors
+        # Each actor fills its own part of the cells, so at first nearly every random cell would be rejected.
+        rejected = count * (self.filled / self.size - 1)
+        if self.may_list and rejected > count + self.size + self.filled / SCANNED:
+            held = np.flatnonzero(self.valid[: self.filled])
+            return held[rng.integers(0, len(held), count)], np.ones(count, np.float32)
+        while missing:
             drawn = rng.integers(0, self.filled, int(1.1 * missing * self.filled / self.size) + 8)
             drawn = drawn[self.valid[drawn]][:missing]
             found.append(drawn)
