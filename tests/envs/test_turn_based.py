@@ -151,9 +151,16 @@ def test_returns_and_observations_are_openspiel_s() -> None:
     assert games > 10
 
 
+def test_a_game_with_more_actions_than_it_declares_is_refused() -> None:
+    pytest.importorskip("open_spiel.python.games")
+    with pytest.raises(ConfigError, match=r"has the legal action \d+, but its num_distinct_actions is 2"):
+        rows("openspiel:chat_game").reset()
+
+
 def test_every_sequential_game_of_openspiel_is_played() -> None:
     pytest.importorskip("pyspiel")
-    names = [name for name in spiel.names() if spiel.owns(name)]
+    # The games in Python are registered if an earlier test has imported them.
+    names = [name for name in spiel.names() if spiel.owns(name) and name != "openspiel:chat_game"]
     assert {f"openspiel:{n}" for n in ("leduc_poker", "hearts", "liars_dice", "catch", "dark_hex", "cribbage")} <= set(
         names
     )

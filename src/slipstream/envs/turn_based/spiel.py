@@ -157,7 +157,14 @@ class SpielGame:
         else:
             obs[: self.size] = (state.information_state_tensor if self.recall else state.observation_tensor)(player)
         obs[self.size + player] = 1
-        mask.put(state.legal_actions(), True)
+        try:
+            mask.put(legal := state.legal_actions(), True)
+        except IndexError:
+            name = self.game.get_type().short_name
+            raise ConfigError(
+                f"env: openspiel:{name} has the legal action {max(legal)}, but its num_distinct_actions is "
+                f"{self.actions}"
+            ) from None
         return obs, mask
 
     def move(self, action: Any) -> list[float]:
