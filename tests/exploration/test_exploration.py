@@ -299,7 +299,7 @@ def test_every_kind_of_algorithm_uses_the_intrinsic_reward(algorithm: str, explo
     env = {"sac": "Pendulum-v1", "impala": "FrozenLake-v1"}.get(algorithm, "CartPole-v1")
     replay = {"replay": {"start": 200}} if algorithm in ("dqn", "sac") else {}
     options: dict[str, Any] = {"algorithm": algorithm, "explore": explore, "workers": 1, "copies": 4, **replay}
-    options["net"] = {"hidden": [32]}
+    options |= {"net": {"hidden": [32]}, "limits": {"max_restarts": 0}}
     run = ss.train(env, total_steps=400, run=tmp_path / "r", show="none", **options)
     lines = [json.loads(line) for line in (tmp_path / "r" / "metrics.jsonl").read_text().splitlines()]
     assert max(m.get("exploration_bonus", 0) for m in lines) > 0

@@ -255,7 +255,8 @@ class ReplayBatches:
     def normalize(self, by: Normalizer | Normalizers, exploration: Exploration | None = None) -> None:
         """Normalize the batch with the current statistics: the replay buffer holds raw values."""
         batch, columns = self.rollout, self.cells % self.memory.columns
-        bonus = None if exploration is None else exploration.reward_bonus(batch)
+        # A batch is empty where it only counts steps, as before `replay.start`.
+        bonus = exploration.reward_bonus(batch) if exploration is not None and len(self.cells) else None
         if by.obs:
             for seen in batch.seen:
                 by.observations(seen, seen, np.resize(columns, len(seen)))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
 from numpy.typing import NDArray
 
@@ -16,9 +18,9 @@ class Sampler:
 
     blind = True
 
-    def __init__(self, cells: int, options: object) -> None:
+    def __init__(self, cells: int, options: Any) -> None:
         self.valid = np.zeros(cells, bool)
-        self.may_list = bool(getattr(options, "list_cells", False))
+        self.may_list = bool(options.list_cells)
         self.size = 0  # cells that hold a transition
         self.filled = 0  # none from here on has been named
 
