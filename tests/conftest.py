@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import gc
+import json
 import os
+import re
+from collections.abc import Iterator
 
+import gymnasium
 import pytest
 import torch
 from hypothesis import HealthCheck, settings
@@ -37,3 +41,26 @@ def pytest_pyfunc_call() -> None:
     """A run starts at once where its workers would inherit what those of others did: not the name of a test."""
     for name in ("PYTEST_CURRENT_TEST", "PYTEST_XDIST_WORKER"):
         os.environ.pop(name, None)
+
+
+@pytest.fixture(autouse=True)
+def registrations() -> Iterator[None]:
+    """Restore the Gymnasium ids that a test has replaced or removed, in their order; those that it added stay."""
+    before = dict(gymnasium.registry)
+    yield
+    restored = before | {name: spec for name, spec in gymnasium.registry.items() if name not in before}
+    gymnasium.registry.clear()
+    gymnasium.registry.update(restored)
+
+
+@pytest.fixture(autouse=True)
+def no_worker_crashes(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Fail where a worker died of an unintended exception in Slipstream: its replacement would hide that."""
+    directory = request.getfixturevalue("tmp_path") if "tmp_path" in request.fixturenames else None
+    yield
+    for log in directory.rglob("log.jsonl") if directory is not None else ():
+        for line in log.read_bytes().splitlines() if log.is_file() else ():
+            if b'"traceback": "Traceback' in line:
+                trace = json.loads(line)["traceback"]
+                ours = f"{os.sep}src{os.sep}slipstream{os.sep}" in re.findall(r'File "(.*?)"', trace)[-1]
+                assert not ours or "\nslipstream.errors." in trace, trace

@@ -42,12 +42,18 @@ def copied(recorded: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(recorded, tmp_path / "copy"))
 
 
+def early_worker(recorded: Path) -> int:
+    """The worker of the tenth update; the other may have started late."""
+    return int(read(recorded / "schedule.bin")["worker"][9])
+
+
 def test_a_workers_computation_is_dumped(recorded: Path, tmp_path: Path) -> None:
-    done = ss.replay(recorded, until_update=30, worker=1, dump=tmp_path / "there.npz")
+    worker = early_worker(recorded)
+    done = ss.replay(recorded, until_update=30, worker=worker, dump=tmp_path / "there.npz")
     assert done.files == str(tmp_path / "there.npz")
     told = json.loads((tmp_path / "there.json").read_text())
     assert told == done.looked_at
-    mine = [e for e in read(recorded / "schedule.bin") if e["worker"] == 1 and e["version"] <= 30][-1]
+    mine = [e for e in read(recorded / "schedule.bin") if e["worker"] == worker and e["version"] <= 30][-1]
     assert (told["rollout"], told["update"], told["computed_from"]["tick"]) == (
         mine["rollout"], mine["version"], mine["pulled"],
     )  # fmt: skip
@@ -70,13 +76,14 @@ def _clip(run: Path) -> float:
 def test_a_debugger_stops_in_the_loss(
     recorded: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    command = ["replay", str(recorded), "--until-update", "20", "--worker", "0", "--pdb"]
+    worker = early_worker(recorded)
+    command = ["replay", str(recorded), "--until-update", "20", "--worker", str(worker), "--pdb"]
     monkeypatch.setattr("sys.stdin", io.StringIO("p 'shape', rollout.reward.shape\nc\n"))
     assert cli.run(command) == 0
     said = capsys.readouterr().out
     assert "algos/a3c.py" in said or "algos/compiled/policy_gradient.py" in said
     assert "('shape', (4, 4))" in said
-    assert "worker 0 (start 0), its rollout" in said
+    assert f"worker {worker} (start 0), its rollout" in said
     monkeypatch.setattr("sys.stdin", io.StringIO("q\n"))
     assert cli.run(command) == 0
     assert "left the debugger" in capsys.readouterr().out

@@ -120,7 +120,9 @@ def test_every_rule_and_topology_can_be_seen(tmp_path: Path, options: Any, worke
     assert run.error is None
     found = budget(run.directory)
     seconds = [{kind for kind, share in w["shares"].items() if share} for w in found["workers"]]
-    assert all(workers <= kinds for kinds in seconds[:2]), seconds
+    working = [kinds for kinds, steps in zip(seconds, run.summary["worker_steps"], strict=False) if steps]
+    assert working  # a short run may be over before the other worker has started
+    assert all(workers <= kinds for kinds in working), seconds
     assert hub <= set().union(*seconds[2:]), seconds
     (run.directory / "summary.json").unlink()  # of a run that goes on there is none
     made = write(run.directory)

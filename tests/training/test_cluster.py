@@ -191,8 +191,8 @@ def test_workers_are_spread_by_cores() -> None:
         ({"algorithm": "dqn", "cluster": "auto", "trace": True}, "trace"),
     ],
 )
-def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path) -> None:
-    pytest.importorskip("ray")
+def test_invalid_requests(options: dict[str, Any], words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pytest.importorskip("ray"), "is_initialized", lambda: False)  # whatever other tests have joined
     if options.get("update") == "own_rule":  # workers meet under it, and no server does what it does
         (tmp_path / "own_rule.py").write_text("from slipstream.rules.sync import Rule as Rule\n")
         options = {**options, "update": str(tmp_path / "own_rule.py")}
