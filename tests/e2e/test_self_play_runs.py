@@ -48,6 +48,16 @@ def test_a_run_against_a_pool_is_replayed_bit_for_bit(tmp_path: Path) -> None:
     assert match["score"] > 0.6  # the search takes every win and blocks every threat, whatever the weights
 
 
+def test_a_run_resumed_with_another_interval_has_each_member_once(tmp_path: Path) -> None:
+    """By default the interval changes with `total_steps`."""
+    options = {**SMALL, "workers": 1, "self_play": "latest"}
+    assert train(tmp_path / "r", **options, total_steps=700, pool={"every": 100}).error is None
+    assert resume(tmp_path / "r", total_steps=1_500, pool={"every": 450}).error is None
+    state = checkpoint.read_part(checkpoint.newest(tmp_path / "r").workers[0])[0]
+    assert state["env"]["rival"]["names"] == ["random", *(str(n) for n, _ in files(tmp_path / "r" / "pool"))]
+    assert ss.replay(tmp_path / "r").identical
+
+
 def np_finite(value: float) -> bool:
     return value == value and abs(value) < 1e6
 

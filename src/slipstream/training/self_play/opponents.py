@@ -88,8 +88,9 @@ class Opponents:
         while due > self.known:
             found = files(self.room)
             if found and found[-1][0] >= due:
-                self.members += [self._version(n, file) for n, file in found if self.known < n <= steps]
-                self.known = due
+                new = {n: file for n, file in found if self.known < n <= steps}
+                self.members += [self._version(n, file) for n, file in new.items()]
+                self.known = max([due, *new])  # members from before a resume may be of another interval
             elif stopped():
                 break
             else:
