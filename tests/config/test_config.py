@@ -427,6 +427,12 @@ def test_every_preset_is_valid_for_every_algorithm(algorithm):
         assert algorithm in (None, made.algorithm)
 
 
+def test_value_based_algorithms_do_not_inherit_a_centralized_critic():
+    env = "pettingzoo:mpe/simple_spread_v4"
+    critics = [preset_for(env, name)["net"].get("critic") for name in ("a3c", "dqn", "nstep_q")]
+    assert critics == ["central", None, None]
+
+
 def test_a_preset_says_what_is_different_for_an_algorithm():
     a3c, ppo = (run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1", a)}) for a in (None, "ppo"))
     assert (a3c.algorithm, a3c.algo.rollout_steps, a3c.copies) == ("a3c", 16, 8)

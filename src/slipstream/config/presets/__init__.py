@@ -82,6 +82,8 @@ def _preset(env: str, algorithm: str | None) -> Json:
         options.pop(name, None)
     if not find_algorithm(algorithm).REPLAY:
         options.pop("replay", None)
+    if find_algorithm(algorithm).by_value and options.get("net", {}).get("critic") == "central":
+        del options["net"]["critic"]  # a value-based algorithm has no critic
     return {**options, **merged(_own(algorithm, env), others.get(algorithm, {})), "algorithm": algorithm}
 
 
