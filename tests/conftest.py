@@ -60,7 +60,7 @@ def no_worker_crashes(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
     for log in directory.rglob("log.jsonl") if directory is not None else ():
         for line in log.read_bytes().splitlines() if log.is_file() else ():
-            if b'"traceback": "Traceback' in line:
+            if b'"traceback": "Traceback' in line and line.endswith(b"}"):  # a full disk may cut a line off
                 trace = json.loads(line)["traceback"]
                 ours = f"{os.sep}src{os.sep}slipstream{os.sep}" in re.findall(r'File "(.*?)"', trace)[-1]
                 assert not ours or "\nslipstream.errors." in trace, trace
