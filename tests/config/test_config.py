@@ -352,6 +352,11 @@ def test_a_preset_of_one_environment_goes_before_that_of_a_pattern(monkeypatch):
     assert preset_for("module:Ac") == {"seed": 1}
 
 
+def test_nan_in_an_argument_is_no_difference():
+    a, b = (Run(env_kwargs={"missing": [float("nan")]}) for _ in range(2))
+    assert differences(a, b) == []
+
+
 def test_no_preset_is_no_options():
     assert len(presets()) == len(set(presets())) > 0
     assert preset_for("NoSuchEnv-v1") == {}

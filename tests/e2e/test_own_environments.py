@@ -165,6 +165,14 @@ def test_nothing_of_the_old_environment_continues_in_a_changed_one(env: str, alg
     assert ss.replay(run).identical
 
 
+def test_a_change_is_found_after_a_kill_before_the_next_checkpoint() -> None:
+    """Then config.yaml has the new arguments already, and the checkpoint the old environment."""
+    run = ss.train("own_envs:Own/Corridors-v0", run="r", workers=1, env_kwargs={"prize": 1}, **SHORT)
+    config = Path("r/config.yaml")
+    config.write_text(config.read_text().replace("prize: 1", "prize: 2"))
+    assert ss.resume("r", total_steps=run.steps + 200, show="none").mean_return == 20
+
+
 def test_an_edited_vectorized_environment_keeps_its_new_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
     class Before(own_envs.Corridors):
         def __init__(self, num_envs: int) -> None:

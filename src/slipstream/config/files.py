@@ -135,4 +135,5 @@ def check_format(number: object, where: str | Path) -> None:
 def differences(old: Run, new: Run) -> list[str]:
     """Every option that differs, as `name: old -> new`."""
     a, b = flat(run_to_dict(old)), flat(run_to_dict(new))
-    return [f"{k}: {a.get(k)} -> {b.get(k)}" for k in b if a.get(k) != b.get(k)]
+    changed = (k for k in b if a.get(k) != b[k] and repr(a.get(k)) != repr(b[k]))  # NaN is unequal to itself
+    return [f"{k}: {a.get(k)} -> {b[k]}" for k in changed]

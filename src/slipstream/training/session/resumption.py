@@ -6,7 +6,7 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from slipstream.config.files import run_to_dict, write_file
+from slipstream.config.files import differences, run_from_dict, run_to_dict, write_file
 from slipstream.config.machine import this_machine
 from slipstream.envs import description
 from slipstream.envs.core import fingerprint
@@ -29,7 +29,9 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     was, now = description.stored(before), context.objects.description
     if was is not None and now is not None and not was.fits(now):
         raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
-    options = {change.partition(":")[0] for change in changes}
+    # `changes` are against config.yaml, which is ahead of the checkpoint if the last segment was killed early.
+    since = differences(run_from_dict(loaded.state["config"]), context.run)
+    options = {change.partition(":")[0] for change in (*changes, *since)}
     context.episodes_restart = bool(options & {"env_kwargs", "time_limit"})
     if context.previous is None and not context.episodes_restart:
         objects = places(context.objects)
