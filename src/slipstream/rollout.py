@@ -122,6 +122,8 @@ class Rollout:
     bonus: Array | None = field(default=None, kw_only=True)
     # [T, B, width], see `Step.kept_info`
     kept_info: Array | None = field(default=None, kw_only=True)
+    # [T, B], of each step in the loss, where some environments have contributed more steps than others
+    weight: Array | None = field(default=None, kw_only=True)
     stack: int = 1  # frames in an observation, each of which is stored once
     version: int = 0
     samples: int = 0  # valid rows

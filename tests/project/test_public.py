@@ -107,8 +107,8 @@ def offered_in(section: str) -> Any:
     return pytest.mark.parametrize(("name", "before"), entries)
 
 
-def test_both_released_commits_are_listed() -> None:
-    assert set(RELEASED) >= {"b0a9f86", "13d0cc3"}
+def test_all_released_commits_are_listed() -> None:
+    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add"}
 
 
 @offered_in("api")

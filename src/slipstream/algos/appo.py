@@ -1,8 +1,7 @@
 """Asynchronous PPO (APPO): actors collect rollouts, and a learner applies PPO updates with some policy lag.
 
-The clipped surrogate objective (Schulman et al. 2017, arXiv 1707.06347), with the ratio against the behaviour policy as
-in Sample Factory (Petrenko et al. 2020, arXiv 2006.11751). V-trace (Espeholt et al. 2018, arXiv 1802.01561) replaces
-GAE, and equals it without policy lag.
+The architecture is Sample Factory's (Petrenko et al. 2020, arXiv 2006.11751), and the objective is `ppo.loss`. V-trace
+(Espeholt et al. 2018, arXiv 1802.01561) replaces GAE, and equals it without policy lag.
 """
 
 from __future__ import annotations
@@ -56,19 +55,19 @@ def prepare(
 ) -> dict[str, Array]:
     """Prepare a batch of rollouts for minibatching; see `ppo.prepare`.
 
-    The advantage is delta_t + gamma lambda (v_{t+1} - V(x_{t+1})). Its importance weight is the ratio in the surrogate
-    objective.
+    The advantage is delta_t + gamma lambda (v_{t+1} - V(x_{t+1})). The surrogate objective applies its importance
+    weight.
     """
     log_prob, predicted = evaluated(policy, rollout)
     trace = vtrace(
         rollout, predicted, log_prob, gamma=hyper.gamma, lam=hyper.gae_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
     )
-    assert rollout.log_prob is not None
     found = {
-        "log_prob": rollout.log_prob, "value": predicted[:-1],
+        **ppo.old_policies(hyper, rollout, log_prob),
+        "value": predicted[:-1],
         "advantage": trace.delta + np.float32(hyper.gae_lambda) * trace.carried,
         "target": predicted[:-1] + trace.change,
-    }  # fmt: skip
+    }
     return ppo.divided(
         hyper, policy, rollout, found, rng, None if magnet is None else log_prob - evaluated(magnet, rollout)[0]
     )

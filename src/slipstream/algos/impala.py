@@ -116,7 +116,7 @@ def loss(
     )
     target = predicted[:-1] + trace.change
 
-    weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples))
+    weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples) * (1 if r.weight is None else r.weight))
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
     advantage = trace.advantage if r.bonus is None else trace.advantage + r.bonus
     policy_loss = -(log_prob * torch.from_numpy(trace.rho * advantage) * weight).sum()

@@ -1,8 +1,10 @@
 """PPO: proximal policy optimization (Schulman et al. 2017, arXiv 1707.06347), clipped.
 
 Details follow Huang et al. 2022, "The 37 implementation details of PPO". Under `sync` each optimizer step averages all
-workers' minibatches: N workers with M samples each form a minibatch of N·M. Under the other rules each worker optimizes
-its own rollout on the latest weights, with the ratio against the weights that collected it.
+workers' minibatches: N workers with M samples each form a minibatch of N·M. Where the weights have changed since a
+rollout was collected, the objective is decoupled (Hilton et al. 2021, arXiv 2110.00641): the ratio is clipped against
+the proximal policy, which is the policy before the batch's updates, and importance weights correct for the behaviour
+policy.
 
 With `magnet` it is magnetic mirror descent (MMD, Sokota et al. 2023, arXiv 2206.05825): the entropy and a KL penalty
 towards a slowly moving copy of the policy make self-play converge in games of hidden information, where it would cycle.
@@ -11,12 +13,14 @@ towards a slowly moving copy of the policy make self-play converge in games of h
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
+from slipstream.config.options import on_in_new_runs
 from slipstream.config.ranges import check_ranges
 from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, gae, normalized
@@ -32,6 +36,8 @@ if TYPE_CHECKING:
 
 BONUS = True  # see `divided`
 TURNS = True  # see `prepare`
+IMPORTANCE = 100.0  # the largest importance weight of the decoupled objective
+WHOLE = ("state", "order", "frames", "standard")  # the entries of prepared data that have no column for each sample
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3), "rollout_steps": [32, 64, 128, 256, 512], "epochs": [4, 8, 16],
     "minibatches": [2, 4, 8, 16, 32], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999], "gae_lambda": [0.9, 0.95, 0.98],
@@ -89,6 +95,9 @@ class Hyperparameters:
     """Coefficient of KL(policy || magnet), where the magnet is a slowly moving copy of the policy (MMD); 0: none."""
     magnet_tau: float = field(default=0.005, kw_only=True)
     """Polyak coefficient of the magnet, per update."""
+    decoupled: bool | None = on_in_new_runs(documented=True)
+    """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
+    against the behaviour policy. Default: yes in new runs."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -129,12 +138,18 @@ def prepare(
         flip=r.flip,
         waits=r.waits,
     )
-    found = {
-        "log_prob": log_prob, "value": predicted[:T], "advantage": advantage, "target": advantage + predicted[:T],
-    }  # fmt: skip
+    found = {"value": predicted[:T], "advantage": advantage, "target": advantage + predicted[:T]}
+    found |= old_policies(hyper, rollout, log_prob)
     return divided(
         hyper, policy, rollout, found, rng, None if magnet is None else log_prob - evaluated(magnet, rollout)[0]
     )
+
+
+def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> dict[str, Array]:
+    """Log-probabilities under the behaviour policy and, if that differs, the proximal one, which gave `log_prob`."""
+    if rollout.log_prob is None:
+        return {"log_prob": log_prob}
+    return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
 
 
 def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
@@ -163,19 +178,18 @@ def divided(
 ) -> dict[str, Array]:
     """The rollout with the arrays in `found`, and the order of its minibatches.
 
-    `beyond_magnet` is log pi(a|s) - log magnet(a|s). The gradient of KL(pi || magnet) is the policy gradient with this
-    as the advantage, so the penalty is subtracted from the advantages, in the units in which the loss has them.
+    `beyond_magnet` is log pi(a|s) - log magnet(a|s); see `penalized`.
     """
     r, T = rollout, len(rollout.action)
-    if r.bonus is not None:
-        found = {**found, "advantage": found["advantage"] + r.bonus}
+    advantage = found["advantage"] if r.bonus is None else found["advantage"] + r.bonus
+    found = {**found, "advantage": advantage, **({} if r.weight is None else {"weight": r.weight})}
     if hyper.normalize_advantages and hyper.normalize_over == "rollout":
-        found = {**found, "advantage": normalized(found["advantage"], r.valid, policy.networks(r.obs), np.std)}
+        found |= {"unscaled": advantage, "advantage": normalized(advantage, r.valid, policy.networks(r.obs), np.std)}
     if beyond_magnet is not None and r.samples:
         later = hyper.normalize_advantages and hyper.normalize_over == "minibatch"
-        unit = math.sqrt(np.square(found["advantage"][r.valid], dtype=np.float64).mean()) if later else 1.0
-        penalty = np.where(r.valid, beyond_magnet, 0) * np.float32(hyper.magnet * unit)
-        found = {**found, "advantage": found["advantage"] - penalty}
+        unit = math.sqrt(np.square(advantage[r.valid], dtype=np.float64).mean()) if later else 1.0
+        found["beyond_magnet"] = np.where(r.valid, beyond_magnet, 0)
+        found["advantage"] = penalized(hyper, found, unit)
     data = {**found, "action": r.action, "valid": r.valid, "starts": r.starts[:T]}
     if r.mask is not None:
         data["mask"] = r.mask
@@ -202,14 +216,70 @@ def divided(
     return {**data, "state": state, "order": order.reshape(hyper.epochs * parts, width)}
 
 
+def penalized(hyper: Hyperparameters, data: dict[str, Array], unit: float = 1.0) -> Array:
+    """The advantages with the magnet's penalty, in the `unit` by which the loss divides them.
+
+    The gradient of KL(pi || magnet) is the policy gradient with log pi(a|s) - log magnet(a|s) as the advantage.
+    """
+    return np.asarray(data["advantage"] - data["beyond_magnet"] * np.float32(hyper.magnet * unit))
+
+
+def advantage_sums(hyper: Hyperparameters, policy: Policy | CompiledPolicy, data: dict[str, Array]) -> Array | None:
+    """Count, sum and sum of squares of the advantages, `[1 + minibatches, networks, 3]`; first those of the rollout.
+
+    Synchronous workers add these up for `standardize`. None if advantages are not standardized.
+    """
+    if not hyper.normalize_advantages:
+        return None
+    valid, order, networks = data["valid"], data["order"], policy.networks(data.get("obs"))
+    advantage = np.where(valid, data.get("unscaled", data["advantage"]), 0).astype(np.float64)
+    columns = np.stack([valid, advantage, advantage * advantage]).sum(1)
+    sums = np.zeros((1 + hyper.epochs * hyper.minibatches, len(networks), 3))
+    for network, mine in enumerate(networks):
+        own = np.zeros((3, columns.shape[1] + 1))  # the last column is that of the padding
+        own[:, :-1][:, mine] = columns[:, mine]
+        sums[0, network] = own.sum(1)
+        if hyper.normalize_over == "minibatch":
+            sums[1 : 1 + len(order), network] = own.take(order, 1).sum(2).T
+    return sums
+
+
+def standardize(hyper: Hyperparameters, policy: Policy | CompiledPolicy, data: dict[str, Array], sums: Array) -> None:
+    """Standardize a worker's advantages by the `advantage_sums` of all workers, in place of the loss.
+
+    `data["standard"]` holds the mean and the reciprocal standard deviation for each minibatch and network.
+    """
+    count, total, squares = np.moveaxis(sums, -1, 0)
+    mean = np.where(count > 1, total / np.maximum(count, 1), 0)
+    deviation = np.sqrt(np.maximum(squares / np.maximum(count, 1) - mean * mean, 0))
+    standard = np.stack([mean, np.where(count > 1, 1 / (deviation + 1e-8), 1)], -1).astype(np.float32)
+    if hyper.normalize_over == "minibatch":
+        data["standard"] = standard[1 : 1 + len(data["order"])]
+    elif "unscaled" in data:
+        data["advantage"] = _scaled(data["unscaled"], policy.networks(data.get("obs")), standard[0])
+        if "beyond_magnet" in data:
+            data["advantage"] = penalized(hyper, data)
+
+
+def _scaled(advantage: Array, networks: Sequence[slice | Array], standard: Array) -> Array:
+    scaled = advantage.copy()
+    for mine, (mean, scale) in zip(networks, standard, strict=True):
+        scaled[:, mine] = (advantage[:, mine] - mean) * scale
+    return scaled
+
+
 def minibatch(data: dict[str, Array], part: int) -> dict[str, Array]:
     """One minibatch of what `prepare` returned: the columns in row `part` of its order."""
     chosen = data["order"][part]
     chosen = chosen[chosen >= 0]
     # five times as fast as `v[:, chosen]`
-    cut = {k: v.take(chosen, 1) for k, v in data.items() if k not in ("state", "order", "frames")}
+    cut = {k: v.take(chosen, 1) for k, v in data.items() if k not in WHOLE}
     if "places" in cut:
         cut["obs"] = stacked(data["frames"], cut.pop("places"))
+    if "standard" in data:
+        standard = data["standard"][part]  # with several networks, an observation's last feature is the index of its own
+        network = cut["obs"][0, :, -1].astype(np.int64) if len(standard) > 1 else 0
+        cut["advantage"] = (cut["advantage"] - standard[network, 0]) * standard[network, 1]
     return {**cut, "state": data["state"].take(chosen, 0)}
 
 
@@ -218,9 +288,10 @@ def loss(
 ) -> tuple[Tensor, dict[str, float]]:
     """The loss of one minibatch, and its terms for the metrics.
 
-    -min(rho A, clip(rho, 1 - eps, 1 + eps) A) - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Schulman
-    et al. 2017, eqs. 7 and 9), rho = pi(a|s) / pi_old(a|s). `approx_kl` is the mean of (rho - 1) - log rho (Schulman
-    2020, "Approximating KL divergence", k3).
+    -w min(rho A, clip(rho, 1 - eps, 1 + eps) A) - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Schulman
+    et al. 2017, eqs. 7 and 9). With the proximal policy p and the behaviour policy mu, rho = pi(a|s) / p(a|s) and
+    w = p(a|s) / mu(a|s); without policy lag p = mu. `approx_kl` is the mean of (rho - 1) - log rho (Schulman 2020,
+    "Approximating KL divergence", k3).
 
     Args:
         hyper: hyperparameters.
@@ -236,7 +307,7 @@ def loss(
     cut = {k: torch.from_numpy(v) for k, v in batch.items()}
     valid = cut["valid"]
     samples = max(1, int(valid.sum()))
-    weight = valid.float() / samples
+    weight = valid.float() / samples * cut.get("weight", 1.0)
     end = hyper.schedule_steps or horizon
 
     (params, value), _ = policy(cut["obs"], cut["state"], cut["starts"], carry=False)
@@ -245,7 +316,9 @@ def loss(
     if hyper.normalize_advantages and hyper.normalize_over == "minibatch" and samples > 1:
         advantage = normalized(advantage, valid, policy.networks(batch["obs"]), partial(torch.std, correction=0))
     # Invalid steps hold arbitrary values; their ratio must not become 0 * inf.
-    change = torch.where(valid, log_prob - cut["log_prob"], torch.zeros(()))
+    change = torch.where(valid, log_prob - cut.get("proximal", cut["log_prob"]), torch.zeros(()))
+    if "proximal" in cut:
+        advantage = advantage * torch.where(valid, cut["proximal"] - cut["log_prob"], 0).exp().clamp(max=IMPORTANCE)
     ratio = change.exp()
     reach = scheduled(hyper.clip_range, hyper.clip_schedule, steps, end)
     gain = torch.minimum(ratio * advantage, ratio.clamp(1 - reach, 1 + reach) * advantage)
@@ -284,7 +357,7 @@ def standardized(advantage: Array, valid: Array, samples: int) -> Array:
 def differentiate(
     hyper: Hyperparameters, net: Derivative, batch: dict[str, Array], steps: int, horizon: int
 ) -> dict[str, float]:
-    """The gradient of `loss`, derived by hand.
+    """The gradient of `loss` without a proximal policy or weights of samples, derived by hand.
 
     dL/d log pi(a|s) = -rho A, or 0 where the clip is active; dL/dH = -beta; dL/dV = c_v (V - R).
     """

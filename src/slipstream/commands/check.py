@@ -127,6 +127,7 @@ def check_env(env: object, *, preset: bool = True, options: Run | None = None, *
         source = "the given configuration" if options is not None else f"the preset of {run.env}"
         found.config = run_to_dict(run)
         found.reasons = list(made.reasons) or [f"configuration: {run.algorithm}, from {source}"]
+        found.reasons += made.shape
     found.problems.sort(key=lambda problem: problem.severity != "error")
     return found
 

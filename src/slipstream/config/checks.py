@@ -124,10 +124,28 @@ def _check_evaluation(run: Run) -> None:
             raise ConfigError(f"evaluate_{name}: {value} needs evaluations: set evaluate_every")
 
 
+def _check_schedule(run: Run) -> None:
+    """A schedule needs an algorithm that corrects for policy lag, and replaces some options of the learner."""
+    s, algorithm = run.split, find_algorithm(run.algorithm)
+    said = f"split.schedule: {s.schedule}"
+    if algorithm.REPLAY or not (algorithm.SPLIT or algorithm.prepare):
+        raise ConfigError(f"{said} is for ppo, appo and impala, not for {run.algorithm!r}")
+    if run.update != "lock":
+        raise ConfigError(f"{said} has one learner, so it is incompatible with update: {run.update}; use one of them")
+    rounds = s.schedule == "rounds"
+    for name in ("max_lag", "double_buffer", *(("batch", "inference") if rounds else ())):
+        if getattr(s, name) != getattr(Split(), name):
+            raise ConfigError(f"{said} is incompatible with split.{name}: {getattr(s, name)}")
+    if rounds and run.cluster:
+        raise ConfigError(f"{said} needs shared memory; on a cluster use split.schedule: independent")
+
+
 def _check_split(run: Run) -> None:
     """Options of the learner: in range, and meant for an algorithm that has one."""
     s = run.split
     s.check()
+    if s.schedule is not None:
+        _check_schedule(run)
     if not run.has_learner:
         for name, value in vars(s).items():
             if value != getattr(Split(), name):

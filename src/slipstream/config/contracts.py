@@ -84,6 +84,10 @@ class Algorithm(Contract):
     """`prepare(hyper, policy, rollout, rng) -> data`: prepares a rollout for minibatching."""
     minibatch: Callable[..., Any] | None = None
     """`minibatch(data, part)`: one minibatch, as `loss` gets it."""
+    advantage_sums: Callable[..., Any] | None = field(default=None, kw_only=True)
+    """`advantage_sums(hyper, policy, data)`: statistics of prepared data that synchronous workers add up, or None."""
+    standardize: Callable[..., None] | None = field(default=None, kw_only=True)
+    """`standardize(hyper, policy, data, sums)`: applies them; `loss` then gets `normalize_advantages` False."""
     too_far: Callable[..., bool] | None = None
     """`too_far(hyper, terms)`: whether to skip the remaining minibatches."""
     explore: Callable[..., Any] | None = None
@@ -122,6 +126,8 @@ class Algorithm(Contract):
             raise ConfigError(f"{where}: `Hyperparameters` has no default for {', '.join(open_)}")
         if self.prepare is not None and self.minibatch is None:
             raise ConfigError(f"{where} has `prepare` but lacks `minibatch(data, part)`")
+        if self.advantage_sums is not None and self.standardize is None:
+            raise ConfigError(f"{where} has `advantage_sums` but lacks `standardize(hyper, policy, data, sums)`")
         if self.REPLAY and not self.SPLIT:
             raise ConfigError(
                 f"{where}: `REPLAY = True` needs `SPLIT = True`: a separate learner samples from the replay buffer"

@@ -10,6 +10,7 @@ import math
 from dataclasses import dataclass, replace
 from typing import Any
 
+from slipstream.config.batch import REFERENCE
 from slipstream.config.registry import find_algorithm, hyperparameters
 from slipstream.config.run import Run
 
@@ -40,6 +41,7 @@ class Facts:
         conflict: why two copies cannot be open at once; empty if nothing speaks against it.
         returns: of the episodes of random play.
         warnings: what went wrong in random play.
+        waits: its steps spent most of their time waiting off the CPU.
         most_copies: in one process, where its family has a limit.
     """
 
@@ -64,6 +66,7 @@ class Facts:
     mixed_strategies: bool = False
     largest: float = 0.0
     length: float = 0.0
+    waits: bool = False
 
     @property
     def game(self) -> bool:
@@ -103,7 +106,7 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
     return [*found, ("ppo", "the default")]
 
 
-def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: bool = False) -> Derived:
+def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derived:
     """The options that lie under `asked`. An algorithm of the user's keeps its own hyperparameters."""
     if asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
         return {}, ["a hierarchical agent has the algorithm's own defaults"]
@@ -113,7 +116,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, cores: int, own_torso: 
         if find_algorithm(algorithm).REPLAY:
             steps.append(_off_policy(algorithm, facts, asked))
         elif algorithm in ("ppo", "appo"):
-            steps.append((_self_play if facts.game else _ppo)(algorithm, facts, asked, cores))
+            steps.append((_self_play if facts.game else _ppo)(algorithm, facts, asked))
         else:
             steps.append(_short_rollouts(algorithm, facts, asked))
     options = {name: value for found, _ in steps for name, value in found.items()}
@@ -206,59 +209,54 @@ def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> D
     return options, []
 
 
-def _workers(asked: Options, cores: int, most: int) -> int:
+def reference_workers(asked: Options) -> int:
+    """The workers that a configuration is derived for: the user's if the shape of their rollouts is given too."""
     workers = asked.get("workers")
-    return max(1, workers) if isinstance(workers, int) and workers else min(cores, most)
+    shaped = {"copies", "algo.rollout_steps"} & set(asked)
+    return workers if shaped and isinstance(workers, int) and workers > 0 else REFERENCE
 
 
-def _ppo(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
-    """The batch grows with the budget and is shared out among the workers, so their number hardly changes learning."""
-    budget = _budget(asked)
-    batch = _power_of_two(3 * math.sqrt(budget), 512, 8192) if not facts.images else 1024
-    workers = _workers(asked, cores, batch // 128)
+def _batch(asked: Options, images: bool = False) -> int:
+    """It grows with the budget. 15/16 of a power of two divides among 3, 5, 6, 10 and 12 workers, too."""
+    return (1024 if images else _power_of_two(3 * math.sqrt(_budget(asked)), 512, 8192)) // 16 * 15
+
+
+def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
+    """For the reference number of workers; `batch.Division` keeps the updates with another."""
+    budget, batch, workers = _budget(asked), _batch(asked, facts.images), reference_workers(asked)
     copies = max(
         1, asked.get("copies", min(facts.most_copies or ENVIRONMENTS, ENVIRONMENTS // workers // facts.agents))
     )
     rows = copies * facts.agents
-    steps = max(1, asked.get("algo.rollout_steps", max(16, batch // (workers * rows))))
-    minibatch = max(min(256, batch // 4), batch // 8)
+    steps = max(1, asked.get("algo.rollout_steps", max(15, -(-batch // (workers * rows)))))
+    minibatch = max(min(240, batch // 4), batch // 8)
     short = (facts.horizon or math.inf) <= 200
     gae_lambda = 0.95 if facts.images or (facts.horizon and facts.terminates and not short) else 0.8 if short else 0.9
     rate = 0.8 if facts.actions == "gaussian" else 1.3
-    # under an asynchronous rule a rollout is dozens of updates stale by its last epoch, and some seeds collapse
     update = asked.get("update", "sync" if algorithm == "ppo" else "lock")
     meet = workers if update == "sync" else 1  # their minibatches are then one
     options: Options = {
         "update": update,
         "copies": copies,
         "algo.rollout_steps": steps,
-        "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows // 32)),
+        "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows * meet // 30)),
         "algo.epochs": 4 if facts.images else 10,
         "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, rate / math.sqrt(budget)):.1g}"),
         "algo.gae_lambda": gae_lambda,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
-    if not asked.get("cluster"):
-        options["workers"] = workers
     used = options | asked
-    if algorithm == "appo":  # room for every actor's rollout and the one in its queue
-        options["split.max_lag"] = max(64, 2 * used["algo.epochs"] * used["algo.minibatches"] * max(workers, cores))
-    line = (
-        f"{workers} x {copies} environments under {update}, rollouts of {steps} steps, {used['algo.epochs']} epochs, "
-        f"learning rate {used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
-    )
+    line = f"{used['algo.epochs']} epochs, learning rate {used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
     return options, [line]
 
 
-def _self_play(algorithm: str, facts: Facts, asked: Options, cores: int) -> Derived:
+def _self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """PPO in a game: many games at once, as a move is cheap, and entropy, or both sides settle on one game."""
-    budget = _budget(asked)
-    batch = _power_of_two(3 * math.sqrt(budget), 512, 8192)
-    workers = _workers(asked, cores, batch // 256)
-    copies = max(1, asked.get("copies", batch // (workers * 32)))
-    options, _ = _ppo(algorithm, replace(facts, agents=1), {"copies": copies, "workers": workers, **asked}, cores)
+    workers = reference_workers(asked)
+    copies = max(1, asked.get("copies", _batch(asked) // (workers * 30)))
+    options, _ = _ppo(algorithm, replace(facts, agents=1), {**asked, "copies": copies, "workers": workers})
     options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9}
-    lines = [f"self-play in {workers} x {copies} games: for a budget of {budget:,} moves"]
+    lines = [f"self-play in {workers * copies} games: for a budget of {_budget(asked):,} moves"]
     if facts.mixed_strategies:
         # the entropy stays: as it decays to 0, the policy becomes exploitable again
         options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.entropy": 0.1, "algo.magnet": 0.2}

@@ -72,23 +72,49 @@ def _read(path: str) -> str | None:
         return None
 
 
-def _group_quotas() -> list[float]:
-    """Quotas of this process's cgroup and of every group above it."""
-    groups = {"/"}
+def _groups() -> set[str]:
+    """The paths of this process's cgroups and of every group above them; the root's is empty."""
+    groups = {""}
     for line in (_read("/proc/self/cgroup") or "").splitlines():
         path = Path(line.split(":", 2)[-1])
-        groups.update(str(p) for p in (path, *path.parents))
-    found = []
-    for group in groups:
-        base = "" if group == "/" else group
-        limit = quota(
-            _read(f"/sys/fs/cgroup{base}/cpu.max"),
-            _read(f"/sys/fs/cgroup/cpu{base}/cpu.cfs_quota_us"),
-            _read(f"/sys/fs/cgroup/cpu{base}/cpu.cfs_period_us"),
+        groups.update(str(p).rstrip("/") for p in (path, *path.parents))
+    return groups
+
+
+def _group_quotas() -> list[float]:
+    """CPU quotas of these groups."""
+    quotas = (
+        quota(
+            _read(f"/sys/fs/cgroup{group}/cpu.max"),
+            _read(f"/sys/fs/cgroup/cpu{group}/cpu.cfs_quota_us"),
+            _read(f"/sys/fs/cgroup/cpu{group}/cpu.cfs_period_us"),
         )
-        if limit is not None:
-            found.append(limit)
-    return found
+        for group in _groups()
+    )
+    return [limit for limit in quotas if limit is not None]
+
+
+def _group_room() -> Iterator[int]:
+    """Bytes below the memory limit of each of these groups. Its usage includes the page cache, which is reclaimed."""
+    for group in _groups():
+        for folder, limit, usage, prefix in (
+            (f"/sys/fs/cgroup{group}", "memory.max", "memory.current", ""),
+            (f"/sys/fs/cgroup/memory{group}", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),  # v1
+        ):
+            most, used = ((_read(f"{folder}/{name}") or "").strip() for name in (limit, usage))
+            if most.isdigit() and used.isdigit():
+                stat = dict(line.partition(" ")[::2] for line in (_read(f"{folder}/memory.stat") or "").splitlines())
+                cache = sum(int(stat.get(f"{prefix}{name}", 0)) for name in ("active_file", "inactive_file"))
+                yield max(0, int(most) - max(0, int(used) - cache))
+
+
+def _slurm_memory() -> int:
+    """MiB that SLURM has granted this job, which it may enforce without cgroups; 0: no limit."""
+    node, each, cpus = (
+        int(text) if (text := os.environ.get(f"SLURM_{name}", "")).isdigit() else 0
+        for name in ("MEM_PER_NODE", "MEM_PER_CPU", "CPUS_ON_NODE")
+    )
+    return node or each * cpus
 
 
 def usable_cores() -> int:
@@ -100,14 +126,11 @@ def usable_cores() -> int:
 
 
 def free_memory() -> float:
-    """MiB of RAM available to this process: the machine's, or its cgroup's if that is less."""
+    """MiB of RAM available to this process: the machine's, or what its cgroups or its SLURM job allow."""
     import psutil
 
-    free = [psutil.virtual_memory().available]
-    most, used = _read("/sys/fs/cgroup/memory.max"), _read("/sys/fs/cgroup/memory.current")
-    if most and used and most.strip().isdigit():
-        free.append(max(0, int(most) - int(used)))
-    return min(free) / 2**20
+    free = min([psutil.virtual_memory().available, *_group_room()]) / 2**20
+    return min(free, _slurm_memory() or free)
 
 
 def torch_threads(count: int) -> None:

@@ -181,6 +181,9 @@ class Rule:
 class Split:
     """Actor-learner options, for the algorithms with a separate learner."""
 
+    schedule: Literal["rounds", "independent"] | None = field(default=None, kw_only=True)
+    """How actors fill the batches of ppo (which then has a learner), appo or impala. rounds: one rollout of each, so a
+    seed gives the same run. independent: whichever are ready, and nothing waits for a slow actor."""
     queue: int = 1
     """Number of rollouts of each actor that may wait for the learner while the actor collects the next."""
     batch: int = 1

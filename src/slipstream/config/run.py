@@ -38,12 +38,16 @@ class Run:
     compress: str = "none"
     """Gradient compression under the rule `server`: float16, bfloat16, int8, `qsgd:BITS` or `topk:FRACTION`."""
     workers: int | Literal["auto"] = 0
-    """Number of workers, or of actors where there is a learner. 0: one for each core; auto: measure and choose."""
+    """Number of workers, or of actors where there is a learner. 0: as many as help, up to one for each core; auto:
+    measure and choose."""
     copies: int = 8
     """Number of parallel environments in each worker."""
     exclusive: bool | None = field(default=None, kw_only=True)
     """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
     1."""
+    waits: bool | None = field(default=None, kw_only=True)
+    """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
+    gets a worker of its own. Default: measured, for an environment without a preset."""
     backend: Literal["process", "thread"] = "process"
     """Whether workers are processes or threads."""
     cluster: str = field(default="", kw_only=True)
@@ -104,6 +108,8 @@ class Run:
     """HER passes each step's info to compute_reward, not an empty one."""
     revised_traffic: bool | None = on_in_new_runs()
     """SUMO scenarios keep their own times and signal plans, signals observe by stage, and only agents change lanes."""
+    whole_batch: bool | None = on_in_new_runs()
+    """Synchronous workers normalize, standardize and clip over their joint batch, not each over its own part."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False
@@ -166,8 +172,23 @@ class Run:
 
     @property
     def has_learner(self) -> bool:
-        """Whether the algorithm has actors and a separate learner."""
-        return find_algorithm(self.algorithm).SPLIT
+        """Whether the run has actors and a separate learner."""
+        return find_algorithm(self.algorithm).SPLIT or self.split.schedule is not None
+
+    @property
+    def joint_batch(self) -> bool:
+        """Whether several workers compute each update together, as one worker would of their whole batch."""
+        if not self.whole_batch or self.has_learner or self.worker_count == 1:
+            return False
+        r, rule = self.rule_options, self.update_rule
+        return rule.meets or (rule.served and r.quorum == self.worker_count and r.max_staleness == 0)
+
+    @property
+    def decoupled(self) -> bool:
+        """Whether PPO's decoupled objective is in effect: it is on, and the weights can change after a step was taken."""
+        if not vars(self.algo).get("decoupled"):
+            return False
+        return self.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not self.joint_batch)
 
     @property
     def bonus(self) -> float:
@@ -288,13 +309,21 @@ class Run:
         return int(vars(self.algo).get("epochs", 1) * vars(self.algo).get("minibatches", 1))
 
     @property
+    def batch_rollouts(self) -> int:
+        """Rollouts in a learner's batch."""
+        return self.worker_count if self.split.schedule == "rounds" else self.split.batch
+
+    @property
     def slots_per_actor(self) -> int:
         """The most rollouts that an actor may have in flight for `max_lag` to hold.
 
-        Rollouts are consumed in the order in which they began.
+        Rollouts are consumed in the order in which they began. A schedule has no `max_lag`; an independent actor has
+        room for three times its part of a batch, so that it waits neither for the learner nor for slower actors.
         """
         s = self.split
         parts = self.halves
+        if s.schedule is not None:
+            return max(s.queue + 1, 3 * -(-s.batch // self.worker_count) if s.schedule == "independent" else 0)
         most = s.max_lag * s.batch // (self.updates_per_batch * self.worker_count) // parts * parts
         return min(s.queue + parts, most)
 

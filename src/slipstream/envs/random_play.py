@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import resource
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -17,9 +18,10 @@ from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
-from slipstream.rollout import Array, Environment
+from slipstream.rollout import Array, Environment, Step
 
 COMPARED_STEPS = 24  # of the trajectories that are compared
+WAIT = 2e-4  # seconds of waiting in an average step from which a process for each environment pays
 
 
 @dataclass
@@ -59,6 +61,8 @@ class RandomPlay:
         not_finite: what was NaN or infinite first, in words.
         largest: the largest absolute value of an encoded observation of a game.
         failures: tracebacks of steps that raised.
+        cpu_seconds: that this process spent in the steps.
+        waited: seconds off the CPU in each step that blocked.
     """
 
     description: Description
@@ -74,6 +78,14 @@ class RandomPlay:
     not_finite: str = ""
     largest: float = 0.0
     failures: list[str] = field(default_factory=list)
+    cpu_seconds: float = 0.0
+    waited: list[float] = field(default_factory=list)
+
+    @property
+    def waits(self) -> bool:
+        """Whether steps mostly wait off the CPU. The longest wait is left out, as it may be a start-up."""
+        seconds = sum(sorted(self.waited)[:-1])
+        return seconds > max(2 * self.cpu_seconds, WAIT * self.steps / self.description.agents)
 
     @property
     def raised(self) -> str:
@@ -118,6 +130,22 @@ def _features(described: Description) -> list[Feature]:
     return found
 
 
+def _clocks() -> tuple[float, float, int]:
+    usage = resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF))
+    return time.perf_counter(), time.process_time(), usage.ru_nvcsw
+
+
+def _timed(env: Environment, action: Array, found: RandomPlay) -> Step:
+    """One step. Only a voluntary context switch is a wait: on a busy machine every step loses the CPU at times."""
+    before = _clocks()
+    step = env.step(action)
+    wall, cpu, blocked = (now - then for now, then in zip(_clocks(), before, strict=True))
+    found.cpu_seconds += cpu
+    if blocked:
+        found.waited.append(max(0.0, wall - cpu))
+    return step
+
+
 def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Generator) -> RandomPlay:
     """Step one copy at random until any of the three limits is reached."""
     found = RandomPlay(describe(env), _time_limit(env))
@@ -131,7 +159,7 @@ def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Gen
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
     while found.steps < steps and len(found.returns) < episodes and found.seconds < seconds:
-        step = env.step(random_actions(env.head, env.agents, rng, mask))
+        step = _timed(env, random_actions(env.head, env.agents, rng, mask), found)
         mask, found.seconds = step.mask, time.perf_counter() - begun
         found.masks |= mask is not None
         found.failures += step.failures

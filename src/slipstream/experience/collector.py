@@ -306,7 +306,7 @@ def together(collectors: list[Collector], version: int, stopped: Callable[[], bo
     counters = collectors[0].counters
     for _ in zip_longest(*(c.steps(version, overlap=len(collectors) > 1) for c in collectors)):
         counters[BEAT] += 1
-        if counters[BEAT] % 16 == 0 and stopped():
+        if stopped():
             return False
     return True
 

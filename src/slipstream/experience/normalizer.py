@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.nets.kernels import library
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Rollout
 from slipstream.store.running_stats import (
     Vector,
     invariant_mean_and_scale,
@@ -204,3 +204,17 @@ class Normalizers:
                 of_reward.append(of_returns(reward[:, mine], valid[:, mine], ended[:, mine], part, self.gamma))
                 discounted[mine] = part
         return np.concatenate([*of_obs, *of_reward]) if self.size else np.zeros(0)
+
+
+def normalize_rollout(by: Normalizer | Normalizers, rollout: Rollout, gathered: Array, reward_scale: float) -> None:
+    """Normalize a raw rollout in place, as a collector would that had `gathered` the moments of the whole batch."""
+    if np.isfinite(gathered[: by.size]).all():
+        by.include(gathered[: by.size])
+    if by.obs:
+        obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])  # a copy, if the batch is not full
+        by.observations(obs, out=obs)
+        rollout.obs = obs.reshape(rollout.obs.shape)
+    if by.reward:
+        by.rewards(rollout.reward)
+    if reward_scale != 1:
+        rollout.reward *= np.float32(reward_scale)

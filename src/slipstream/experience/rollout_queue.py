@@ -126,12 +126,12 @@ class RolloutQueue:
         self.run, self.store, self.row, self.rng, self.shape, self.sizes = run, store, store.row, rng, shape, sizes
         self.rings = [RolloutRing(store, a, arrays, stack) for a in range(store.layout.actors)]
         self.seen = [int(n) for n in store.current.applied]  # number of the last rollout of each that has been seen
-        for ring, number in zip(self.rings, self.seen, strict=True):
-            ring.tally.acknowledge(number)  # consumed by a learner that died before it acknowledged
         self.queue: list[tuple[int, int, int]] = []  # (version, actor, number) that have arrived
-        self.taken: tuple[tuple[int, int], ...] = ()  # (actor, number) in the batch
+        # (actor, number) in the batch; at first what a learner consumed that died before it acknowledged
+        self.taken = tuple((a, n) for a, n in enumerate(self.seen) if n > self.rings[a].tally.tail[0])
+        self.release()
         self.sources: tuple[Source, ...] = ()  # the same for the record
-        self.room = self._room(arrays, run.split.batch)
+        self.room = self._room(arrays, run.batch_rollouts)
         self.rollout = self.room  # the batch
 
     def _room(self, arrays: Shapes, rollouts: int) -> Rollout:
@@ -155,7 +155,7 @@ class RolloutQueue:
             count = self.ready(version)
             if count:
                 return self.take(version, count)
-            if stopped() or (not self.queue and self.paused()):
+            if stopped() or self.drained():
                 return None
             row[Counter.PHASE] = Phase.WAIT
             begun = perf_counter()
@@ -195,6 +195,10 @@ class RolloutQueue:
         """Whether every actor has obeyed a request to pause."""
         control = self.store.control
         return bool(control[Word.RESUME] < control[Word.PAUSE]) and not sending(self.store).any()
+
+    def drained(self) -> bool:
+        """Whether the learner is to pause: the actors have, and it has learned from all that they sent."""
+        return self.paused() and not self.left()
 
     def take(self, version: int, count: int) -> Rollout:
         """Copy the first `count` of the queue into the batch."""

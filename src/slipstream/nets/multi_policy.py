@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from itertools import accumulate
 from typing import Any
 
 import numpy as np
@@ -109,6 +110,11 @@ class MultiPolicy(nn.Module):
                 spans += [(begin, own), (own, begin + size)]
             begin += size
         return tuple(spans)
+
+    @property
+    def beginnings(self) -> tuple[int, ...]:
+        """Where each network's weights begin in the flat vector."""
+        return tuple(accumulate((pieces(one)[1] for one in self.each[:-1]), initial=0))
 
     def clip(self, gradient: Tensor, norm: float, most: float) -> float:
         """Scale the part of each network in the flat gradient to a norm of at most `most`; returns the norm of all.

@@ -148,6 +148,8 @@ class Policy(nn.Module):
         """Columns of `obs [T, B, ...]` by the network they are for: there is one."""
         return [slice(None)]
 
+    beginnings = (0,)  # of each network in the flat vector; see `MultiPolicy`
+
     @property
     def resting(self) -> tuple[tuple[int, int], ...]:
         """Spans of its weights that an update may leave as they are: see `Layout`."""

@@ -34,7 +34,8 @@ class Rule:
             staleness = slot.version - contribution.version
             self.optimizer.apply(slot, [contribution], self.learning_rate)
             self.store.note(slot, [contribution])
-            self.store.show(contribution.gradient)
+            if contribution.rows:
+                self.store.show(contribution.gradient)
         count(self.store.row, contribution, staleness)
 
     def leave(self) -> None:

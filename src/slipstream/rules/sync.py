@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from slipstream.store.contribution import Contribution, count
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Snapshot, Word, as_memoryview
+from slipstream.store.layout import MESSAGE_HEAD, Snapshot, Word, as_memoryview
 from slipstream.store.parameters import Store
 from slipstream.store.wakeup import Spinner
 
@@ -30,7 +30,7 @@ class Rule:
         self.store, self.optimizer, self.learning_rate, self.bell = store, optimizer, learning_rate, store.bell
         self.places = [store.offer(worker) for worker in range(store.layout.workers)]
         self.active, self.offered = (as_memoryview(store.rows[:, c]) for c in (Counter.ACTIVE, Counter.OFFERED))
-        self.spinner = Spinner()
+        self.spinner, self.to_sums = Spinner(), MESSAGE_HEAD + 8 * store.layout.moments
         store.lock.acquire()  # a round is either over before this worker joins, or waits for it
         store.row[Counter.OFFERED] = 0
         store.row[Counter.ACTIVE] = 1
@@ -46,27 +46,33 @@ class Rule:
         """Offer a gradient to the round and wait until that is applied."""
         store, row = self.store, self.store.row
         mine = store.worker or 0
-        store.gradients[mine] = contribution.gradient
         c = contribution
+        if c.rows:
+            store.gradients[mine] = c.gradient
         at, moments = self.places[mine]
-        c.pack(store.memory, at)
+        c.pack(store.memory, at, at + self.to_sums)
         if len(c.moments):
             moments[:] = c.moments
         store.fence()
         row[Counter.OFFERED] = c.tick + 1
+        self.finish(c.tick)
+        row[Counter.BYTES] += c.gradient.nbytes
+        count(row, c, 0)
+
+    def finish(self, tick: int) -> None:
+        """Wait until the round of `tick`, to which this worker has offered a gradient, is applied."""
+        store, row = self.store, self.store.row
         row[Counter.PHASE] = Phase.WAIT
         begun = perf_counter()
-        if not self._complete(c.tick):
-            self.spinner.until(lambda: store.tick != c.tick)
-        while store.tick == c.tick:
-            if self._complete(c.tick):
-                begun = self._apply(c.tick, begun)
+        if not self._complete(tick):
+            self.spinner.until(lambda: store.tick != tick)
+        while store.tick == tick:
+            if self._complete(tick):
+                begun = self._apply(tick, begun)
             else:
                 row[Counter.BEAT] += 1
                 self.bell.wait()
         store.spans.add(Counter.T_BLOCKED, begun)
-        row[Counter.BYTES] += c.gradient.nbytes
-        count(row, c, 0)
 
     def _complete(self, tick: int) -> bool:
         return all(offered == tick + 1 for active, offered in zip(self.active, self.offered, strict=True) if active)
@@ -82,14 +88,15 @@ class Rule:
             store.row[Counter.PHASE] = Phase.APPLY
             begun = store.spans.add(Counter.T_BLOCKED, waiting)
             offered = [
-                Contribution.unpack(store.memory, at, store.gradients[w], moments)
+                Contribution.unpack(store.memory, at, store.gradients[w], moments, sums_at=at + self.to_sums)
                 for w, (at, moments) in enumerate(self.places)
                 if self.active[w]
             ]
             with store.transaction(lazy=True) as slot:
                 self.optimizer.apply(slot, offered, self.learning_rate)
                 store.note(slot, offered)
-                store.show(offered[0].gradient)
+                if offered[0].rows:
+                    store.show(offered[0].gradient)
             done = store.spans.add(Counter.T_APPLY, begun, slot.version)
         finally:
             store.control[Word.HOLDER] = 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Self
 
 import numpy as np
@@ -11,6 +11,9 @@ from numpy.typing import NDArray
 
 from slipstream.rollout import Source
 from slipstream.store.counters import STALENESS_BINS, Counter
+from slipstream.store.layout import Stage
+
+NO_SUMS = np.zeros(0)
 
 
 @dataclass
@@ -18,7 +21,7 @@ class Contribution:
     """One gradient of a worker, with its metadata.
 
     Attributes:
-        gradient: float32 `[N]`, clipped; meaningless unless `finite`.
+        gradient: float32 `[N]`, clipped unless the optimizer clips the mean; meaningless unless `finite`.
         finite: False where NaN or Inf was met; then it counts steps but changes no weight.
         samples: valid rows of the rollout = environment steps; the weight of the gradient in a mean.
         tick: transaction whose weights it was computed from.
@@ -35,6 +38,8 @@ class Contribution:
         taken: where a learner made it: the actors and numbers of the rollouts that it consumes.
         fingerprint: of the rollout, if it was collected for this gradient; for the record.
         sources: of a learner: the rollouts used for this gradient, in their order; for the record.
+        stage: what follows for its worker, where workers learn from a joint batch.
+        sums: statistics that are added to those of the round's other workers, with `Stage.EXCHANGE`.
     """
 
     gradient: NDArray[np.float32]
@@ -54,41 +59,49 @@ class Contribution:
     taken: tuple[tuple[int, int], ...] = ()
     fingerprint: int = 0
     sources: tuple[Source, ...] = ()
+    stage: int = Stage.COLLECT
+    sums: NDArray[np.float64] = field(default_factory=lambda: NO_SUMS)
 
     HEAD: ClassVar[struct.Struct] = struct.Struct("<9q2d")
     """How its numbers travel between processes; arrays lie beside them."""
+    ROWS: ClassVar[int] = 2  # the place of `rows` among them
 
-    def pack(self, memory: Any, at: int) -> None:
-        """Write its numbers at byte `at`."""
+    def pack(self, memory: Any, at: int, sums_at: int = 0) -> None:
+        """Write its numbers at byte `at`, and its sums at `sums_at`."""
+        if len(self.sums):
+            np.frombuffer(memory, np.float64, len(self.sums), sums_at)[:] = self.sums
+        flags = self.finite | (len(self.moments) > 0) << 1 | self.stage << 2 | len(self.sums) << 4
         self.HEAD.pack_into(
-            memory, at, self.finite + 2 * (len(self.moments) > 0), self.samples, self.rows, self.tick, self.version,
+            memory, at, flags, self.samples, self.rows, self.tick, self.version,
             self.worker, self.incarnation, self.rollout, self.fingerprint, self.loss, self.norm,
         )  # fmt: skip
 
     @classmethod
     def unpack(
         cls, memory: Any, at: int, gradient: NDArray[np.float32], moments: NDArray[np.float64],
-        read: NDArray[np.float32] | None = None,
+        read: NDArray[np.float32] | None = None, sums_at: int = 0,
     ) -> Self:  # fmt: skip
         """What `pack` wrote, with its arrays; of `moments` only if there were any."""
-        finite, samples, rows, tick, version, worker, incarnation, rollout, fingerprint, loss, norm = (
+        flags, samples, rows, tick, version, worker, incarnation, rollout, fingerprint, loss, norm = (
             cls.HEAD.unpack_from(memory, at)
         )
         return cls(
             gradient=gradient,
-            finite=bool(finite & 1),
+            finite=bool(flags & 1),
             samples=samples,
             tick=tick,
             version=version,
             worker=worker,
             incarnation=incarnation,
             rollout=rollout,
-            moments=moments if finite & 2 else moments[:0],
+            moments=moments if flags & 2 else moments[:0],
             loss=loss,
             norm=norm,
             weight=rows,
             read=read,
             fingerprint=fingerprint,
+            stage=flags >> 2 & 3,
+            sums=np.frombuffer(memory, np.float64, flags >> 4, sums_at) if flags >> 4 else NO_SUMS,
         )
 
     @property
@@ -100,7 +113,7 @@ class Contribution:
 def count(row: Any, contribution: Contribution, staleness: int) -> None:
     """Book one push in its worker's row."""
     row[Counter.STEPS] += contribution.samples
-    if not contribution.finite:
+    if not (contribution.finite and contribution.rows):
         return
     row[Counter.BYTES_UP] += contribution.gradient.nbytes
     row[Counter.UPDATES] += 1

@@ -36,6 +36,15 @@ class Header(IntEnum):
     CHECKSUM = 4  # of the weights, where somebody asked for it (else 0)
     TARGET = 5  # version at which the target network last changed, where there is one
     MOMENTS = 6  # tick that last changed the moments, 0: not known; negative until it is known whether this one does
+    STAGE = 7  # how far synchronous workers are with their joint batch: see `Stage`
+
+
+class Stage(IntEnum):
+    """What follows a round of workers that learn from a joint batch."""
+
+    COLLECT = 0  # the batch is finished, so every worker starts a rollout
+    LEARN = 1  # its next minibatch; a worker that has no part in the batch offers nothing
+    EXCHANGE = 2  # likewise, and the workers need this round's statistics for it, so none pauses
 
 
 class Word(IntEnum):
@@ -44,7 +53,7 @@ class Word(IntEnum):
     TICK = 0
     STOP = 8  # 1: leave at the next rollout
     PAUSE = 16  # number of the newest pause request
-    PAUSE_TICK = 24  # workers pause once they have pulled this tick or a later one
+    PAUSE_TICK = 24  # workers pause once they have pulled this tick or a later one; actors in rounds after this rollout
     RESUME = 32  # number of the newest pause request that is over
     HOLDER = 40  # worker + 1 that holds the lock
     SAMPLE_WANTED = 48  # 1: the next push leaves a copy of its gradient in `gradients[-1]`
@@ -77,6 +86,9 @@ class Layout:
         resting: the bounds of spans whose weights and optimizer state an update skips if their whole gradient is zero:
             a delayed actor, or agents that are not in the batch.
         decaying: likewise those that weight decay shrinks.
+        sums: float64 elements of the statistics that synchronous workers add up in a round.
+        kept: slots with the weights after the learner's last batches, for `split.schedule` rounds.
+        networks: where each network begins in the weights, if there are several, which are clipped separately.
     """
 
     weights: int
@@ -97,6 +109,14 @@ class Layout:
     resting: tuple[tuple[int, int], ...] = ()
     replicas: int = 0
     decaying: tuple[tuple[int, int], ...] = ()
+    sums: int = 0
+    kept: int = 0
+    networks: tuple[int, ...] = ()
+
+    @property
+    def head_bytes(self) -> int:
+        """Bytes of a contribution on its way to others, without the gradient: its numbers, moments and sums."""
+        return padded(MESSAGE_HEAD + 8 * (self.moments + self.sums))
 
     @property
     def learner(self) -> bool:
@@ -116,7 +136,7 @@ class Layout:
     @property
     def entry_bytes(self) -> int:
         """Bytes of one message of an uplink."""
-        return padded(MESSAGE_HEAD + 8 * self.moments) + padded(self.uplink[1]) + padded(4 * self.uplink[2])
+        return self.head_bytes + padded(self.uplink[1]) + padded(4 * self.uplink[2])
 
     def encoded(self) -> bytes:
         """What follows the magic at the beginning of a store: a length, and so many bytes of JSON."""
@@ -132,11 +152,12 @@ class Layout:
             "names": NAME_BYTES * NAMES,
             "named": 16 * NAMES * self.workers,
             "gradients": 4 * self.weights * ((self.workers if self.offers else 0) + 1),
-            "offers": (MESSAGE_HEAD + 8 * self.moments) * self.workers if self.offers else 0,
+            "offers": self.head_bytes * self.workers if self.offers else 0,
             "uplinks": (2 * LINE + self.uplink[0] * self.entry_bytes) * self.actors if self.uplink[0] else 0,
             "rollouts": (2 * LINE + self.rollouts[0] * self.rollouts[1]) * self.actors if self.rollouts[0] else 0,
             "questions": self.questions * self.actors,
             "slots": self.slot_bytes * self.slots,
+            "kept": self.slot_bytes * self.kept,
             "replay": 0 if self.apart else self.replay[1],
         }
         offset, at = -(-len(STORE_MAGIC + self.encoded()) // PREFACE) * PREFACE, {}
@@ -151,13 +172,14 @@ class Layout:
         state = sum(padded(4 * n) for _, n in self.optimizer)
         applied = padded(8 * self.actors) if self.hub else 0
         noted = applied if self.replay[0] else 0
-        return LINE + padded(4 * self.weights) + state + padded(8 * self.moments) + applied + noted
+        return LINE + padded(4 * self.weights) + state + padded(8 * self.moments) + applied + noted + padded(8 * self.sums)
 
 
 def layout_from(fields: Json) -> Layout:
     """A layout from its fields as JSON holds them."""
     optimizer = tuple((name, n) for name, n in fields["optimizer"])
-    pairs: Json = {name: tuple(fields[name]) for name in ("uplink", "rollouts", "replay", "pieces") if name in fields}
+    tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
+    pairs: Json = {name: tuple(fields[name]) for name in tuples if name in fields}
     spans = {name: tuple((first, end) for first, end in fields.get(name, ())) for name in ("resting", "decaying")}
     return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
 
@@ -195,6 +217,7 @@ class Slot:
         offset += padded(self.applied.nbytes)
         # with a replay buffer: rollouts of each actor that these weights' record holds
         self.noted = np.frombuffer(memory, np.int64, layout.actors if layout.replay[0] else 0, offset)
+        self.sums = np.frombuffer(memory, np.float64, layout.sums, offset + padded(self.noted.nbytes))
         self.numbers, self.body = as_memoryview(self.header), as_memoryview(self.weights)
 
     def fill(self) -> None:
@@ -229,6 +252,7 @@ class Snapshot:
         self.held = -1  # version at which the target network it holds last changed
         self.moments = np.zeros(moments)
         self.gathered = -1  # `Header.MOMENTS` of these
+        self.sums = np.zeros(0)  # of the last round of `Stage.EXCHANGE` that it pulled
         self.header = np.zeros(8, np.int64)
         self.numbers, self.body = as_memoryview(self.header), as_memoryview(self.weights)
 
@@ -246,6 +270,11 @@ class Snapshot:
     def steps(self) -> int:
         """Global environment steps when these weights were current."""
         return int(self.numbers[Header.STEPS])
+
+    @property
+    def stage(self) -> int:
+        """The `Stage` that follows these weights."""
+        return int(self.numbers[Header.STAGE])
 
 
 def as_memoryview(array: Any) -> Any:

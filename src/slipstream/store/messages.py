@@ -146,6 +146,7 @@ class Ring:
         self.tally = Tally(store, worker, base, self.depth)
         self.arrived, self.acknowledge = self.tally.arrived, self.tally.acknowledge
         self.heads: list[int] = []  # where each message begins
+        self.to_sums = MESSAGE_HEAD + 8 * layout.moments  # bytes from there
         self.moments: list[NDArray[np.float64]] = []
         self.payloads: list[NDArray[np.uint8]] = []
         self.reads: list[NDArray[np.float32]] = []
@@ -153,7 +154,7 @@ class Ring:
             at = base + 2 * LINE + i * layout.entry_bytes
             self.heads.append(at)
             self.moments.append(np.frombuffer(memory, np.float64, layout.moments, at + MESSAGE_HEAD))
-            at += padded(MESSAGE_HEAD + 8 * layout.moments)
+            at += layout.head_bytes
             self.payloads.append(np.frombuffer(memory, np.uint8, capacity, at))
             self.reads.append(np.frombuffer(memory, np.float32, read, at + padded(capacity)))
 
@@ -182,7 +183,7 @@ class Ring:
                 self.reads[i][:] = c.read
                 sent += c.read.nbytes
         HEAD.pack_into(self.store.memory, self.heads[i], number, len(payload) if sent else 0)
-        c.pack(self.store.memory, self.heads[i] + HEAD.size)
+        c.pack(self.store.memory, self.heads[i] + HEAD.size, self.heads[i] + self.to_sums)
         if len(c.moments):
             self.moments[i][:] = c.moments
         self.tally.publish(number)
@@ -202,7 +203,7 @@ class Ring:
         if found != number:
             raise ConfigError(f"message {number} of a worker is not where it was sent to (found {found})")
         read = self.reads[i] if len(self.reads[i]) else None
-        c = Contribution.unpack(memory, at + HEAD.size, NOTHING, self.moments[i], read)
+        c = Contribution.unpack(memory, at + HEAD.size, NOTHING, self.moments[i], read, at + self.to_sums)
         return Message(number, c, self.payloads[i][:sent])
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple, Protocol
 
@@ -10,7 +11,8 @@ from numpy.typing import NDArray
 
 from slipstream.config.run import Rule
 from slipstream.store.contribution import Contribution
-from slipstream.store.layout import Header, Slot, as_memoryview
+from slipstream.store.counters import Counter
+from slipstream.store.layout import Header, Slot, Stage, as_memoryview
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
@@ -44,6 +46,7 @@ class Arithmetic(Protocol):
     """Whether `before` may be another slot's memory than `after`, so that a step is also the copy."""
 
     def is_zero(self, gradient: Gradient) -> bool: ...
+    def norm(self, gradient: Gradient) -> float: ...
     def step(
         self, gradient: Gradient, before: list[Gradient], after: list[Gradient], count: float, rate: float
     ) -> None: ...
@@ -67,13 +70,15 @@ class SharedOptimizer:
     def __init__(
         self, store: Store, kind: Kind, epsilon: float, decay: float, moment_sizes: tuple[int, ...] = (),
         options: Rule | None = None, target_update: TargetUpdate | None = None, weight_decay: float = 0.0,
-        arithmetic: Arithmetic | None = None,
+        arithmetic: Arithmetic | None = None, max_norm: float | None = None,
     ) -> None:  # fmt: skip
         """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
 
         `target_update` returns the Polyak coefficient, given the updates since the target's last one; 1 is a hard
-        update. `arithmetic` is torch's by default.
+        update. `arithmetic` is torch's by default. `max_norm`: the mean gradient is clipped to it (0: only measured);
+        None where each worker has clipped its own.
         """
+        self.max_norm, self.row, self.networks = max_norm, store.row, store.layout.networks[1:]
         self.target_update = target_update
         self.kind, self.epsilon, self.decay, self.moment_sizes = kind, epsilon, decay, moment_sizes
         self.options = options or Rule()
@@ -141,6 +146,11 @@ class SharedOptimizer:
             numbers[Header.MOMENTS] = abs(numbers[Header.MOMENTS])  # they stay as they are
         rate, version = learning_rate(numbers[STEPS]), numbers[VERSION]
         used, stale = [], []
+        numbers[Header.STAGE] = max([c.stage for c in contributions], default=Stage.COLLECT)
+        if numbers[Header.STAGE] == Stage.EXCHANGE:
+            slot.sums[:] = 0
+            for c in contributions:
+                slot.sums[: len(c.sums)] += c.sums
         for c in contributions:
             numbers[STEPS] += c.samples
             for actor, number in c.taken:
@@ -165,7 +175,11 @@ class SharedOptimizer:
             rate = self.slower(rate, float(np.dot(shares, stale)))
         if self.replicas:
             self.meet(slot, used[0].worker)
-        self.step(slot, self._mean(gradients, shares, stale), rate, used[0].worker if self.replicas else 0)
+        mean = self._mean(gradients, shares, stale)
+        if self.max_norm is not None:
+            mean = mean.copy() if mean is gradients[0] else mean
+            self._clip(mean, self.max_norm, len(used))
+        self.step(slot, mean, rate, used[0].worker if self.replicas else 0)
         if self.replicas:
             np.mean(slot.optimizer["replicas"].reshape(self.replicas, -1), 0, out=slot.weights)
         numbers[VERSION] = version + 1
@@ -215,6 +229,17 @@ class SharedOptimizer:
         for gradient, share in zip(gradients, shares, strict=True):
             mean += gradient * np.float32(share)
         return mean
+
+    def _clip(self, mean: Gradient, most: float, workers: int) -> None:
+        """Scale each network's part of the mean gradient to a norm of at most `most`; book the norm for all workers."""
+        parts = np.split(mean, self.networks) if self.networks else [mean]
+        norms = [self.arithmetic.norm(part) for part in parts]
+        for part, norm in zip(parts, norms, strict=True):
+            if 0 < most < norm:
+                part *= np.float32(most / norm)
+        self.row[Counter.GRADIENT_NORM] += workers * math.hypot(*norms)
+        self.row[Counter.GRADIENT_NORM_CLIPPED] += workers * math.hypot(*(min(n, most or n) for n in norms))
+        self.row[Counter.CLIPPED] += workers * (0 < most < max(norms))
 
     def dropped(self, version: int, contribution: Contribution) -> bool:
         """Whether a gradient is too old to be averaged into the version after `version`."""

@@ -43,6 +43,7 @@ from slipstream.store.layout import (
     Layout,
     Slot,
     Snapshot,
+    Stage,
     Word,
     as_memoryview,
     checksum,
@@ -200,7 +201,10 @@ class Store:
         if layout.apart:
             self.replay = mapped(layout.apart, scattered=True), 0
         self.offers = at["offers"]
+        self.all_offers = np.frombuffer(memory, np.uint8, (n - 1) * layout.head_bytes, self.offers)
+        self.all_offers = self.all_offers.reshape(n - 1, layout.head_bytes)
         self.slots = [Slot(memory, at["slots"] + i * layout.slot_bytes, layout) for i in range(layout.slots)]
+        self.kept = [Slot(memory, at["kept"] + i * layout.slot_bytes, layout) for i in range(layout.kept)]
         self.all_slots = np.frombuffer(memory, np.uint8, layout.slots * layout.slot_bytes, at["slots"]).reshape(
             layout.slots, -1
         )
@@ -209,7 +213,8 @@ class Store:
         self.spans = Spans(self.row)
         self._words = as_memoryview(self.control)
         # then a read is two copies
-        plain = ORDERED and not layout.moments and not layout.checksums and "target" not in dict(layout.optimizer)
+        more = layout.moments or layout.sums or layout.checksums or "target" in dict(layout.optimizer)
+        plain = ORDERED and not more
         self._reading = self.row, self._words, self.slots, layout.slots, plain
         if worker is not None and worker < layout.replicas:
             self.follow(worker)
@@ -247,6 +252,8 @@ class Store:
                     into.moments[:], into.gathered = slot.moments, -1
                 if into.target is not None and into.held != slot.numbers[Header.TARGET]:
                     into.target[:], into.held = slot.optimizer["target"], -1
+                if slot.numbers[Header.STAGE] == Stage.EXCHANGE:
+                    into.sums = slot.sums.copy()
             body[:] = slot.body
             numbers[:] = slot.numbers
             if not plain:
@@ -261,6 +268,18 @@ class Store:
             row[Counter.READS_BAD] += 1
         version: int = numbers[VERSION]
         return version
+
+    def read_kept(self, rollout: int, into: Snapshot) -> None:
+        """Copy the version that is kept for an actor's rollout of this number; it stays until that is learned from."""
+        slot = self.kept[rollout % len(self.kept)]
+        self.fence()
+        into.body[:], into.moments[:], into.numbers[:] = slot.body, slot.moments, slot.numbers
+        self.row[READS] += 1
+
+    def keep(self, rollout: int) -> None:
+        """Keep the current version for the rollouts that follow those of this number in the actors' rings."""
+        slot, now = self.kept[rollout % len(self.kept)], self.current
+        slot.body[:], slot.moments[:], slot.numbers[:] = now.body, now.moments, now.numbers
 
     def follow(self, worker: int) -> None:
         """Read a worker's own weights from now on."""
@@ -379,7 +398,7 @@ class Store:
 
     def offer(self, worker: int) -> tuple[int, NDArray[np.float64]]:
         """Where a worker of rule `sync` leaves what belongs to its gradient: its numbers (a byte offset), moments."""
-        at = self.offers + worker * (MESSAGE_HEAD + 8 * self.layout.moments)
+        at = self.offers + worker * self.layout.head_bytes
         return at, np.frombuffer(self.memory, np.float64, self.layout.moments, at + MESSAGE_HEAD)
 
     def fence(self) -> None:

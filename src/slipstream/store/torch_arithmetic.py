@@ -6,6 +6,8 @@ add overhead to every step. A test checks that the results equal the classes'.
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 import torch
 from torch.optim.rmsprop import rmsprop
@@ -29,6 +31,10 @@ class TorchArithmetic:
     def is_zero(self, gradient: Array) -> bool:
         """Whether every element is 0."""
         return not gradient.any()
+
+    def norm(self, gradient: Array) -> float:
+        """The Euclidean norm."""
+        return math.sqrt(np.dot(gradient, gradient))
 
     def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
         """The optimizer's step number `count`; `after` are the weights, then the moments."""

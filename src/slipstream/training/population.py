@@ -108,7 +108,7 @@ class Population:
     def options(self, life: Life) -> Run:
         """Of its run."""
         run = self.base
-        workers = run.workers if run.has_learner and run.workers else max(1, usable_cores() // self.jobs)
+        workers = run.workers if run.has_learner else min(run.worker_count, max(1, usable_cores() // self.jobs))
         own = run_from_dict(nested(life["options"]), run)
         return dataclasses.replace(own, population=1, workers=workers, record=False, seed=run.seed + life["member"])
 

@@ -6,10 +6,12 @@ import dataclasses
 import tempfile
 from pathlib import Path
 
+from slipstream.config.batch import with_room
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import differences, load_config, run_from_dict
-from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import Json, nested
+from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run, Split, UserObjects
+from slipstream.config.values import Json, flat, nested
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
@@ -51,7 +53,7 @@ class Segments:
         loaded, old = checkpoint.newest(directory), load_config(directory / "config.yaml")
         new = changed(old, settings, objects, directory)
         if new.workers == "auto":
-            new = with_best_workers(new, objects)
+            new = with_best_workers(Configuration(new), objects)
         check_resumed(old, new)
         if loaded.state["steps"] >= new.total_steps:
             raise ConfigError(
@@ -83,28 +85,39 @@ def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> 
         old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
     ):
         objects.env(**new.env_kwargs)
-    return check_run(on_cluster(new))
+    asked = flat(nested(settings))
+    rule = any(name in ("update", "compress") or name.startswith("rule.") for name in asked)
+    if not find_algorithm(new.algorithm).SPLIT and rule and not any(name.startswith("split.") for name in asked):
+        new = dataclasses.replace(new, split=Split())  # the rule takes the place of the learner
+    elif new.cluster and new.split.schedule == "rounds" and "split.schedule" not in asked:
+        new = dataclasses.replace(new, split=Split(schedule="independent", batch=old.worker_count))
+    # Only the limits follow the workers: the batch of a stored run keeps its options.
+    new = with_room(new, frozenset(asked)) if new.workers != old.workers else new
+    return check_run(on_cluster(Configuration(new)))
 
 
-def on_cluster(run: Run) -> Run:
-    """With a cluster: join it, and take as many workers as it has cores where none are asked for."""
+def on_cluster(made: Configuration) -> Run:
+    """With a cluster: join it, and size the run for its cores where no number of workers is asked for."""
+    run = made.run
     if not run.cluster:
         return run
     check_run(run)  # before anybody waits for a network
     cores = connect(run.cluster, gpus_of_workers(run))
+    run = made.on(cores).run
     return run if run.workers else dataclasses.replace(run, workers=cores)
 
 
-def with_best_workers(run: Run, objects: UserObjects) -> Run:
+def with_best_workers(made: Configuration, objects: UserObjects) -> Run:
     """The run with as many workers as are fastest here; each count is tried for a moment."""
 
     def measure(workers: int, seconds: float) -> float:
         with tempfile.TemporaryDirectory() as place:
+            run = check_run(made.among(workers).run)
             trial = dataclasses.replace(
-                run, workers=workers, target_return=None, total_steps=10**12, record=False,
+                run, target_return=None, total_steps=10**12, record=False,
                 limits=dataclasses.replace(run.limits, max_seconds=seconds),
                 watch=dataclasses.replace(run.watch, tensorboard=False, wandb="", mlflow=""),
             )  # fmt: skip
             return Session(Context(trial, objects, Path(place)), "none", None).run().steps_per_second
 
-    return dataclasses.replace(run, workers=best_workers(measure))
+    return check_run(made.among(best_workers(measure)).run)

@@ -129,10 +129,10 @@ def begin(
     name, objects = request_of(env, torso, settings, options)
     made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
     measured, why = with_precision(made.run, objects, launcher)
-    made = dataclasses.replace(made, run=measured, reasons=(*made.reasons, *why))
-    ready = check_run(on_cluster(made.run))
+    made = dataclasses.replace(made.with_run(precision=measured.precision), reasons=(*made.reasons, *why))
+    ready = check_run(on_cluster(made))
     if ready.workers == "auto":
-        ready = with_best_workers(ready, objects)
+        ready = with_best_workers(made, objects)
     new = not (run and Path(run).exists())
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")

@@ -24,6 +24,7 @@ class RolloutPass:
 
     def __init__(self, net: CompiledPolicy, rollout: Rollout, keep: bool = True) -> None:
         r, self.net, self.valid = rollout, net, rollout.valid
+        self.weight = r.weight
         params, value = net.evaluate(r.observations(planar=True), r.starts.size, r.state, r.starts, keep)
         log_prob, self.entropy, self.kept = net.distribution.evaluate(params[: r.reward.size], r.action, r.mask)
         self.value, self.log_prob = value.reshape(r.starts.shape), log_prob.reshape(r.reward.shape)
@@ -35,8 +36,8 @@ class RolloutPass:
         net, value, terms = self.net, self.value[:-1], np.empty(len(TERMS))
         by_log_prob, by_entropy, by_value = self.log_prob, self.entropy, value.copy()
         net.library.policy_loss(
-            by_log_prob, by_entropy, by_value, None, None, value, advantage, target, np.ascontiguousarray(self.valid),
-            standardize, 0.0, 0.0, beta, hyper.value_coefficient, terms,
+            by_log_prob, by_entropy, by_value, None, None, None, self.weight, value, advantage, target,
+            np.ascontiguousarray(self.valid), standardize, None, 0.0, 0.0, 0.0, beta, hyper.value_coefficient, terms,
         )  # fmt: skip
         net.backward(net.distribution.backward(self.kept, by_log_prob, by_entropy), by_value)
         return dict(zip(TERMS[:5], terms.tolist(), strict=False))

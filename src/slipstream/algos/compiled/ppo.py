@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.algos.compiled.policy_gradient import TERMS as TERMS
 from slipstream.algos.compiled.policy_gradient import RolloutPass
 from slipstream.algos.compiled.returns import gae, vtrace
-from slipstream.algos.ppo import Hyperparameters, divided
+from slipstream.algos.ppo import IMPORTANCE, Hyperparameters, divided, old_policies
 from slipstream.nets.kernels.layers import as_inputs
 from slipstream.nets.kernels.parameters import F32
 from slipstream.nets.kernels.policy import CompiledPolicy
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from slipstream.algos.appo import Hyperparameters as Appo
 
 Data = dict[str, Array]
+Minibatch = tuple[Data, Array, Array | None]
 
 
 def prepare(
@@ -32,7 +33,8 @@ def prepare(
     """As `ppo.prepare`."""
     old = RolloutPass(net, rollout, keep=False)
     advantage, value = gae(net.library, rollout, old.value, hyper.gamma, hyper.gae_lambda), old.value[:-1]
-    found = {"log_prob": old.log_prob, "value": value, "advantage": advantage, "target": advantage + value}
+    found = {"value": value, "advantage": advantage, "target": advantage + value}
+    found |= old_policies(hyper, rollout, old.log_prob)
     return divided(hyper, net, rollout, found, rng, _beyond(magnet, rollout, old.log_prob))
 
 
@@ -43,9 +45,9 @@ def prepare_off_policy(
     now = RolloutPass(net, rollout, keep=False)
     settings = hyper.gamma, hyper.gae_lambda, hyper.rho_bar, hyper.c_bar
     (trace, _), value = vtrace(net.library, rollout, now.value, now.log_prob, settings), now.value[:-1]
-    assert rollout.log_prob is not None
     advantage = trace.delta + np.float32(hyper.gae_lambda) * trace.carried
-    found = {"log_prob": rollout.log_prob, "value": value, "advantage": advantage, "target": value + trace.change}
+    found = {"value": value, "advantage": advantage, "target": value + trace.change}
+    found |= old_policies(hyper, rollout, now.log_prob)
     return divided(hyper, net, rollout, found, rng, _beyond(magnet, rollout, now.log_prob))
 
 
@@ -53,9 +55,9 @@ def _beyond(magnet: CompiledPolicy | None, rollout: Rollout, log_prob: Array) ->
     return None if magnet is None else log_prob - RolloutPass(magnet, rollout, keep=False).log_prob
 
 
-def minibatch(data: Data, part: int) -> tuple[Data, Array]:
-    """The data and the columns of one minibatch; the kernels read its samples in place."""
-    return data, data["order"][part]
+def minibatch(data: Data, part: int) -> Minibatch:
+    """The data, the columns of one minibatch and its `standard`, if any; the kernels read its samples in place."""
+    return data, data["order"][part], data["standard"][part, 0] if "standard" in data else None
 
 
 def with_float_actions(data: Data) -> Data:
@@ -72,10 +74,10 @@ def limits(hyper: Hyperparameters) -> Array:
 
 
 def differentiate(
-    hyper: Hyperparameters, net: CompiledPolicy, batch: tuple[Data, Array], steps: int, horizon: int
+    hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int
 ) -> dict[str, float]:
     """Set the gradient of one minibatch's loss; returns its terms."""
-    return dict(zip(TERMS, gradient(hyper, net, *batch, steps, horizon).tolist(), strict=True))
+    return dict(zip(TERMS, gradient(hyper, net, batch, steps, horizon).tolist(), strict=True))
 
 
 def _taken(net: CompiledPolicy, array: Array, columns: Array) -> Array:
@@ -87,10 +89,9 @@ def _taken(net: CompiledPolicy, array: Array, columns: Array) -> Array:
     return out
 
 
-def gradient(
-    hyper: Hyperparameters, net: CompiledPolicy, data: Data, columns: Array, steps: int, horizon: int
-) -> Array:
-    """Set the gradient for these columns; returns `TERMS`. It can be recorded for data `with_float_actions`."""
+def gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int) -> Array:
+    """Set the gradient of a minibatch; returns `TERMS`. It can be recorded for data `with_float_actions`."""
+    data, columns, standard = batch
     chosen, state, starts = columns, None, None
     if net.state_size:
         (T, B), columns = data["valid"].shape, columns[columns >= 0]
@@ -110,11 +111,15 @@ def gradient(
         value,
         chosen,
         data["log_prob"],
+        data.get("proximal"),
+        data.get("weight"),
         data["value"],
         data["advantage"],
         data["target"],
         data["valid"],
         hyper.normalize_advantages and hyper.normalize_over == "minibatch",
+        standard,
+        IMPORTANCE,
         scheduled(hyper.clip_range, hyper.clip_schedule, steps, end),
         hyper.value_clip,
         scheduled(hyper.entropy, hyper.entropy_schedule, steps, end),

@@ -81,7 +81,7 @@ def federate(
         timeout=timeout,
     )
     asked.check()
-    settings = without_aliases(settings) | {"total_steps": rounds * local_steps, "exclusive": False}
+    settings = without_aliases(settings) | {"total_steps": rounds * local_steps, "exclusive": False, "waits": False}
     name, objects = request_of(env, None, settings, options)
     if options is None and not (preset and objects.env is None and uses_preset(name, settings.get("algorithm"))):
         settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has

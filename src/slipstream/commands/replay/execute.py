@@ -42,7 +42,7 @@ from slipstream.store.recording import Kind, piecewise, plain, source_of
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import description_of
 from slipstream.training.assembly.normalization import moment_sizes, relabels
-from slipstream.training.assembly.updates import make_optimizer
+from slipstream.training.assembly.updates import exchanged_sums, make_optimizer
 from slipstream.training.assembly.user_objects import remembered, stored_user_objects, with_arguments
 from slipstream.training.workers.lifecycle import state_of
 
@@ -325,11 +325,14 @@ class _Replayer:
     def _open(self, part: int, loaded: checkpoint.Loaded | None) -> None:
         """A store with the first weights of a part, or with those of the checkpoint that it begins with."""
         self._close()
+        self.collected.clear()
         run = self._enter(part)
         layout, weights, described = store_contents.layout(run, self.objects, self.directory)
         self.objects = replace(self.objects, description=description.stored(described))
         if run.exclusive and run.has_learner and relabels(run) and described["environment"]["relabels"]:
             self.objects = replace(self.objects, reward_model=store_contents.reward_model(run, self.objects))
+        later = (exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
+        layout = replace(layout, sums=max(later))  # the following segments may continue in this store
         self.segment = Segment.create(layout.regions()[1], [str(self.scratch)], nameless=False)
         initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
         self.store = Store(self.segment.path)
@@ -342,6 +345,11 @@ class _Replayer:
             resumed = self.parts[part].get("checkpoint") == loaded.path.name
             if resumed and "states" in self.parts[part]:  # with another number of workers the states do not match
                 states = {int(i): loaded.path / name for i, name in self.parts[part]["states"].items()}
+            if run.split.schedule == "independent" and not resumed:
+                raise ConfigError(
+                    f"from: {loaded.path.name} has no state of the actors, which do not pause under split.schedule: "
+                    "independent; begin at the beginning"
+                )
             if run.replay.learners > 1 and not resumed:
                 raise ConfigError(
                     f"from: {loaded.path.name} has only the first learner's view of the replay buffer, and this run "

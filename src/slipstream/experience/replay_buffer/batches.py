@@ -41,6 +41,15 @@ def reach(run: Run) -> int:
     return 1 if run.chain is None else run.chain.burn_in + run.chain.steps + run.n_step - 1
 
 
+def normalize_batch(by: Normalizer | Normalizers, batch: Drawn, columns: Array) -> None:
+    """Normalize observations and rewards in place; `columns` are the environment indices of the samples."""
+    if by.obs:
+        for seen in batch.seen:
+            by.observations(seen, seen, np.resize(columns, len(seen)))
+    if by.reward:
+        by.rewards(np.atleast_2d(batch.reward), columns)
+
+
 class Limiter:
     """The rate limiter: how many updates the collected data allows."""
 
@@ -254,14 +263,10 @@ class ReplayBatches:
 
     def normalize(self, by: Normalizer | Normalizers, exploration: Exploration | None = None) -> None:
         """Normalize the batch with the current statistics: the replay buffer holds raw values."""
-        batch, columns = self.rollout, self.cells % self.memory.columns
+        batch = self.rollout
         # A batch is empty where it only counts steps, as before `replay.start`.
         bonus = exploration.reward_bonus(batch) if exploration is not None and len(self.cells) else None
-        if by.obs:
-            for seen in batch.seen:
-                by.observations(seen, seen, np.resize(columns, len(seen)))
-        if by.reward:
-            by.rewards(np.atleast_2d(batch.reward), columns)
+        normalize_batch(by, batch, self.cells % self.memory.columns)
         if bonus is not None:
             batch.reward += bonus.reshape(batch.reward.shape)
 
@@ -291,6 +296,10 @@ class ReplayBatches:
         """Whether every actor has obeyed a request to pause."""
         control = self.store.control
         return bool(control[Word.RESUME] < control[Word.PAUSE]) and not sending(self.store).any()
+
+    def drained(self) -> bool:
+        """Whether the learner is to pause: the actors have, and it has counted all their steps."""
+        return self.paused() and not self.left()
 
     def left(self) -> int:
         """Environment steps made and not counted, or rollouts without any that are not in the record."""

@@ -47,6 +47,7 @@ class CompiledActorCritic:
         self.initial_log_std = net.log_std if critics.noise is None else math.log(max(critics.noise, 1e-20))
         self.log_temperature = None if self.noisy else flat.weight("log_temperature").reshape(1)
         self.by_log_temperature = None if self.noisy else flat.grad("log_temperature").reshape(1)
+        self.beginnings = (0,)  # of each network in the flat vector
         self.resting = ((0, flat.places["weights.0"].offset),)
         actor = plan_of(flat, "torso.", net.activation) + plan_of(flat, "pi.")
         self.actor = Layers(flat, [layer._replace(skip_zeros=bool(net.sparse)) for layer in actor])

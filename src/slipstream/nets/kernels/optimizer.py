@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Array
 from slipstream.store.optimizer import Kind
@@ -18,6 +20,10 @@ class CompiledArithmetic:
     def is_zero(self, gradient: Array) -> bool:
         """Whether every element is 0."""
         return not self.library.any_nonzero(gradient)
+
+    def norm(self, gradient: Array) -> float:
+        """The Euclidean norm."""
+        return math.sqrt(self.library.dot(gradient, gradient))
 
     def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
         """The optimizer's step number `count`; `before` and `after` are the weights, then the moments."""

@@ -44,6 +44,7 @@ class CompiledPolicy:
     """Acts, and computes gradients: `forward`, then `backward` for the same rows or the first of them."""
 
     resting: tuple[tuple[int, int], ...] = ()
+    beginnings = (0,)  # of each network in the flat vector
 
     def __init__(
         self, library: Library, shape: tuple[int, ...], head: Head, net: Net, *, own: int = 0,

@@ -38,7 +38,10 @@ def relabels(run: Run) -> bool:
 
 def moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
     """Sizes of the parts of a slot's moments: observations, rewards, each of every network."""
-    n = make_normalizer(run, env)
+    return (*normalizer_sizes(make_normalizer(run, env)), *make_exploration(run, env).sizes)
+
+
+def normalizer_sizes(n: Normalizer | Normalizers) -> tuple[int, ...]:
+    """The first of `moment_sizes`, which are the normalizer's."""
     count = len(n.each) if isinstance(n, Normalizers) else 1
-    sizes = [s for s in (n.obs_size // count, stats_size(1) if n.reward else 0) for _ in range(count) if s]
-    return (*sizes, *make_exploration(run, env).sizes)
+    return tuple(s for s in (n.obs_size // count, stats_size(1) if n.reward else 0) for _ in range(count) if s)

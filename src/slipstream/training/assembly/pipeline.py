@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import numpy as np
 
-from slipstream.config.registry import find_sampler
+from slipstream.config.registry import find_algorithm, find_sampler
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs.core.goals import goals_in, goals_of
@@ -26,6 +26,7 @@ from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
 from slipstream.experience.replay_buffer.relabelling import Relabelling
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
+from slipstream.experience.schedules import SCHEDULES
 from slipstream.rollout import Environment, Rollout, Shapes, aligned, shapes
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described
@@ -92,7 +93,7 @@ def make_source(
         transforms = tuple(_batch_transforms(context, env, memory))
         return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)
     arrays, stack = rollout_shapes(run, env, policy)
-    return RolloutQueue(run, store, arrays, stack, env.shape, sizes=sizes, rng=rng)
+    return SCHEDULES[run.split.schedule](run, store, arrays, stack, env.shape, sizes=sizes, rng=rng)
 
 
 def _batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
@@ -182,7 +183,14 @@ def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
 
 def keeps_behaviour(run: Run) -> bool:
     """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
-    return not run.has_replay and (run.has_learner or getattr(run.algo, "hindsight", 0) > 0)
+    return not run.has_replay and (run.has_learner or run.decoupled or getattr(run.algo, "hindsight", 0) > 0)
+
+
+def normalizes_late(run: Run) -> bool:
+    """Whether rollouts stay raw until the statistics of their whole batch are known; see `Normalizer.include`."""
+    parts = run.split.schedule is not None or (run.joint_batch and find_algorithm(run.algorithm).prepare is not None)
+    normalizes = run.unit_invariant and (run.normalize_observations or run.normalize_rewards)
+    return parts and normalizes and not relabels(run) and run.explore != "counts"  # those add to normalized rewards
 
 
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
@@ -208,8 +216,8 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         normalizer=policy.normalizer,
         row=context.row,
         behaviour=keeps_behaviour(run),
-        reward_scale=run.reward_scale,
-        raw=deferred,
+        reward_scale=1.0 if normalizes_late(run) else run.reward_scale,
+        raw=deferred or normalizes_late(run),
         spans=context.spans,
         numbers=context.numbers,
         log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,

@@ -49,7 +49,7 @@ from slipstream.training.assembly.initial_weights import initialize
 from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
 from slipstream.training.assembly.normalization import moment_sizes, relabels
 from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, make_rollout_her, rollout_shapes
-from slipstream.training.assembly.updates import make_compressor, weight_decay
+from slipstream.training.assembly.updates import exchanged_sums, make_compressor, weight_decay
 
 
 def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], Json]:
@@ -124,6 +124,7 @@ def _layout(
         replay = rows, memory_size(row, run.worker_count, rows, sum(moment_sizes(run, env)))
         parts["memory"] = describe(row, stack)
     replicas = run.worker_count if run.update_rule.replicated else 0
+    networks = policy.beginnings
     made = Layout(
         weights=len(weights),
         optimizer=state_layout(
@@ -145,6 +146,9 @@ def _layout(
         replicas=replicas,
         resting=policy.resting,
         decaying=traits.decaying if weight_decay(run) else (),
+        kept=run.slots_per_actor if run.split.schedule == "rounds" else 0,
+        sums=exchanged_sums(run, len(networks)),
+        networks=networks if len(networks) > 1 else (),
     )
     return made, weights, parts
 

@@ -38,12 +38,20 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         target_update=target_update(run),
         weight_decay=weight_decay(run),
         arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
+        max_norm=a.max_gradient_norm if run.joint_batch else None,
     )
 
 
 def weight_decay(run: Run) -> float:
     """The decoupled weight decay of SAC, TD3 and TQC; other algorithms apply their own."""
     return float(getattr(run.algo, "weight_decay", 0.0)) if find_algorithm(run.algorithm).critics else 0.0
+
+
+def exchanged_sums(run: Run, networks: int) -> int:
+    """`Layout.sums`: three for each network and minibatch, and for the whole batch; see `ppo.advantage_sums`."""
+    if not run.joint_batch or find_algorithm(run.algorithm).prepare is None:
+        return 0
+    return 3 * networks * (run.updates_per_batch + 1)
 
 
 def make_rule(run: Run, store: Store, env: Described) -> Any:

@@ -86,7 +86,7 @@ def numbers_of(store: Store) -> Array:
 def parts_of(slot: Slot) -> dict[str, Array]:
     """What workers read of a slot."""
     parts: dict[str, Array] = {"header": slot.header, "weights": slot.weights, "moments": slot.moments}
-    parts["applied"] = slot.applied
+    parts["applied"], parts["sums"] = slot.applied, slot.sums
     if len(slot.noted):
         parts["noted"] = slot.noted
     elif "target" in slot.optimizer:  # with a replay buffer only the learner computes with it
@@ -115,6 +115,7 @@ class Source:
     def down(self) -> Down:
         """News for the node."""
         store, slot = self.store, None
+        done = {w: c.done() for w, c in self.channels.items()}  # first: the weights then hold all that it acknowledges
         tick = store.tick
         while tick != self.sent and self.replicas is None:
             here = store.slots[tick % len(store.slots)]
@@ -125,7 +126,6 @@ class Source:
                 self.sent = tick
                 break
             tick = store.tick
-        done = {w: c.done() for w, c in self.channels.items()}
         written = numbers_of(store).copy() if store.layout.replay[0] else None
         words = [int(store.control[w]) for w in WORDS]
         news = Down(words, tick, slot, store.rows.copy(), done, written)

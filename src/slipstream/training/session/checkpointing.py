@@ -41,11 +41,12 @@ class Checkpointing:
         version, _ = self.store.progress()
         control[Word.PAUSE_STATE] = 1
         control[Word.PAUSE_TICK] = (version if self.store.layout.in_place else self.store.tick) + 1
+        if self.store.kept:  # all actors finish the round that the first has begun, so that no rollout is left over
+            control[Word.PAUSE_TICK] = rows[: self.store.layout.actors, Counter.ROLLOUTS].max() + 1
         control[Word.PAUSE] = self.requests
         deadline = time.monotonic() + patience
         while time.monotonic() < deadline:
-            waiting = [i for i in self.supervisor.running if rows[i, Counter.PAUSED] < self.requests]
-            if not waiting:
+            if not self._late():
                 return True
             if context.hurry or (context.signal and not stopping) or (control[Word.DISK_FULL] and stopping):
                 return False
@@ -54,6 +55,12 @@ class Checkpointing:
                 service.while_waiting()
             self.supervisor.tick(replace=self.supervisor.headless and not stopping)
         return False
+
+    def _late(self) -> list[int]:
+        """The processes that have still to pause; independent actors never do."""
+        run = self.context.run
+        first = run.worker_count if run.split.schedule == "independent" else 0
+        return [i for i in self.supervisor.running if i >= first and self.store.rows[i, Counter.PAUSED] < self.requests]
 
     def checkpoint(self) -> Path | None:
         """Pause all workers, write a checkpoint, and continue."""
@@ -72,11 +79,12 @@ class Checkpointing:
         """Stop the workers at the boundary of their rollouts; kill what does not come in time."""
         limit = self.context.run.limits.stop_seconds
         if self.supervisor.running and not self._pause(limit, stopping=True):
-            late = [i for i in self.supervisor.running if self.store.rows[i, Counter.PAUSED] < self.requests]
-            self.context.log("warning", f"workers {late} did not finish their rollouts in {limit} s")
+            self.context.log("warning", f"workers {self._late()} did not finish their rollouts in {limit} s")
         self.store.control[Word.STOP] = 1
-        # Paused workers exit at once; an exclusive environment must be closed before it is opened again.
-        deadline = time.monotonic() + (limit if self.context.run.exclusive else 1.0)
+        # Paused workers exit at once; an exclusive environment must be closed before it is opened again, and an
+        # independent actor finishes its step.
+        run = self.context.run
+        deadline = time.monotonic() + (limit if run.exclusive or run.split.schedule == "independent" else 1.0)
         while self.supervisor.running and time.monotonic() < deadline and not self.context.hurry:
             time.sleep(0.005)
             self.supervisor.tick(replace=False)

@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -13,10 +14,11 @@ from typing import Any
 import cloudpickle
 
 from slipstream.config import defaults
+from slipstream.config.batch import REFERENCE, Division
 from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import free_memory, usable_cores
 from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
 from slipstream.config.registry import spec_of, spelled_out
 from slipstream.config.run import Run, UserObjects
@@ -25,12 +27,15 @@ from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
+from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.user_objects import separated, user_objects_of
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
+from slipstream.training.session.prepare import WORKER_MIB
 
 Examine = Callable[[Run, UserObjects], Facts]
+LIGHT = 50_000  # weights of an MLP's hidden layers up to which learning is faster than stepping a Python environment
 
 
 @dataclass(frozen=True)
@@ -41,12 +46,35 @@ class Configuration:
         reasons: lines that say what was derived, and why.
         warnings: what is wrong with the environment, but does not keep it from being trained.
         random_returns: of the episodes of random play, where there was any.
+        division: of the batch among workers; None for a whole configuration.
+        shape: lines that say how it was divided.
     """
 
     run: Run
     reasons: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     random_returns: tuple[float, ...] = ()
+    division: Division | None = None
+    shape: tuple[str, ...] = ()
+
+    def on(self, cores: int) -> Configuration:
+        """The configuration with its batch divided among the workers that help on this many cores."""
+        if self.division is None:
+            return self
+        run, lines = self.division.on(cores)
+        return replace(self, run=run, shape=tuple(lines))
+
+    def among(self, workers: int) -> Configuration:
+        """The configuration with this many workers."""
+        if self.division is None:
+            return replace(self, run=replace(self.run, workers=workers))
+        run, given = replace(self.division.run, workers=workers), self.division.given | {"workers"}
+        return replace(self, division=replace(self.division, run=run, given=given)).on(workers)
+
+    def with_run(self, **options: Any) -> Configuration:
+        """The configuration with options that do not bear on the batch."""
+        division = self.division and replace(self.division, run=replace(self.division.run, **options))
+        return replace(self, run=replace(self.run, **options), division=division)
 
 
 def exists_once(options: Json) -> bool:
@@ -112,9 +140,8 @@ def configure(
         first = run_from_dict(nested(asked), replace(base, env=name))
     elif known:
         values = preset_under(name, asked.get("algorithm"), settings)
-        if asked.get("cluster"):
-            values.pop("workers", None)  # that are best on one machine
-        first = run_from_dict(nested(asked), run_from_dict({"env": name, **values}))
+        tuned = run_from_dict({"env": name, **values})
+        first = run_from_dict(nested(asked), tuned)
     else:
         asked = {**(left_to_derive(name) if preset and objects.env is None else {}), **asked}
         first = run_from_dict(nested({**asked, "env": name, "algorithm": defaults.implied(asked)[0] or "ppo"}))
@@ -125,14 +152,44 @@ def configure(
     first = replace(first, **constrained).as_new()
     lacking = library.find() if asked.get("kernels") else None
     warnings = (f"kernels: True cannot take effect, as {lacking}",) if isinstance(lacking, str) else ()
-    if base is not None or known:
+    if base is not None:
         return Configuration(first, tuple(reasons), warnings)
-    asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
     limit = registry.family_of(objects.env or first.env).copies
+    if known:
+        division = _of_preset(first, tuned, _given(asked | constrained), limit)
+        return Configuration(first, tuple(reasons), warnings, division=division).on(_cores(first))
+    asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
     plain = replace(first, copies=min(first.copies, limit or first.copies), observation_offset=(), observation_scale=())
     facts = examine(plain, objects) if examine is not None else probe.facts(plain, objects, launcher)
     made = _derived(first, replace(facts, most_copies=limit), asked | constrained, objects, reasons)
     return replace(made, warnings=made.warnings + warnings)
+
+
+def _cores(run: Run) -> int:
+    """The cores of a run, or of each member of its population, as far as their workers fit into the memory."""
+    cores = min(usable_cores(), int(free_memory() // WORKER_MIB))
+    return max(1, cores // max(1, run.population))
+
+
+def _given(asked: Json) -> frozenset[str]:
+    """The names of the user's options; 0 workers are a request to choose."""
+    return frozenset(name for name, value in asked.items() if (name, value) != ("workers", 0))
+
+
+def _of_preset(run: Run, tuned: Run, given: frozenset[str], limit: int | None) -> Division:
+    """`tuned` is the preset without the user's options."""
+    shaped = "algo.rollout_steps" in given or ("copies" in given and limit != 1)
+    sized = shaped and "workers" in given
+    workers = run.workers if sized and run.workers != "auto" else tuned.worker_count or REFERENCE
+    return Division(run, given, workers, tuned.update, fixed=bool(tuned.workers), sized=sized, most_copies=limit)
+
+
+def _is_light(run: Run, facts: Facts, objects: UserObjects) -> bool:
+    """Whether the network is a small MLP in kernels; larger ones learn faster when all workers compute gradients."""
+    weights = sum(a * b for a, b in pairwise((facts.features, *run.net.hidden)))
+    plain = run.net.torso in ("auto", "mlp") and run.net.core == "none" and run.policies == "shared"
+    compiled = not isinstance(compute_path.choose(run, objects), str)
+    return plain and compiled and weights <= LIGHT and not (facts.images or facts.game or run.hierarchy.every)
 
 
 def _absolute(init: object) -> str:
@@ -195,14 +252,28 @@ def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reason
     }
     found = []
     for algorithm, why in defaults.algorithms(facts, typed):
-        values, said = defaults.derive(algorithm, facts, typed, usable_cores(), objects.torso is not None)
+        values, said = defaults.derive(algorithm, facts, typed, objects.torso is not None)
         own = preset_for("", algorithm)  # what the algorithm says of any environment
         below, above = (own, values) if algorithm in defaults.TUNED else (values, own)
         run = run_from_dict({"algorithm": algorithm})
         for layer in (below, above, asked):
             run = run_from_dict(nested({k: v for k, v in flat(layer).items() if k != "algorithm"}), run)
         lines = [f"configuration derived from the environment: {algorithm}, {why}", *(f"  {s}" for s in said)]
-        found.append(Configuration(run.as_new(), (*reasons, *lines), tuple(warnings), facts.returns))
+        run = replace(run, waits=facts.waits if run.waits is None else run.waits).as_new()
+        tuned = {**flat(below), **flat(above)}.get("workers")
+        workers = defaults.reference_workers(typed)
+        division = Division(
+            run,
+            _given(asked),
+            tuned or workers,
+            run.update,
+            fixed=bool(tuned),
+            sized=bool(run.workers == workers and {"copies", "algo.rollout_steps"} & set(asked)),
+            most_copies=facts.most_copies,
+            agents=facts.agents if not facts.game else 1,
+            light=_is_light(run, facts, objects),
+        )
+        found.append(Configuration(run, (*reasons, *lines), tuple(warnings), facts.returns, division).on(_cores(run)))
         with suppress(ConfigError):
             check_run(found[-1].run)
             return found[-1]

@@ -96,6 +96,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         offset=offset,
         scale=scale,
         conflict=conflict,
+        waits=played.waits,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, [played.raised, played.not_finite, *(f.outside() for f in played.features)]))[:3],
     )

@@ -133,6 +133,8 @@ class Session:
             resumption.refill_buffer(context, states)
             save_config(run, context.directory / "config.yaml")  # only now are these options known to work
             write_user_objects(context.directory, context.objects, run)
+        for rollout in range(layout.kept):
+            context.store.keep(rollout)
         resumption.begin_recording(context, states)
         return segments[0].path, states
 
@@ -173,7 +175,7 @@ class Session:
         for service in context.services:
             service.start(context)
             cleanup.callback(service.close)
-        if run.update_rule.meets or run.server_waits:  # the first round waits for all, so a seed gives the same events
+        if run.update_rule.meets or run.server_waits or run.split.schedule:  # the first round or batch waits for all
             context.store.rows[:, Counter.ACTIVE] = 1
         used = context.loaded.state["incarnations"] if context.loaded is not None else {}
         context.supervisor.start({i: int(used.get(str(i), -1)) + 1 for i in range(context.store.layout.workers)})
@@ -184,7 +186,7 @@ class Session:
         quiet = context.previous is not None and not self.changes  # it has only taken turns with a service
         if not quiet:
             context.view.say(f"run {context.directory}")
-            for text in [*made.reasons, *context.parts["said"]]:
+            for text in [*made.reasons, *made.shape, *context.parts["said"]]:
                 context.say(text)
             context.log("info", context.parts["path"])
             if context.parts["init"] and context.loaded is None:

@@ -16,6 +16,7 @@ from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector, together
 from slipstream.experience.inference_client import Asking, Mailbox
+from slipstream.experience.rollout_queue import RolloutRing
 from slipstream.exploration.action_noise import ActionNoise
 from slipstream.rollout import Array, Rollout, Saved
 from slipstream.store.counters import RING, Counter, Phase
@@ -146,7 +147,8 @@ class Actor:
 
 def begin(context: WorkerContext, store: Store) -> Actor:
     """An actor that lets the learner go first."""
-    if current_thread() is main_thread():  # not a thread that the learner shares the interpreter with
+    # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
+    if current_thread() is main_thread() and not context.run.waits:
         os.nice(YIELD)  # before the environment starts threads of its own, which take it over
     return Actor(context)
 
@@ -178,9 +180,14 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
     outbox = make_sink(run, store, actor.env, actor.policy.network, actor.context.index)
     asking = ask(actor, store) if run.split.inference == "server" else []
     row, control, parts = store.row, store.control, len(actor.collectors)
+    rounds = outbox.tally if isinstance(outbox, RolloutRing) and run.split.schedule == "rounds" else None
+    independent = run.split.schedule == "independent"  # it neither pauses nor saves its state, and may end anywhere
 
-    def over() -> bool:
-        return bool(control[Word.STOP]) or store.progress()[1] >= run.total_steps
+    def stopped() -> bool:
+        return bool(control[Word.STOP])
+
+    def over() -> bool:  # in rounds the weights that it acts with decide, so that timing does not
+        return stopped() or (snapshot.steps if rounds else store.progress()[1]) >= run.total_steps
 
     row[Counter.ACTIVE] = 1
     while True:
@@ -193,18 +200,23 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         # The learner bounds the policy lag, so it must not assume a later version than the one pulled.
         row[Counter.PULLED] = store.progress()[0]
         row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
-        store.read(snapshot)
+        if rounds is None:
+            store.read(snapshot)
+        else:
+            store.read_kept(rounds.next, snapshot)
         store.spans.add(Counter.T_PULL, begun, snapshot.version)
         row[Counter.BYTES_DOWN] += snapshot.weights.nbytes
         row[Counter.BEAT] += 1
-        if control[Word.PAUSE] > row[Counter.PAUSED]:
+        due = not independent and (rounds is None or rounds.next > control[Word.PAUSE_TICK])
+        if due and control[Word.PAUSE] > row[Counter.PAUSED]:
             pause(actor, store, directory)
             continue
         if over():
-            write_state(actor, directory)
+            if not independent:
+                write_state(actor, directory)
             break
         rollouts = [outbox.free(i) for i in range(parts)]
-        if not actor.collect(rollouts, lambda: bool(control[Word.STOP])):
+        if not actor.collect(rollouts, over if independent else stopped):
             break
         for rollout in rollouts:
             actor.context.count(rollout, snapshot.tick)

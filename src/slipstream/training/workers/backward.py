@@ -58,7 +58,8 @@ class Backward:
         self.derivatives: list[list[Any]] = [[] for _ in self.each]
         plain = run.precision == "float32" and not run.compile and not self.twins
         self.autograd = not plain or run.split.threads > 1  # for an auxiliary loss; NumPy has one thread
-        if plain and self.algorithm.differentiate is not None:
+        corrected = run.decoupled or run.split.schedule == "independent"  # the NumPy derivatives have no such weights
+        if plain and self.algorithm.differentiate is not None and not corrected:
             found = [[self._derivative(n, i == 0) for i, n in enumerate(own)] for own in self.each]
             self.derivatives = [[] if None in own else own for own in found]
         if self.sparse and isinstance(missing := library.find(), str) and any(self.derivatives):

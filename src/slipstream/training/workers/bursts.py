@@ -1,8 +1,8 @@
 """Bursts: successive updates of a small network in one call of the kernels, without Python between them.
 
 For such a network an update's bookkeeping in Python takes several times as long as its arithmetic. A burst records the
-kernel calls of one gradient, and repeats them between the kernels `pull` and `commit`. Each update is still one
-transaction with one entry in the record, and has the bits that the Python path gives; deterministic replay takes that
+kernel calls of one gradient, and repeats them between the kernels `pull` and `commit`, or `meet` under `sync`. Each
+update is still one transaction with its entries in the record, and has the bits that the Python path gives; deterministic replay takes that
 path. A burst makes only ordinary updates. It ends before one that counts environment steps, needs a checksum, is not
 finite or stops PPO's epochs, and at any request of the parent.
 """
@@ -20,23 +20,26 @@ import numpy as np
 
 from slipstream.algos.compiled import ppo, sac
 from slipstream.config.run import Rule
-from slipstream.experience.replay_buffer.batches import ReplayBatches
+from slipstream.experience.replay_buffer.batches import ReplayBatches, normalize_batch
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.library import Calls
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.rollout import Array, fingerprints
+from slipstream.rollout import Array, Batch, fingerprints
+from slipstream.rules import sync
 from slipstream.store import recording
+from slipstream.store.contribution import Contribution
 from slipstream.store.counters import STALENESS_BINS, Counter, Phase
-from slipstream.store.layout import Header, Word
+from slipstream.store.layout import Header, Stage, Word
 from slipstream.store.parameters import CHECKSUM_EVERY, Store
 from slipstream.training.assembly.network import target_update
 from slipstream.training.assembly.updates import weight_decay
 from slipstream.training.workers.gradients import Gradients
 
-BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, TERMS = range(7)  # columns of the log, as in c/store.h
+BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, APPLIED, NORM, TERMS = range(9)  # as in c/store.h's log
 PHASES = Counter.T_PULL, Counter.T_GRADIENT, Counter.T_WAIT, Counter.T_APPLY  # between its times
 SHORTEST = 3  # updates from which a burst pays for its preparation
 LARGEST = 300_000  # weights; for more, Python's part is small, and a burst would delay the heartbeat
+PATIENCE = 2e-3  # seconds that a synchronous worker waits in a kernel for the others
 
 
 @dataclass
@@ -53,28 +56,48 @@ class Program:
 class Bursts:
     """Makes the bursts of one worker or learner."""
 
-    def __init__(self, gradients: Gradients, store: Store) -> None:
-        self.gradients, self.store, self.context = gradients, store, gradients.context
+    def __init__(self, gradients: Gradients, store: Store, rounds: sync.Rule | None = None) -> None:
+        """`rounds`: the rule, where several workers make each update together."""
+        self.gradients, self.store, self.context, self.rounds = gradients, store, gradients.context, rounds
         self.net: Any = gradients.policy.network
         self.snapshot, self.run = gradients.policy.snapshot, gradients.context.run
         self.tau = rule(1) if (rule := target_update(self.run)) is not None else 0.0
         self.program: Program | None = None
         self.recorded_for: tuple[object, int] = None, 0  # the experience and the steps that the program holds
+        self.normalized: Batch | None = None  # a copy of the sampled batches, where the run normalizes
         self.watched = np.array([[Word.STOP, 0], [Word.SAMPLE_WANTED, 0], [Word.PAUSE, 0]], np.int64)
+        self.done = np.zeros(1, np.int64)  # updates of the present burst
+        self.standards = np.zeros((0, 2), np.float32)  # `standard` of each of them
 
     def of_minibatches(self) -> None:
         """Learn from PPO's next minibatches; the last, which counts the rollout's steps, is left."""
+        g = self.gradients
+        if g.sums is not None:
+            self.store.read(self.snapshot)
+            g.agree()
+        # A worker that left a round to Python returns at once, or the workers would never be in a burst together.
+        while self._minibatches() and self.rounds is not None:
+            pass
+
+    def _minibatches(self) -> int:
         g, steps = self.gradients, self.store.current.steps
         if g.left <= SHORTEST or not all(g.valid) or steps >= self.run.total_steps:
-            return
-        order = g.data["order"][-g.left : -1]
+            return 0
+        order, standard = g.data["order"], g.data.get("standard")
         if self.recorded_for[0] is not g.data or self.recorded_for[1] != steps:
-            rows, hyper = np.zeros(order.shape[1], np.int64), self.run.algo
-            data = ppo.with_float_actions(g.data)
+            rows, hyper = np.zeros(order.shape[1], np.int64), g.learning.run.algo
+            data, own = ppo.with_float_actions(g.data), None if standard is None else np.zeros(2, np.float32)
+            self.standards = np.zeros((len(order), 2), np.float32)
             with self.net.library.recording() as calls:
-                terms = ppo.gradient(hyper, self.net, data, rows, steps, self.run.total_steps)
+                if own is not None:
+                    self.net.library.take(self.standards, self.done, own[None])
+                terms = ppo.gradient(hyper, self.net, (data, rows, own), steps, self.run.total_steps)
             self.program, self.recorded_for = Program(calls, rows, ppo.TERMS, terms, ppo.limits(hyper)), (g.data, steps)
-        g.left -= self._run(order, steps, rollouts=self.context.rollouts - 1)
+        if standard is not None:
+            self.standards[: g.left] = standard[-g.left :, 0]
+        done = self._run(order[-g.left : -1], steps, rollouts=self.context.rollouts - 1)
+        g.left -= done
+        return done
 
     def of_replay(self, source: ReplayBatches) -> None:
         """Learn from SAC's batches that have been sampled already, as far as the replay ratio allows."""
@@ -83,7 +106,10 @@ class Bursts:
         count = min(int(allowed), (len(source.places[0]) - source.used) // n)
         if count < SHORTEST or source.new or steps >= self.run.total_steps:
             return
-        drawn, order = source.drawn, np.arange(source.used, source.used + count * n).reshape(count, n)
+        order, moments = np.arange(source.used, source.used + count * n).reshape(count, n), 0
+        drawn = source.drawn
+        if self.store.layout.moments:
+            drawn, moments = self._normalize(source, slice(source.used, source.used + count * n))
         if self.recorded_for[0] is not drawn:
             rows, batch = np.zeros(n, np.int64), replace(drawn.cut(slice(n)), seeds=(*source.seeds, 0))
             counter = self.snapshot.header[Header.VERSION : Header.VERSION + 1]
@@ -94,57 +120,100 @@ class Bursts:
             self.program = Program(calls, rows, sac.TERMS, terms, np.full(len(terms), np.inf))
             self.recorded_for = drawn, 0
         marks = fingerprints(drawn, source.used, n, count)
-        done = self._run(order, steps, self.context.rollouts + np.arange(count), marks, version + count)
+        done = self._run(order, steps, self.context.rollouts + np.arange(count), marks, version + count, moments)
         source.used += done * n
         self.context.rollouts += done
         self.context.row[Counter.ROLLOUTS] += done
 
+    def _normalize(self, source: ReplayBatches, part: slice) -> tuple[Batch, int]:
+        """A copy of the sampled batches with `part` normalized by the newest statistics, and the tick of those.
+
+        The sampled ones stay raw, as the burst may end before their turn.
+        """
+        arrays = {name: a for name, a in vars(source.drawn.cut(slice(None))).items() if isinstance(a, np.ndarray)}
+        if self.normalized is None:  # the same memory from now on, so its program is recorded once
+            self.normalized = Batch(**{name: a.copy() for name, a in arrays.items()})  # type: ignore[arg-type]
+        own, policy = self.normalized.cut(part), self.gradients.policy
+        for name in ("obs", "following", "action", "reward", "discount", "weight"):
+            vars(own)[name][:] = arrays[name][part]
+        self.store.read(self.snapshot)
+        policy.use_statistics()
+        normalize_batch(policy.normalizer, own, source.places[0][part] % source.memory.columns)
+        return self.normalized, int(self.snapshot.header[Header.MOMENTS])
+
     def _run(
-        self, order: Array, steps: int, rollouts: Array | int, marks: list[int] | int = 0, until: int = 2**62
+        self,
+        order: Array,
+        steps: int,
+        rollouts: Array | int,
+        marks: list[int] | int = 0,
+        until: int = 2**62,
+        moments: int = 0,
     ) -> int:
-        """Make updates from the rows of `order` while they are ordinary, up to version `until`; returns how many."""
+        """Make updates from the rows of `order` while they are ordinary, up to version `until`; returns how many.
+
+        `moments`: the tick of the statistics that the rows are normalized by, if they depend on it.
+        """
         store, snapshot, context, program, hyper = self.store, self.snapshot, self.context, self.program, self.run.algo
         assert program is not None
         version, library, control = store.current.version, self.net.library, store.control
         until = min(until, version + CHECKSUM_EVERY - 1 - version % CHECKSUM_EVERY)
-        entries = np.zeros(len(order), recording.ENTRY)
-        entries["rollout"], entries["fingerprint"], entries["kind"] = rollouts, marks, recording.Kind.APPLIED
-        entries["worker"], entries["incarnation"] = context.index, context.incarnation
-        done, log = np.zeros(1, np.int64), np.empty((len(order), TERMS + len(program.terms)))
+        done, log = self.done, np.empty((len(order), TERMS + len(program.terms)))
         tick, holder = (control[word : word + 1] for word in (Word.TICK, Word.HOLDER))
-        self.watched[2, 1] = context.row[Counter.PAUSED]
+        done[0], self.watched[2, 1] = 0, context.row[Counter.PAUSED]
         pull = (
-            store.all_slots, tick, control, self.watched, steps, snapshot.header, snapshot.weights, snapshot.target,
-            order, program.rows, done, log,
+            store.all_slots, tick, control, self.watched, steps, moments, snapshot.header, snapshot.weights,
+            snapshot.target, order, program.rows, done, log,
         )  # fmt: skip
         rate = self.gradients.learning.algorithm.learning_rate(hyper, steps, horizon=self.run.total_steps)
-        commit = (
-            store.all_slots, tick, holder, context.index, store.lock.fd, store.recorder.fd if store.recorder else -1,
-            recording.HEADER, snapshot.header, self.gradients.policy.gradient, program.terms, program.limits,
-            self.net.resting[0][1] if self.net.resting else 0, until, hyper.max_gradient_norm, rate, hyper.epsilon,
-            self.tau, entries.view(np.uint8).reshape(len(order), -1), done, log,
-        )  # fmt: skip
+        gradient, step = self.gradients.policy.gradient, (until, hyper.max_gradient_norm, rate, hyper.epsilon)
+        record = store.recorder.fd if store.recorder else -1, recording.HEADER
+        last: tuple[object, ...] = store.all_slots, tick, holder, context.index, store.lock.fd, *record
+        if self.rounds is None:
+            entries = np.zeros(len(order), recording.ENTRY)
+            entries["rollout"], entries["fingerprint"], entries["kind"] = rollouts, marks, recording.Kind.APPLIED
+            entries["worker"], entries["incarnation"] = context.index, context.incarnation
+            last += snapshot.header, gradient, program.terms, program.limits
+            last += self.net.resting[0][1] if self.net.resting else 0, *step, self.tau
+            last += (entries.view(np.uint8).reshape(len(order), -1),)
+        else:
+            last += store.rows, Counter.ACTIVE, Counter.OFFERED, store.all_offers, store.gradients[:-1]
+            last += self._offers(len(order)), snapshot.header, gradient, program.terms, *step, PATIENCE
         context.row[Counter.PHASE], snapshot.held, begun = Phase.GRADIENT, -1, perf_counter()
-        library.repeat([(library.pull, pull), *program.calls, (library.commit, commit)])
+        apply = library.commit if self.rounds is None else library.meet
+        library.repeat([(library.pull, pull), *program.calls, (apply, (*last, done, log))])
         count = int(done[0])
+        if count and self.rounds is not None:
+            self.rounds.finish(int(context.row[Counter.OFFERED]) - 1)
         if count:
-            self._book(entries[:count], log[:count], begun)
+            versions = entries["version"][:count] if self.rounds is None else version + 1 + np.arange(count)
+            self._book(versions, log[:count], begun)
         return count
 
-    def _book(self, entries: Array, log: Array, begun: float) -> None:
+    def _offers(self, count: int) -> Array:
+        """The packed contributions of the next minibatches, without what the kernel fills in."""
+        g, head = self.gradients, Contribution.HEAD.size
+        g.empty(Stage.LEARN).pack(first := bytearray(head), 0)
+        offers = np.tile(np.frombuffer(first, np.int64), (count, 1))
+        offers[:, Contribution.ROWS] = g.valid[-g.left :][:count]
+        return offers.view(np.uint8)
+
+    def _book(self, versions: Array, log: Array, begun: float) -> None:
         """Count the updates of a burst as the Python path counts each."""
         assert self.program is not None
         row, count, size = self.context.row, len(log), self.snapshot.weights.nbytes
         log[:, :STALENESS] -= log[0, BEGUN]
-        sums, norms, most = np.add.reduce(log).tolist(), entries["norm"].tolist(), self.run.algo.max_gradient_norm
-        clipped = [min(norm, most) for norm in norms] if most > 0 else norms
+        sums, most = np.add.reduce(log).tolist(), self.run.algo.max_gradient_norm or math.inf
+        applied, norms = log[:, APPLIED], log[:, NORM]
+        phases = PHASES if self.rounds is None else (*PHASES[:2], Counter.T_BLOCKED, PHASES[3])
         for counter, amount in (
             (Counter.READS, count), (Counter.UPDATES, count), (Counter.LEARNED, count), (Counter.BEAT, count),
             (Counter.BYTES_DOWN, count * size), (Counter.BYTES_UP, count * size),
             (Counter.BYTES, count * (size + self.store.all_slots.shape[1])), (Counter.STALENESS, sums[STALENESS]),
-            (Counter.LOSS, sums[TERMS]), (Counter.GRADIENT_NORM, sum(norms)),
-            (Counter.GRADIENT_NORM_CLIPPED, sum(clipped)), (Counter.CLIPPED, sum(0 < most < norm for norm in norms)),
-            *((phase, sums[i + 1] - sums[i]) for i, phase in enumerate(PHASES)),
+            (Counter.LOSS, sums[TERMS]), (Counter.GRADIENT_NORM, applied @ norms),
+            (Counter.GRADIENT_NORM_CLIPPED, applied @ np.minimum(norms, most)),
+            (Counter.CLIPPED, applied @ (norms > most)),
+            *((phase, sums[i + 1] - sums[i]) for i, phase in enumerate(phases)),
         ):  # fmt: skip
             row[counter] += amount
         row[Counter.NONFINITE_IN_A_ROW], row[Counter.PULLED] = 0, self.snapshot.version
@@ -158,20 +227,21 @@ class Bursts:
                 self.context.numbers.add(name, float(log[finite, column].sum()), int(finite.sum()))
         if (ring := self.context.spans.ring) is not None:
             times = (log[:, :STALENESS] + begun).tolist()
-            for at, made, stale in zip(times, entries["version"].tolist(), log[:, STALENESS].tolist(), strict=True):
+            for at, made, stale in zip(times, versions.tolist(), log[:, STALENESS].tolist(), strict=True):
                 pulled = made - 1 - int(stale)
                 for i, about in enumerate([(pulled, 0), (pulled, 0), (0, 0), (made, int(stale))]):
-                    ring.write(PHASES[i], at[i], at[i + 1], *about)
+                    ring.write(phases[i], at[i], at[i + 1], *about)
 
 
-def bursts_of(gradients: Gradients, store: Store, source: object = None) -> Callable[[], None]:
+def bursts_of(gradients: Gradients, store: Store, rule: object, source: object = None) -> Callable[[], None]:
     """What to call after an update to follow it with a burst; it does nothing where the run has none."""
     run, net = gradients.context.run, gradients.policy.network
-    locked = run.update == "lock" or (run.update == "sync" and run.worker_count == 1)
+    rounds = rule if isinstance(rule, sync.Rule) and run.joint_batch and not gradients.shares_kl else None
+    locked = run.update == "lock" or (run.update == "sync" and run.worker_count == 1) or rounds is not None
     plain = (
         run.algo.optimizer == "adam"
         and run.rule == Rule()
-        and not (run.cluster or run.check_reads or weight_decay(run))
+        and not ((run.cluster and not run.has_learner) or run.check_reads or weight_decay(run))
     )
     if locked and plain and len(gradients.policy.gradient) <= LARGEST:
         if (
@@ -179,10 +249,11 @@ def bursts_of(gradients: Gradients, store: Store, source: object = None) -> Call
             and net.recordable
             and run.algorithm in ("ppo", "appo")
             and run.algo.magnet_tau < 1
+            and not (rounds and run.algo.magnet)
         ):
-            return Bursts(gradients, store).of_minibatches
+            return Bursts(gradients, store, rounds).of_minibatches
         if isinstance(net, CompiledActorCritic) and net.recordable and isinstance(source, ReplayBatches):
-            as_sampled = source.sampler.blind and not store.layout.moments  # no priorities, normalization or bonus
+            as_sampled = source.sampler.blind and run.explore == "none"  # no priorities or bonus
             if run.algorithm == "sac" and as_sampled and not run.algo.chosen and run.algo.tau < 1:
                 return partial(Bursts(gradients, store).of_replay, source)
     return lambda: None

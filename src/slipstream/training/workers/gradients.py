@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
 from slipstream.rollout import Array, Drawn, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
+from slipstream.store.layout import Stage
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import Compiled
 from slipstream.training.assembly.pipeline import rollout_transforms
@@ -26,12 +29,15 @@ if TYPE_CHECKING:
 
 def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackward | Backward:
     """The backward pass for a policy's kind of network."""
+    run = context.run
+    if run.joint_batch and find_algorithm(run.algorithm).standardize is not None:  # that comes before the loss
+        run = replace(run, algo=replace(run.algo, normalize_advantages=False))
     if isinstance(policy.network, Compiled):
-        return CompiledBackward(context.run, policy.network, policy.target)
+        return CompiledBackward(run, policy.network, policy.target)
     from slipstream.training.workers.backward import Backward  # imports torch
 
     assert not isinstance(policy.target, Compiled)
-    made = Backward(context.run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
+    made = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
     policy.exploration.attach(made.networks[0], made.autograd)
     return made
 
@@ -40,7 +46,8 @@ class Gradients:
     """Computes successive contributions from the experience that it is given.
 
     Where the algorithm has minibatches, several are made of one rollout, each with the weights pulled for it: then
-    `left` says how many are still to come.
+    `left` says how many are still to come. Synchronous workers exchange the sums by which they standardize advantages
+    before the first, and those of the KL divergence after each, if that can stop the epochs.
     """
 
     def __init__(self, context: WorkerContext, policy: PolicyCopy, env: Described) -> None:
@@ -58,6 +65,10 @@ class Gradients:
         self.auxiliary: dict[str, Array] = {}  # data of the auxiliary loss
         self.steps = 0  # environment steps that are counted when it is done with
         self.loss = self.norm = 0.0  # fingerprints of the last gradient, for the record
+        self.joint = run.joint_batch
+        self.shares_kl = self.joint and bool(vars(run.algo).get("target_kl"))
+        self.sums: Array | None = None  # of its advantages, until those of all workers have been applied
+        self.kl: Array | None = None  # likewise the samples of the last minibatch, and their summed KL divergence
 
     def begin(self, experience: Rollout | Drawn, finite: bool, rng: np.random.Generator) -> None:
         """Start on a rollout or batch; nothing is learned from it unless it is `finite`."""
@@ -77,10 +88,49 @@ class Gradients:
             network = self.learning.network()
             self._divide(algorithm.prepare(self.context.run.algo, network, experience, rng, *policy.magnets))
             self.left = len(self.data["order"])
+            if self.joint and algorithm.advantage_sums is not None:
+                self.sums = algorithm.advantage_sums(self.context.run.algo, network, self.data)
 
     def _divide(self, data: dict[str, Any]) -> None:
         self.data, order = data, data["order"]
         self.valid = (np.count_nonzero(data["valid"], 0)[order] * (order >= 0)).sum(1).tolist()
+
+    def empty(self, stage: Stage, moments: Array | None = None, mark: int = 0) -> Contribution:
+        """A contribution without a gradient, for the rollout collected last; `moments` and `mark` are of that."""
+        context, snap = self.context, self.policy.snapshot
+        return Contribution(
+            gradient=self.policy.gradient,
+            finite=True,
+            samples=0,
+            tick=snap.tick,
+            version=snap.version,
+            worker=context.index,
+            incarnation=context.incarnation,
+            rollout=max(0, context.rollouts - 1),
+            moments=self.no_moments if moments is None else moments,
+            weight=0,
+            fingerprint=mark,
+            stage=stage if self.joint else Stage.COLLECT,
+        )
+
+    def first(self, fresh: Rollout, finite: bool, mark: int) -> Contribution:
+        """The first contribution of a rollout: the sums of its advantages where those are exchanged, else `next`."""
+        if self.sums is None:
+            return self.next(fresh, finite, mark)
+        return replace(self.empty(Stage.EXCHANGE, fresh.moments, mark), sums=self.sums.reshape(-1))
+
+    def agree(self) -> bool:
+        """Apply the sums of all workers, which were pulled last; False if they stop the epochs."""
+        own, self.sums, kl, self.kl = self.sums, None, self.kl, None
+        snapshot, algorithm, hyper = self.policy.snapshot, self.learning.algorithm, self.context.run.algo
+        exchanged = snapshot.stage == Stage.EXCHANGE  # else this worker has only its own
+        if own is not None and algorithm.standardize is not None:
+            sums = snapshot.sums[: own.size].reshape(own.shape) if exchanged else own
+            algorithm.standardize(hyper, self.policy.network, self.data, sums)
+        if kl is None or algorithm.too_far is None:
+            return True
+        samples, total = (snapshot.sums if exchanged else kl)[:2].tolist()
+        return not algorithm.too_far(hyper, {"approx_kl": total / max(samples, 1)})
 
     def next(self, fresh: Rollout | Drawn | None, finite: bool = True, mark: int = 0) -> Contribution:
         """The next gradient, with the weights pulled last.
@@ -93,6 +143,9 @@ class Gradients:
         context, snap, begun = self.context, self.policy.snapshot, perf_counter()
         context.row[Counter.PHASE] = Phase.GRADIENT
         self.loss = self.norm = 0.0
+        if (self.sums is not None or self.kl is not None) and not self.agree():
+            self.left = 0
+            return replace(self.empty(Stage.COLLECT), samples=self.steps)
         rows = self.rows
         finite = finite and self._learn(rows)
         self.left = max(0, self.left - 1)
@@ -113,6 +166,12 @@ class Gradients:
             read=snap.weights if self.needs_read else None,
             fingerprint=mark,
         )
+        if self.joint and self.left:
+            c.stage = Stage.LEARN
+            if self.kl is not None:
+                c.stage, c.sums = Stage.EXCHANGE, self.kl
+        else:
+            self.kl = None
         if self.compressor is not None and finite:
             c.payload = self.compressor.encode(self.policy.gradient, snap.steps)
         return c
@@ -159,21 +218,27 @@ class Gradients:
             why = f"{' and '.join(wrong)} not finite (gradient norm {norm})"
             context.not_finite(why, self.policy.snapshot, arrays_of(self.experience))
             return False
-        clipped = norm
-        if 0 < hyper.max_gradient_norm < norm:
-            clipped = self.learning.clip(gradient, norm, hyper.max_gradient_norm)
-            row[Counter.CLIPPED] += 1
+        if not self.joint:  # else the optimizer clips the mean
+            self._clip(norm)
         row[Counter.LEARNED] += 1
         row[Counter.LOSS] += terms["loss"]
-        row[Counter.GRADIENT_NORM] += norm
-        row[Counter.GRADIENT_NORM_CLIPPED] += clipped
         row[Counter.NONFINITE_IN_A_ROW] = 0
         for name, value in terms.items():  # every term of the loss is a metric
             if name != "loss" and math.isfinite(value):
                 context.numbers.add(name, value)
-        if self.left and algorithm.too_far is not None and algorithm.too_far(hyper, terms):
+        if self.shares_kl and "approx_kl" in terms:
+            self.kl = np.array([rows, rows * terms["approx_kl"]])
+        elif self.left and algorithm.too_far is not None and algorithm.too_far(hyper, terms):
             self.left = 1  # the rest of this rollout is left
         return True
+
+    def _clip(self, norm: float) -> None:
+        row, most, clipped = self.context.row, self.context.run.algo.max_gradient_norm, norm
+        if 0 < most < norm:
+            clipped = self.learning.clip(self.policy.gradient, norm, most)
+            row[Counter.CLIPPED] += 1
+        row[Counter.GRADIENT_NORM] += norm
+        row[Counter.GRADIENT_NORM_CLIPPED] += clipped
 
     def save(self) -> Saved:
         """What `restore` continues from, as (JSON values, arrays)."""
@@ -195,6 +260,11 @@ class Gradients:
         self.left, self.steps = values.get("left", 0), values.get("samples", 0)
         if self.left:
             self._divide({k[5:]: v for k, v in arrays.items() if k.startswith("data.")})
+        algorithm, hyper = self.learning.algorithm, self.context.run.algo
+        unstandardized = self.left and "standard" not in self.data and "unscaled" not in self.data
+        if self.joint and unstandardized and algorithm.advantage_sums is not None:  # it was saved under another rule
+            parts = replace(hyper, epochs=1, minibatches=len(self.data["order"]))
+            self.sums = algorithm.advantage_sums(parts, self.policy.network, self.data)
         self.auxiliary = {k[4:]: v for k, v in arrays.items() if k.startswith("new.")}
         if self.compressor is not None and "compressor" in values:
             kept = {k[11:]: v for k, v in arrays.items() if k.startswith("compressor.")}

@@ -15,16 +15,17 @@ from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
 from slipstream.envs.core import instances
 from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.experience.normalizer import normalize_rollout
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.experience.rollout_queue import RolloutQueue
-from slipstream.rollout import Array, Environment, Saved
+from slipstream.rollout import Array, Environment, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described, description_of, indices, make_environment
 from slipstream.training.assembly.normalization import relabels
-from slipstream.training.assembly.pipeline import make_source
+from slipstream.training.assembly.pipeline import make_source, normalizes_late
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
@@ -46,6 +47,7 @@ class Learner:
         self.policy = PolicyCopy(run, objects, self.env, learns=True)
         self.source: RolloutQueue | ReplayBatches = make_source(context, store, self.env, self.policy.network)
         self.gradients = Gradients(context, self.policy, self.env)
+        self.late = normalizes_late(run)
 
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:
         """The next gradient, with the rollouts that are done with and those to be recorded; None if stopped."""
@@ -62,6 +64,8 @@ class Learner:
                 return None
             if isinstance(source, ReplayBatches) and len(snapshot.moments):
                 source.normalize(self.policy.normalizer, self.policy.exploration)
+            if self.late and isinstance(fresh, Rollout):
+                normalize_rollout(self.policy.normalizer, fresh, fresh.moments, context.run.reward_scale)
             context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
             mark = context.count(fresh, snapshot.tick, isinstance(source, RolloutQueue))
             self.gradients.begin(fresh, True, source.rng)
@@ -109,7 +113,7 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
     run, source, gradients, snapshot = learner.context.run, learner.source, learner.gradients, learner.policy.snapshot
     torch_threads(run.split.threads)
     rule, row, control = make_rule(run, store, learner.env), store.row, store.control
-    burst = bursts_of(gradients, store, source)
+    burst = bursts_of(gradients, store, rule, source)
     while not control[Word.STOP]:
         begun = perf_counter()
         rule.pull(snapshot)
@@ -118,7 +122,7 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
         if snapshot.steps >= run.total_steps and not gradients.left:
             write_state(learner, directory)
             break
-        if not gradients.left and control[Word.PAUSE] > row[Counter.PAUSED] and source.paused() and not source.left():
+        if not gradients.left and control[Word.PAUSE] > row[Counter.PAUSED] and source.drained():
             pause(learner, store, directory)
             continue
         contribution = learner.compute(lambda: bool(control[Word.STOP]))

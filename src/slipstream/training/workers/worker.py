@@ -7,16 +7,23 @@ is what makes a recorded run replayable.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from time import perf_counter
 from typing import Any
 
+import numpy as np
+
 from slipstream.config.values import Json
+from slipstream.experience.normalizer import normalize_rollout
 from slipstream.rollout import Array, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Word
+from slipstream.store.layout import Stage, Word
 from slipstream.store.parameters import Store
+from slipstream.store.running_stats import difference_of_each
+from slipstream.training.assembly.normalization import normalizer_sizes
+from slipstream.training.assembly.pipeline import normalizes_late
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
@@ -33,24 +40,53 @@ class Worker:
         self.actor = Actor(context, learns=True)
         self.policy = self.actor.policy
         self.gradients = Gradients(context, self.policy, self.actor.env)
+        self.late = normalizes_late(context.run)
+        # A pull between collecting and learning brings the whole batch's statistics, or the proximal policy.
+        self.pulls_again = self.late or context.run.decoupled
+        self.held: Rollout | None = None  # the rollout that waits for that pull
+        self.before = np.zeros(0)  # the normalizer's moments with which it was collected
 
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> tuple[Contribution, Rollout | None] | None:
-        """The next gradient, of the snapshot's weights; with the rollout if that was collected for it.
+        """The next contribution, of the snapshot's weights; with the rollout if that was collected for it.
 
         None if stopped.
         """
-        context, (collector, *_) = self.context, self.actor.collectors
-        if self.gradients.left:
-            context.row[Counter.PULLED] = self.policy.snapshot.version
-            return self.gradients.next(None), None
+        context, snapshot, gradients = self.context, self.policy.snapshot, self.gradients
+        context.row[Counter.PULLED] = snapshot.version
+        if gradients.left:
+            return gradients.next(None), None
+        if self.held is not None:
+            return self._learn_from_held(self.held), None
+        if gradients.joint and snapshot.stage != Stage.COLLECT:  # it has joined in the middle of a batch
+            return replace(gradients.empty(Stage.COLLECT), rollout=context.rollouts), None
         context.row[Counter.PHASE] = Phase.COLLECT
+        collector = self.actor.collectors[0]
         rollout = collector.rollout
         if not self.actor.collect([rollout], stopped):
             return None
-        mark = context.count(rollout, self.policy.snapshot.tick)
+        mark = context.count(rollout, snapshot.tick)
         finite = self.actor.finite(collector)
-        self.gradients.begin(rollout, finite, self.actor.rng)
-        return self.gradients.next(rollout, finite, mark), rollout
+        if finite and self.pulls_again:
+            self.held, size = rollout, self.policy.normalizer.size
+            self.before, moments = snapshot.moments[:size].copy(), np.zeros_like(rollout.moments)
+            moments[:size], rollout.moments[:size] = rollout.moments[:size], 0  # exploration may still add to the rest
+            return gradients.empty(Stage.EXCHANGE, moments, mark), rollout
+        gradients.begin(rollout, finite, self.actor.rng)
+        return gradients.first(rollout, finite, mark), rollout
+
+    def _learn_from_held(self, rollout: Rollout) -> Contribution:
+        self.held, policy, run = None, self.policy, self.context.run
+        if self.late:
+            sizes = normalizer_sizes(policy.normalizer)
+            gathered = difference_of_each(policy.snapshot.moments[: len(self.before)], self.before, sizes)
+            normalize_rollout(policy.normalizer, rollout, gathered, run.reward_scale)
+        self.gradients.begin(rollout, True, self.actor.rng)
+        return self.gradients.first(rollout, True, 0)
+
+    @property
+    def may_pause(self) -> bool:
+        """Whether its saved state would be complete; synchronous workers all agree on it."""
+        return self.held is None and not (self.gradients.joint and self.policy.snapshot.stage == Stage.EXCHANGE)
 
     def save(self) -> Saved:
         """Everything it would continue from, as (JSON values, arrays)."""
@@ -83,13 +119,13 @@ def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:
     def stopped() -> bool:
         return bool(control[Word.STOP])
 
-    burst = bursts_of(worker.gradients, store)
+    burst = bursts_of(worker.gradients, store, rule)
     while True:
         begun = perf_counter()
         rule.pull(snapshot)
         store.spans.add(Counter.T_PULL, begun, snapshot.version)
         row[Counter.BEAT] += 1
-        if control[Word.PAUSE] > row[Counter.PAUSED] and snapshot.tick >= control[Word.PAUSE_TICK]:
+        if control[Word.PAUSE] > row[Counter.PAUSED] and snapshot.tick >= control[Word.PAUSE_TICK] and worker.may_pause:
             pause(worker, store, directory)
             continue  # no update was made during the pause
         if snapshot.steps >= run.total_steps:

@@ -32,6 +32,6 @@ const Kernel TABLE[] = {
     ENTRY(vtrace), ENTRY(policy_loss), ENTRY(td_loss), ENTRY(quantile_loss), ENTRY(actor_loss),
     ENTRY(temperature),
     ENTRY(adam), ENTRY(rmsprop), ENTRY(sgd), ENTRY(polyak), ENTRY(any_nonzero),
-    ENTRY(pull), ENTRY(commit),
+    ENTRY(pull), ENTRY(commit), ENTRY(meet),
     {NULL, NULL, NULL},
 };

@@ -7,6 +7,7 @@
  */
 #pragma once
 #include <math.h>
+#include <sched.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

@@ -25,13 +25,15 @@ enum { LOSS, POLICY_LOSS, VALUE_LOSS, ENTROPY, EXPLAINED_VARIANCE, APPROX_KL, CL
  * replaced by the loss's gradients with respect to them.
  *
  * The samples are the `chosen` ones of a rollout's S (-1 is padding), or all. With `old_log_prob` the policy loss is
- * PPO's, else -A log pi(a|s).
+ * PPO's, else -A log pi(a|s). With `proximal` it is decoupled, with importance weights of at most `importance`.
+ * `standard` is the mean and the reciprocal standard deviation of the advantages, if these are not the samples' own.
  */
 KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int64_t *chosen OF(N);
-       OPTIONAL const float *old_log_prob OF(S); const float *old_value, *advantage, *target OF(S);
-       const bool *valid OF(S); Index standardize; double clip_range, value_clip, beta, value_coefficient;
-       double *terms OF(K); Size N, S, K) {
-    REQUIRE(a.K == POLICY_TERMS && (a.chosen || a.N == a.S));
+       OPTIONAL const float *old_log_prob, *proximal, *weights OF(S);
+       const float *old_value, *advantage, *target OF(S); const bool *valid OF(S); Index standardize;
+       OPTIONAL const float *standard OF(P); double importance, clip_range, value_clip, beta, value_coefficient;
+       double *terms OF(K); Size N, S, P, K) {
+    REQUIRE(a.K == POLICY_TERMS && (a.chosen || a.N == a.S) && (!a.standard || a.P == 2));
     Moments advantages = {0}, errors = {0}, targets = {0};
     FOR(i, a.N) {
         const Index s = a.chosen ? a.chosen[i] : i;
@@ -42,8 +44,9 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
         observe(&errors, a.target[s] - a.old_value[s]);
     }
     const bool standardize = a.standardize && advantages.count > 1;
-    const float mean = standardize ? advantages.origin + advantages.sum / advantages.count : 0;
-    const float scale = standardize ? 1 / (sqrt(variance(advantages)) + 1e-8) : 1;
+    float mean = standardize ? advantages.origin + advantages.sum / advantages.count : 0;
+    float scale = standardize ? 1 / (sqrt(variance(advantages)) + 1e-8) : 1;
+    if (a.standard) mean = a.standard[0], scale = a.standard[1];
     const float weight = advantages.count ? 1 / advantages.count : 0, reach = a.clip_range, value_clip = a.value_clip;
     double sums[POLICY_TERMS] = {0};
     FOR(i, a.N) {
@@ -52,14 +55,17 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
             a.log_prob[i] = a.entropy[i] = a.value[i] = 0;
             continue;
         }
-        const float advantage = (a.advantage[s] - mean) * scale;
+        const float own = a.weights ? a.weights[s] : 1;
+        float advantage = (a.advantage[s] - mean) * scale;
         float gain = advantage * a.log_prob[i], by_log_prob = -advantage;
         if (a.old_log_prob) {
-            const float change = a.log_prob[i] - a.old_log_prob[s], ratio = exponential(change);
+            const float proximal = a.proximal ? a.proximal[s] : a.old_log_prob[s];
+            const float change = a.log_prob[i] - proximal, ratio = exponential(change);
+            if (a.proximal) advantage *= clamp(exponential(clamp(proximal - a.old_log_prob[s], -80, 80)), 0, a.importance);
             const float unclipped = ratio * advantage, clipped = clamp(ratio, 1 - reach, 1 + reach) * advantage;
             gain = clipped < unclipped ? clipped : unclipped;
             by_log_prob = clipped < unclipped ? 0 : -unclipped;
-            sums[APPROX_KL] += ratio - 1 - change, sums[CLIP_FRACTION] += fabsf(ratio - 1) > reach;
+            sums[APPROX_KL] += own * (ratio - 1 - change), sums[CLIP_FRACTION] += own * (fabsf(ratio - 1) > reach);
         }
         float error = a.value[i] - a.target[s], by_value = error;
         const float moved = a.value[i] - a.old_value[s];
@@ -67,10 +73,11 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
             const float near = a.old_value[s] + clamp(moved, -value_clip, value_clip) - a.target[s];
             if (fabsf(near) > fabsf(error)) error = near, by_value = 0;
         }
-        sums[POLICY_LOSS] -= gain, sums[VALUE_LOSS] += 0.5f * error * error, sums[ENTROPY] += a.entropy[i];
-        a.log_prob[i] = by_log_prob * weight;
-        a.entropy[i] = -(float)a.beta * weight;
-        a.value[i] = (float)a.value_coefficient * by_value * weight;
+        sums[POLICY_LOSS] -= own * gain, sums[VALUE_LOSS] += own * (0.5f * error * error);
+        sums[ENTROPY] += own * a.entropy[i];
+        a.log_prob[i] = by_log_prob * (own * weight);
+        a.entropy[i] = -(float)a.beta * (own * weight);
+        a.value[i] = (float)a.value_coefficient * by_value * (own * weight);
     }
     FOR(k, POLICY_TERMS) a.terms[k] = sums[k] * weight;
     a.terms[EXPLAINED_VARIANCE] = explained_variance(errors, targets);

@@ -1,0 +1,260 @@
+"""The batch belongs to the run: how a new run's batch is divided among as many workers as can help.
+
+A preset or a derived configuration is written for a reference number of workers. With another number, the options that
+the user has not given change so that the number and the size of the updates stay the same.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from slipstream.config.checks import check_run
+from slipstream.config.registry import find_algorithm, find_rule
+from slipstream.config.run import Run
+from slipstream.errors import ConfigError
+
+REFERENCE = 2  # workers of a configuration that names no number
+SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
+LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
+ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
+
+# The most workers that are started unasked, and why more would not help.
+MOST = {
+    "replay": (4, "the learner limits the speed"),
+    "stale": (8, "more workers would make gradients staler"),
+    "minibatches": (4, "more workers would make gradients staler"),
+    "sync": (16, "more workers would spend their time averaging gradients"),
+}
+INDIVISIBLE = "the batch does not divide into more rollouts of a useful length"
+
+Sized = tuple[Run, list[str]]  # and the lines for the user
+
+
+@dataclass(frozen=True)
+class Division:
+    """A configuration for a reference number of workers, and what may change with another number.
+
+    Attributes:
+        run: the user's options over a preset or a derived configuration.
+        given: the dotted names of the user's options.
+        workers: the reference number.
+        update: the update rule for which `algo.minibatches` was chosen.
+        fixed: the reference number is also the most that help.
+        sized: the user has set the size of the batch, by the workers together with the shape of their rollouts.
+        most_copies: in one worker, where the environment has a limit.
+        agents: of one environment, if that is known.
+        light: the network is small, so that one learner keeps up with several actors.
+    """
+
+    run: Run
+    given: frozenset[str]
+    workers: int = REFERENCE
+    update: str = "lock"
+    fixed: bool = False
+    sized: bool = False
+    most_copies: int | None = None
+    agents: int = 1
+    light: bool = False
+
+    def on(self, cores: int) -> Sized:
+        """The run for a machine: with the user's number of workers, or with the most that help."""
+        run = self.run
+        asked = run.workers if "workers" in self.given else 0
+        if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
+            return self._repaired(run), []  # measured later, nothing to choose, or for `check_run` to refuse
+        if run.waits:
+            return self._simulators(asked, cores)
+        if asked:
+            return self._described(self.among(asked))
+        most, why = self._most()
+        for workers in range(max(min(cores, most), self._fewest()), 0, -1):
+            made = self.among(workers)
+            if made.split.schedule == "rounds" and workers == cores > 4:
+                continue  # the learner needs a core
+            if self._keeps_updates(made) and _accepted(made):
+                break
+        else:
+            made = self.among(min(cores, self.workers))
+        made, lines = self._described(made)
+        if (idle := cores - made.worker_count - len(made.hubs)) > 0:
+            why = why if made.worker_count == most else INDIVISIBLE
+            lines.append(f"{idle} of {cores} cores stay unused, as {why}; workers sets another number")
+        return made, lines
+
+    def among(self, workers: int) -> Run:
+        """The run with this many workers."""
+        run = self._scheduled(replace(self.run, workers=workers))
+        if self.sized or run.has_replay:
+            pass
+        elif _joint(run):
+            run = self._shaped(run, self._batch / workers)
+            run = self._with(run, minibatches=self._minibatches)
+        elif run.has_learner and _has_minibatches(run):
+            run = self._in_parts(run)
+        elif _has_minibatches(run):
+            minibatches = max(1, round(self._minibatches / workers))
+            run = self._with(self._shaped(run, self._batch * minibatches / self._minibatches), minibatches=minibatches)
+        if run.split.schedule == "independent" and "split.batch" not in self.given and _has_minibatches(run):
+            run = replace(run, split=replace(run.split, batch=workers))
+        return self._repaired(run)
+
+    # -- the reference -------------------------------------------------------------------------------
+
+    @property
+    def _batch(self) -> int:
+        """Steps of all environments in the rollouts that the reference workers collect at the same time."""
+        return int(self.workers * self.run.copies * self.run.algo.rollout_steps)
+
+    @property
+    def _minibatches(self) -> int:
+        """Updates that one epoch over `_batch` makes."""
+        run = self.run
+        each = int(vars(run.algo).get("minibatches", 1))
+        if run.net.core != "none":  # whose minibatches are whole environments
+            each = min(each, run.copies * self.agents) if self.agents > 1 or self.most_copies is None else each
+        joint = _joint(run) if "algo.minibatches" in self.given else find_rule(self.update).meets
+        return max(1, each if joint else each * self.workers)
+
+    @property
+    def _shortest(self) -> int:
+        """The shortest rollouts that cost little: twice the horizon of the advantage estimator, 1 / (1 - gamma lambda)."""
+        hyper = vars(self.run.algo)
+        decay = hyper["gamma"] * hyper.get("gae_lambda", 1.0)
+        return int(min(hyper["rollout_steps"], max(15, 2 / max(1 - decay, 1e-9))))
+
+    def _most(self) -> tuple[int, str]:
+        run = self.among(self.workers + 1)
+        if self.fixed and not run.cluster:
+            return self.workers, "this configuration does not gain from more workers"
+        if run.cluster or run.split.schedule is not None or (run.has_learner and _has_minibatches(run)):
+            return 1024, INDIVISIBLE
+        kind = "sync" if _joint(run) else "minibatches" if _has_minibatches(run) else "stale"
+        return MOST["replay" if run.has_replay else kind]
+
+    def _fewest(self) -> int:
+        """Workers share a core where the user's options leave no other way to keep the updates."""
+        return 1 if self._keeps_updates(self.among(1)) else self.workers
+
+    def _keeps_updates(self, run: Run) -> bool:
+        """Whether the updates are the reference's, from rollouts of a useful length."""
+        steps, workers = run.copies * run.algo.rollout_steps, run.worker_count
+        if run.algo.rollout_steps < self._shortest:
+            return False
+        if _joint(run):
+            return bool(workers * steps == self._batch)
+        if run.has_learner and _has_minibatches(run):
+            return bool(run.cluster) or workers <= 4 * run.split.batch  # the policy lag, in batches
+        if _has_minibatches(run):
+            parts = min(run.algo.minibatches, run.copies * self.agents if run.net.core != "none" else steps)
+            return bool(steps * self._minibatches == self._batch * parts) or self.most_copies == 1 == workers
+        return True
+
+    # -- another number of workers -------------------------------------------------------------------
+
+    def _scheduled(self, run: Run) -> Run:
+        """With a learner, where that is faster and the user has not chosen how to update."""
+        chosen = any(name in ("update", "compress") or name.startswith(("rule.", "split.")) for name in self.given)
+        alone = run.waits or bool(run.cluster and self.light)
+        if "split.schedule" in self.given and run.split.schedule and "update" not in self.given:
+            return replace(run, update="lock")
+        if chosen or run.population > 1 or run.algorithm not in (("ppo", "appo", "impala") if run.waits else ("ppo",)):
+            return run
+        if alone:
+            return replace(run, update="lock", split=replace(run.split, schedule="independent"))
+        if self.light and run.worker_count > 1 and run.backend == "process":
+            return replace(run, update="lock", split=replace(run.split, schedule="rounds", queue=ROUNDS_QUEUE))
+        return run
+
+    def _shaped(self, run: Run, steps: float) -> Run:
+        """With about this many steps in each worker's rollout: fewer environments first, then shorter rollouts."""
+        total, reference = max(1, round(steps)), self.run
+        if "copies" not in self.given:
+            length, most = reference.algo.rollout_steps, self.most_copies or total
+            if self.light and "algo.rollout_steps" not in self.given:
+                length, most = min(length, LIGHT_STEPS), min(most, max(1, LIGHT_COPIES // self.agents))
+            most = max(1, min(most, total // length))
+            if run.net.core != "none" and _joint(run) and _has_minibatches(run):
+                most = max(most, min(reference.copies, -(-self._minibatches // self.agents)))
+            exact = next(n for n in range(most, 0, -1) if total % n == 0)
+            run = replace(run, copies=exact if 2 * exact > most else most)
+        return self._with(run, rollout_steps=max(1, round(steps / run.copies)))
+
+    def _in_parts(self, run: Run) -> Run:
+        """A learner's batch as several smaller rollouts, so that the policy lag does not grow with the actors."""
+        if "split.batch" in self.given or run.split.double_buffer:
+            return run
+        steps = run.copies * run.algo.rollout_steps
+        for parts in range(run.worker_count // REFERENCE, 1, -1):
+            made = self._shaped(run, steps / parts)
+            if parts * made.copies * made.algo.rollout_steps == steps and made.algo.rollout_steps >= self._shortest:
+                return replace(made, split=replace(made.split, batch=parts * run.split.batch))
+        return run
+
+    def _simulators(self, workers: int, cores: int) -> Sized:
+        """An environment that waits off the CPU gets a worker of its own."""
+        copies = self.run.copies if "copies" in self.given else 1
+        count = workers * copies or max(copies, SIMULATORS, min(cores, self._batch // self._shortest))
+        alone = replace(self, given=self.given - {"copies"}, most_copies=1, sized=False)
+        run = alone._scheduled(replace(self.run, workers=count))
+        if run.split.schedule == "independent" and _has_minibatches(run):
+            batch = self._batch // (self.workers if find_algorithm(run.algorithm).SPLIT else 1)
+            steps = next(n for n in range(self._shortest, batch + 1) if batch % n == 0)
+            run = self._with(replace(run, copies=1), rollout_steps=min(steps, run.algo.rollout_steps))
+            if "split.batch" not in self.given:
+                run = replace(run, split=replace(run.split, batch=max(1, round(batch / run.algo.rollout_steps))))
+        else:
+            run = replace(alone.among(count), copies=1)
+        run, lines = self._described(self._repaired(run))
+        opened = f"each of {count} environments has its own {run.backend}; workers sets their number"
+        return run, [f"steps wait off the CPU (waits), so {opened}", *lines]
+
+    def _with(self, run: Run, **hyper: int) -> Run:
+        """With those of these hyperparameters that the algorithm has and the user has not given."""
+        free = {name: n for name, n in hyper.items() if name in vars(run.algo) and f"algo.{name}" not in self.given}
+        return replace(run, algo=replace(run.algo, **free))
+
+    def _repaired(self, run: Run) -> Run:
+        return with_room(run, self.given, self.agents)
+
+    def _described(self, run: Run) -> Sized:
+        if not (_has_minibatches(run) or _joint(run)):
+            return run, []
+        shape = f"{run.workers} x {run.copies} environments, rollouts of {run.algo.rollout_steps} steps"
+        how = {
+            "rounds": "a learner learns from one of each actor while the actors collect the next",
+            "independent": f"a learner learns from the first {run.split.batch} that arrive",
+            None: f"a learner takes {run.split.batch} at a time" if run.has_learner else f"update rule {run.update}",
+        }[run.split.schedule]
+        return run, [f"{shape}; {how}"]
+
+
+def with_room(run: Run, given: frozenset[str], agents: int = 1) -> Run:
+    """The run with the limits that are not `given` raised as far as its workers need."""
+    workers = run.workers if isinstance(run.workers, int) else 1
+    if run.has_replay and "replay.capacity" not in given:
+        least = run.least_rows * workers * run.copies * agents
+        return replace(run, replay=replace(run.replay, capacity=max(run.replay.capacity, least)))
+    if run.has_learner and not (run.has_replay or run.split.schedule or "split.max_lag" in given):
+        # room for every actor's rollout and the one in its queue
+        lag = 2 * run.updates_per_batch * -(-workers * run.halves // max(1, run.split.batch))
+        return replace(run, split=replace(run.split, max_lag=max(run.split.max_lag, lag)))
+    return run
+
+
+def _has_minibatches(run: Run) -> bool:
+    return not run.has_replay and "minibatches" in vars(run.algo)
+
+
+def _joint(run: Run) -> bool:
+    """Whether a batch consists of the rollouts of all workers."""
+    if run.has_learner:
+        return run.split.schedule == "rounds" or (run.split.schedule is not None and _has_minibatches(run))
+    return find_rule(run.update).meets
+
+
+def _accepted(run: Run) -> bool:
+    with suppress(ConfigError):
+        check_run(run)
+        return True
+    return False
