@@ -1,8 +1,12 @@
-"""Processes that start their work at the same moment."""
+"""Processes that start their work at the same moment, or run on some of the cores."""
 
 from __future__ import annotations
 
+import json
 import multiprocessing
+import os
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from typing import Any
@@ -31,3 +35,15 @@ def finish(processes: list[Any]) -> None:
         p.join(10)
         if p.is_alive():
             p.kill()
+
+
+def on_cores(count: int, command: list[str], **environ: str) -> dict[str, float]:
+    """The JSON that a command prints last, when it runs on so many cores."""
+    cores = sorted(os.sched_getaffinity(0))[:count]
+    done = subprocess.run(
+        command, preexec_fn=lambda: os.sched_setaffinity(0, cores), env=os.environ | environ, capture_output=True,
+        text=True, check=False,
+    )  # fmt: skip
+    if done.returncode:
+        sys.exit(done.stderr)
+    return json.loads(done.stdout.splitlines()[-1])

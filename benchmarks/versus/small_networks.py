@@ -9,10 +9,7 @@ that does nothing but step the environment and call the kernels. Pinning a proce
 from __future__ import annotations
 
 import argparse
-import json
-import os
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -23,6 +20,7 @@ import numpy as np
 
 import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
+from benchmarks.common.processes import on_cores
 from slipstream.config.run import Net
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.library import loaded
@@ -30,32 +28,15 @@ from slipstream.nets.kernels.policy import CompiledPolicy
 
 STEPS = {"ppo": 102_400, "sac": 10_000}
 COMMON = "Pendulum-v1 --net.hidden 64 64 --net.activation relu --no-normalize-observations --no-normalize-rewards"
-PPO = "--algo ppo --algo.rollout-steps 256 --algo.epochs 10"
+PPO = "--algo ppo --algo.rollout-steps 256 --algo.epochs 10 --algo.minibatches 32"  # of 8 environments
 SAC = "--algo sac --replay.batch 100 --replay.start 100 --replay.updates-per-step 1 --algo.random-steps 100"
-OURS = {  # (algorithm, cores) -> options
-    ("ppo", 1): f"{PPO} --workers 1 --copies 8 --algo.minibatches 32",
-    ("ppo", 2): f"{PPO} --workers 2 --copies 8 --algo.minibatches 32 --update lock",
-    ("sac", 1): SAC,
-    ("sac", 2): SAC,
-}
-
-
-def on_cores(count: int, command: list[str], **environ: str) -> dict[str, float]:
-    """The JSON that a command prints last, when it runs on so many cores."""
-    cores = sorted(os.sched_getaffinity(0))[:count]
-    done = subprocess.run(
-        command, preexec_fn=lambda: os.sched_setaffinity(0, cores), env=os.environ | environ, capture_output=True,
-        text=True, check=False,
-    )  # fmt: skip
-    if done.returncode:
-        sys.exit(done.stderr)
-    return json.loads(done.stdout.splitlines()[-1])
+OURS = {"ppo": PPO, "sac": SAC}
 
 
 def ours(algorithm: str, cores: int, seed: int) -> tuple[float, float]:
     """Steps/s of `slipstream train`, and the return of its deterministic policy."""
     with tempfile.TemporaryDirectory() as place:
-        options = f"{COMMON} {OURS[algorithm, cores]} --total-steps {STEPS[algorithm]} --seed {seed} --json".split()
+        options = f"{COMMON} {OURS[algorithm]} --total-steps {STEPS[algorithm]} --seed {seed} --json".split()
         result = on_cores(cores, [sys.executable, "-m", "slipstream", "train", *options, "--run", f"{place}/run"])
         return result["steps_per_second"], ss.evaluate(f"{place}/run", 20).mean
 

@@ -94,6 +94,52 @@ def test_the_least_of_affinity_and_every_group_above(monkeypatch, files, affinit
     assert machine.usable_cores() == usable
 
 
+MIB = 2**20
+V1, JOB = "/sys/fs/cgroup/memory", "/sys/fs/cgroup/slurm/job_7"
+
+
+@pytest.mark.parametrize(
+    ("files", "environ", "free"),
+    [
+        (  # Docker, cgroup v2: the page cache has filled the limit
+            {
+                "/sys/fs/cgroup/memory.max": f"{100 * MIB}\n",
+                "/sys/fs/cgroup/memory.current": f"{99 * MIB}\n",
+                "/sys/fs/cgroup/memory.stat": f"anon {9 * MIB}\nactive_file {30 * MIB}\ninactive_file {60 * MIB}\n",
+            },
+            {},
+            91,
+        ),
+        (  # Docker, cgroup v1
+            {
+                f"{V1}/memory.limit_in_bytes": f"{100 * MIB}\n",
+                f"{V1}/memory.usage_in_bytes": f"{70 * MIB}\n",
+                f"{V1}/memory.stat": f"inactive_file 0\ntotal_inactive_file {20 * MIB}\n",
+            },
+            {},
+            50,
+        ),
+        (  # SLURM limits a group above the task's
+            {
+                "/proc/self/cgroup": "0::/slurm/job_7/step_0\n",
+                f"{JOB}/step_0/memory.max": "max\n",
+                f"{JOB}/step_0/memory.current": "5\n",
+                f"{JOB}/memory.max": f"{64 * MIB}\n",
+                f"{JOB}/memory.current": f"{4 * MIB}\n",
+            },
+            {},
+            60,
+        ),
+        ({}, {"SLURM_MEM_PER_NODE": "80"}, 80),
+        ({}, {"SLURM_MEM_PER_CPU": "10", "SLURM_CPUS_ON_NODE": "4"}, 40),
+    ],
+)
+def test_memory_limits_as_docker_and_slurm_set_them(monkeypatch, files, environ, free):
+    monkeypatch.setattr(machine, "_read", files.get)
+    monkeypatch.setattr(os, "environ", environ)
+    assert machine.free_memory() == free
+
+
 @pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="affinity is Linux's")
 def test_a_process_pinned_to_one_core_uses_one():
     code = "import os; os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])\n"

@@ -23,7 +23,11 @@ from slipstream.store import checkpoint
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests" / "data"
-RELEASED = {"b0a9f86": DATA / "runs-format-1" / "avx2", "13d0cc3": DATA / "runs-format-2"}
+RELEASED = {
+    "b0a9f86": DATA / "runs-format-1" / "avx2",
+    "13d0cc3": DATA / "runs-format-2",
+    "4956add": DATA / "runs-format-3",
+}
 FOLDERS = [*RELEASED.values(), DATA / "runs-format-1" / "avx512"]
 RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if run.is_dir()]
 
@@ -33,7 +37,7 @@ def copied(run: Path, place: Path) -> Path:
 
 
 def test_all_are_there() -> None:
-    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 5]
+    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 5]
 
 
 def checkout(commit: str, place: Path) -> Path:
@@ -48,9 +52,10 @@ def checkout(commit: str, place: Path) -> Path:
     if (place / "setup.py").exists() and any((ROOT / "src").rglob("*.so")):
         include = f"-I{sysconfig.get_paths()['include']}"
         module = place / "src" / "slipstream" / "nets"
-        subprocess.run(
-            ["cc", "-O3", "-shared", "-fPIC", include, "_sparse.c", "-o", "_sparse.so"], cwd=module, check=True
-        )
+        build = ["-O3", "_sparse.c", "-o", "_sparse.so"]
+        if (module / "kernels").exists():  # whose bits do not depend on the optimization
+            build = ["-O1", "-ffp-contract=off", *map(str, module.glob("kernels/c/*.c")), "-o", "kernels/_native.so"]
+        subprocess.run(["cc", "-shared", "-fPIC", include, *build, "-lm"], cwd=module, check=True)
     return place / "src"
 
 

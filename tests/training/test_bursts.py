@@ -64,14 +64,32 @@ def test_one_worker_gives_the_same_record_and_metrics(
         assert means[0][key] == pytest.approx(means[1][key], rel=1e-6)
 
 
+@pytest.mark.parametrize("algo", [{}, {"normalize_over": "rollout"}, {"max_gradient_norm": 0.0}], ids=str)
+def test_synchronous_workers_give_the_same_record_and_metrics(
+    algo: dict[str, Any], made: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Reporting, "poll", lambda *_: None)
+    options = SMALL | PPO | {"workers": 3, "update": "sync", "algo": EPOCHS | algo, "total_steps": 1800}
+    updates = ss.train("Pendulum-v1", run=tmp_path / "fast", **options).updates
+    assert sum(made) > 3 * updates / 2
+    monkeypatch.setattr(bursts, "LARGEST", 0)
+    ss.train("Pendulum-v1", run=tmp_path / "slow", **options)
+    fast, slow = (recording.read(tmp_path / name / "schedule.bin") for name in ("fast", "slow"))
+    assert fast.tobytes() == slow.tobytes()
+    means = [json.loads((tmp_path / name / "metrics.jsonl").read_text()) for name in ("fast", "slow")]
+    for key in ("loss", "approx_kl", "gradient_norm", "gradient_norm_clipped", "clipped_share"):
+        assert means[0][key] == pytest.approx(means[1][key], rel=1e-6)
+
+
 @pytest.mark.parametrize(
     "options",
     [
         PPO | {"workers": 3, "update": "lock", "algo": EPOCHS, "total_steps": 4000},
         PPO | {"algorithm": "appo", "workers": 2, "algo": EPOCHS, "split": {"max_lag": 1000}},
         {"algorithm": "sac", "total_steps": 700, "replay": {"start": 50, "batch": 16, "learners": 2}},
+        {"algorithm": "sac", "total_steps": 700, "replay": {"start": 50, "batch": 16, "learners": 2}, "preset": False},
     ],
-    ids=["ppo", "appo", "sac"],
+    ids=["ppo", "appo", "sac", "sac with normalization"],
 )
 def test_asynchronous_bursts_replay_on_the_python_path(
     options: dict[str, Any], made: list[int], tmp_path: Path

@@ -24,6 +24,7 @@ from test_buffer import World
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
 from slipstream.commands.search.on_cluster import capacity
+from slipstream.config.files import load_config
 from slipstream.config.run import Rule
 from slipstream.experience.replay_buffer.buffer import describe, open_replay, size
 from slipstream.store.checkpoint import newest
@@ -310,6 +311,27 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
     np.testing.assert_allclose(saved["weights"], own.mean(0), atol=1e-6)
     more = done.steps + 200
     assert ss.resume(done, cluster="", total_steps=more, show="none").steps >= more
+
+
+@pytest.mark.parametrize("options", [{}, {"update": "sync"}], ids=["default", "sync"])
+def test_ppo_on_two_nodes_is_replayed(options: dict[str, Any], nodes: Any, tmp_path: Path) -> None:
+    def make() -> gym.Env[Any, Any]:
+        return Calm(gym.make("Pendulum-v1"))
+
+    workers = set()
+
+    def count(progress: Any, episode: Any) -> None:
+        workers.add(episode.worker)
+        if len(workers) == 2 and progress.updates > 20:
+            progress.stop()
+
+    done = ss.train(
+        make, workers=2, cluster=nodes.address, total_steps=20_000, run=tmp_path / "r", show="none", on_episode=count,
+        algorithm="ppo", algo={"epochs": 2}, **options,
+    )  # fmt: skip
+    assert len(workers) == 2
+    assert load_config(tmp_path / "r" / "config.yaml").split.schedule == (None if options else "independent")
+    assert replay(tmp_path / "r", env=make, until_update=20).updates == 20 < done.updates
 
 
 def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ The architecture is Sample Factory's (Petrenko et al. 2020, arXiv 2006.11751), a
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -39,6 +39,9 @@ class Hyperparameters(ppo.Hyperparameters):
     """Number of passes over each rollout or batch."""
     minibatches: int = 1
     """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
+    decoupled: bool | None = field(default=False, kw_only=True)
+    """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
+    against the behaviour policy."""
     rho_bar: float = 1.0
     """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
     c_bar: float = 1.0

@@ -1,10 +1,9 @@
 """PPO: proximal policy optimization (Schulman et al. 2017, arXiv 1707.06347), clipped.
 
 Details follow Huang et al. 2022, "The 37 implementation details of PPO". Under `sync` each optimizer step averages all
-workers' minibatches: N workers with M samples each form a minibatch of N·M. Where the weights have changed since a
-rollout was collected, the objective is decoupled (Hilton et al. 2021, arXiv 2110.00641): the ratio is clipped against
-the proximal policy, which is the policy before the batch's updates, and importance weights correct for the behaviour
-policy.
+workers' minibatches: N workers with M samples each form a minibatch of N·M. Under the other rules the objective is
+decoupled (Hilton et al. 2021, arXiv 2110.00641): the ratio is clipped against the proximal policy, which is the policy
+before the rollout's updates, and importance weights correct for the behaviour policy.
 
 With `magnet` it is magnetic mirror descent (MMD, Sokota et al. 2023, arXiv 2206.05825): the entropy and a KL penalty
 towards a slowly moving copy of the policy make self-play converge in games of hidden information, where it would cycle.
@@ -97,7 +96,7 @@ class Hyperparameters:
     """Polyak coefficient of the magnet, per update."""
     decoupled: bool | None = on_in_new_runs(documented=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
-    against the behaviour policy. Default: yes in new runs."""
+    against the behaviour policy. Default: yes in new runs without a learner."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -277,7 +276,9 @@ def minibatch(data: dict[str, Array], part: int) -> dict[str, Array]:
     if "places" in cut:
         cut["obs"] = stacked(data["frames"], cut.pop("places"))
     if "standard" in data:
-        standard = data["standard"][part]  # with several networks, an observation's last feature is the index of its own
+        standard = data["standard"][
+            part
+        ]  # with several networks, an observation's last feature is the index of its own
         network = cut["obs"][0, :, -1].astype(np.int64) if len(standard) > 1 else 0
         cut["advantage"] = (cut["advantage"] - standard[network, 0]) * standard[network, 1]
     return {**cut, "state": data["state"].take(chosen, 0)}

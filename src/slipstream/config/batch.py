@@ -62,7 +62,9 @@ class Division:
         run = self.run
         asked = run.workers if "workers" in self.given else 0
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
-            return self._repaired(run), []  # measured later, nothing to choose, or for `check_run` to refuse
+            return with_room(
+                run, self.given, self.agents
+            ), []  # measured later, nothing to choose, or for `check_run` to refuse
         if run.waits:
             return self._simulators(asked, cores)
         if asked:
@@ -97,7 +99,7 @@ class Division:
             run = self._with(self._shaped(run, self._batch * minibatches / self._minibatches), minibatches=minibatches)
         if run.split.schedule == "independent" and "split.batch" not in self.given and _has_minibatches(run):
             run = replace(run, split=replace(run.split, batch=workers))
-        return self._repaired(run)
+        return with_room(run, self.given, self.agents)
 
     # -- the reference -------------------------------------------------------------------------------
 
@@ -118,7 +120,7 @@ class Division:
 
     @property
     def _shortest(self) -> int:
-        """The shortest rollouts that cost little: twice the horizon of the advantage estimator, 1 / (1 - gamma lambda)."""
+        """The shortest rollouts that cost little: twice the horizon of GAE, which is 1 / (1 - gamma lambda)."""
         hyper = vars(self.run.algo)
         decay = hyper["gamma"] * hyper.get("gae_lambda", 1.0)
         return int(min(hyper["rollout_steps"], max(15, 2 / max(1 - decay, 1e-9))))
@@ -155,16 +157,18 @@ class Division:
     def _scheduled(self, run: Run) -> Run:
         """With a learner, where that is faster and the user has not chosen how to update."""
         chosen = any(name in ("update", "compress") or name.startswith(("rule.", "split.")) for name in self.given)
-        alone = run.waits or bool(run.cluster and self.light)
-        if "split.schedule" in self.given and run.split.schedule and "update" not in self.given:
-            return replace(run, update="lock")
+        split = run.split
         if chosen or run.population > 1 or run.algorithm not in (("ppo", "appo", "impala") if run.waits else ("ppo",)):
+            pass
+        elif run.waits or (run.cluster and self.light):
+            split = replace(split, schedule="independent")
+        elif self.light and run.worker_count > 1 and run.backend == "process":
+            split = replace(split, schedule="rounds", queue=ROUNDS_QUEUE)
+        if split.schedule is None:
             return run
-        if alone:
-            return replace(run, update="lock", split=replace(run.split, schedule="independent"))
-        if self.light and run.worker_count > 1 and run.backend == "process":
-            return replace(run, update="lock", split=replace(run.split, schedule="rounds", queue=ROUNDS_QUEUE))
-        return run
+        # Several batches come from one behaviour policy. Only clipping against it keeps their steps from adding up.
+        run = self._with(run, decoupled=False)
+        return replace(run, split=split, update=run.update if "update" in self.given else "lock")
 
     def _shaped(self, run: Run, steps: float) -> Run:
         """With about this many steps in each worker's rollout: fewer environments first, then shorter rollouts."""
@@ -194,7 +198,12 @@ class Division:
     def _simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
-        count = workers * copies or max(copies, SIMULATORS, min(cores, self._batch // self._shortest))
+        if workers and copies > 1 and not (self.run.algorithm == "ppo" and self.among(workers).split.schedule):
+            run, lines = self._described(self.among(workers))  # the user has chosen what each worker computes
+            advice = f"workers={workers * copies} with copies=1 would step them at the same time"
+            return run, [*lines, f"steps wait off the CPU, and a worker's {copies} environments take turns; {advice}"]
+        most = max(1, min(cores, self._batch // self._shortest))
+        count = workers * copies or max(copies, SIMULATORS, *(n for n in range(1, most + 1) if self._batch % n == 0))
         alone = replace(self, given=self.given - {"copies"}, most_copies=1, sized=False)
         run = alone._scheduled(replace(self.run, workers=count))
         if run.split.schedule == "independent" and _has_minibatches(run):
@@ -205,7 +214,7 @@ class Division:
                 run = replace(run, split=replace(run.split, batch=max(1, round(batch / run.algo.rollout_steps))))
         else:
             run = replace(alone.among(count), copies=1)
-        run, lines = self._described(self._repaired(run))
+        run, lines = self._described(with_room(run, self.given, self.agents))
         opened = f"each of {count} environments has its own {run.backend}; workers sets their number"
         return run, [f"steps wait off the CPU (waits), so {opened}", *lines]
 
@@ -213,9 +222,6 @@ class Division:
         """With those of these hyperparameters that the algorithm has and the user has not given."""
         free = {name: n for name, n in hyper.items() if name in vars(run.algo) and f"algo.{name}" not in self.given}
         return replace(run, algo=replace(run.algo, **free))
-
-    def _repaired(self, run: Run) -> Run:
-        return with_room(run, self.given, self.agents)
 
     def _described(self, run: Run) -> Sized:
         if not (_has_minibatches(run) or _joint(run)):

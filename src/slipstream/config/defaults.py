@@ -246,7 +246,9 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
     used = options | asked
-    line = f"{used['algo.epochs']} epochs, learning rate {used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
+    line = (
+        f"{used['algo.epochs']} epochs, learning rate {used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
+    )
     return options, [line]
 
 

@@ -185,7 +185,7 @@ class Run:
 
     @property
     def decoupled(self) -> bool:
-        """Whether PPO's decoupled objective is in effect: it is on, and the weights can change after a step was taken."""
+        """Whether PPO's decoupled objective is in effect: it is on, and there is policy lag."""
         if not vars(self.algo).get("decoupled"):
             return False
         return self.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not self.joint_batch)

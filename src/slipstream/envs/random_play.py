@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 import resource
 import time
@@ -21,6 +22,7 @@ from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment, Step
 
 COMPARED_STEPS = 24  # of the trajectories that are compared
+EVIDENT = 10  # steps that blocked, after which random play may end
 WAIT = 2e-4  # seconds of waiting in an average step from which a process for each environment pays
 
 
@@ -146,8 +148,10 @@ def _timed(env: Environment, action: Array, found: RandomPlay) -> Step:
     return step
 
 
-def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Generator) -> RandomPlay:
-    """Step one copy at random until any of the three limits is reached."""
+def play(
+    env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Generator, waiting: float = math.inf
+) -> RandomPlay:
+    """Step one copy at random until any of the three limits is reached; for `waiting` seconds if its steps wait."""
     found = RandomPlay(describe(env), _time_limit(env))
     found.features = _features(found.description)
     obs, mask = env.reset()
@@ -159,6 +163,8 @@ def play(env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Gen
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
     while found.steps < steps and len(found.returns) < episodes and found.seconds < seconds:
+        if found.seconds > waiting and len(found.waited) >= EVIDENT and found.waits:
+            break
         step = _timed(env, random_actions(env.head, env.agents, rng, mask), found)
         mask, found.seconds = step.mask, time.perf_counter() - begun
         found.masks |= mask is not None

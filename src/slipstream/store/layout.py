@@ -172,7 +172,9 @@ class Layout:
         state = sum(padded(4 * n) for _, n in self.optimizer)
         applied = padded(8 * self.actors) if self.hub else 0
         noted = applied if self.replay[0] else 0
-        return LINE + padded(4 * self.weights) + state + padded(8 * self.moments) + applied + noted + padded(8 * self.sums)
+        return (
+            LINE + padded(4 * self.weights) + state + padded(8 * self.moments) + applied + noted + padded(8 * self.sums)
+        )
 
 
 def layout_from(fields: Json) -> Layout:

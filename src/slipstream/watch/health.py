@@ -170,6 +170,8 @@ def environment(past: Lines, recent: Lines, run: Run) -> str | None:
     now, cores = middle(recent, "environment_share"), middle(recent, "cores_busy")
     if now is None or now <= BUSY or (middle(recent, "learner_busy_share") or 0.0) > 0.5:
         return None  # actors do little else, which is as it should be while the learner is kept busy
+    if run.waits:
+        return None  # or while each waits for its simulator
     used = f" ({cores:.1f} cores are busy)" if cores is not None else ""
     return (
         f"the environment takes {100 * now:.0f} % of the workers' time{used}. Use its vectorized environment or "

@@ -21,6 +21,7 @@ from kernels import (
 )
 
 from slipstream import returns
+from slipstream.algos import ppo
 from slipstream.algos.compiled import compiled
 from slipstream.algos.compiled import returns as compiled_returns
 from slipstream.config.registry import find_algorithm
@@ -70,6 +71,8 @@ def test_policy_gradients(name: str, seed: int) -> None:
     head, options = HEADS[seed % 4], {}
     ours, module, gradient = policies(head, seed, "lstm" if seed % 3 == 0 else "none")
     rollout = random_rollout(np.random.default_rng(seed), head, module.state_size)
+    if name == "impala" and seed % 2:
+        rollout.weight = np.abs(floats(np.random.default_rng(seed), *rollout.reward.shape))
     if name == "a3c":
         options = {"hindsight": 1} if seed == 1 else {"normalize_advantages": seed > 5}
     hyper = find_algorithm(name).Hyperparameters(entropy=0.1, entropy_schedule="linear", **options)
@@ -84,8 +87,9 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
     rollout = random_rollout(rng, head, module.state_size)
     hyper = algorithm.Hyperparameters(
         minibatches=2, entropy=0.1, value_clip=0.2 * (seed % 5 < 2), normalize_advantages=seed > 2,
-        normalize_over="rollout" if seed > 11 else "minibatch",
+        normalize_over="rollout" if seed > 11 else "minibatch", decoupled=seed % 2 == 1,
     )  # fmt: skip
+    rollout.weight = np.abs(floats(rng, *rollout.reward.shape)) if seed % 4 > 1 else None
     data = compiled(algorithm).prepare(hyper, ours, rollout, np.random.default_rng(0))
     expected = algorithm.prepare(hyper, module, rollout, np.random.default_rng(0))
     assert data.keys() == expected.keys()
@@ -93,6 +97,10 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
         np.testing.assert_allclose(data[key], array, atol=1e-4, rtol=1e-4, err_msg=key)
     for key in ("log_prob", "value"):  # as after some updates, so that the clipping takes effect
         data[key] = data[key] + floats(rng, *data[key].shape) / 4
+    assert ("proximal" in data, "weight" in data) == (hyper.decoupled, seed % 4 > 1)
+    if seed in (5, 6, 7):  # as among synchronous workers
+        ppo.standardize(hyper, ours, data, 3 * ppo.advantage_sums(hyper, ours, data) + 1)
+        hyper = replace(hyper, normalize_advantages=False)
     batches = compiled(algorithm).minibatch(data, 1), algorithm.minibatch(data, 1)
     check(name, hyper, (ours, batches[0]), (module, batches[1]), gradient)
 

@@ -47,7 +47,7 @@ class Launcher:
     """A launcher process and the channel to it; see the module."""
 
     def __init__(self, solo: bool = False) -> None:
-        self.inherited = inherited()
+        self.inherited, self.thread = inherited(), threading.current_thread()
         self.key = standby.key_of(self.inherited) if not solo and standby.seconds() else ""
         self.channel: socket.socket
         self.process: subprocess.Popen[bytes] | standby.Adopted
@@ -172,6 +172,7 @@ def acquire() -> Launcher:
     launcher = _kept.pop(threading.get_ident(), None)
     if launcher is not None:
         fresh = time.monotonic() - launcher.idle_since < IDLE_SECONDS - 10  # else it may end just now
+        fresh &= launcher.thread is threading.current_thread()  # a new thread may have the number of one that ended
         if fresh and not launcher.closed and launcher.process.poll() is None and launcher.inherited == now:
             return launcher
         launcher.close()
@@ -247,10 +248,17 @@ def main() -> None:
     broken: BaseException | None = None
     gc.disable()  # nothing of what is imported is garbage
     try:
+        import cloudpickle  # noqa: F401
+
         import slipstream.training.assembly.store_contents
+        import slipstream.training.workers.entry_points
         import slipstream.training.workers.learner
         import slipstream.training.workers.worker  # noqa: F401
+        from slipstream.errors import ConfigError
+        from slipstream.nets.kernels import library
 
+        with suppress(ConfigError):  # each job meets it again
+            library.find()
         if stays:  # one import serves all later commands
             import_torch()
     except (ImportError, OSError, MemoryError) as e:  # no memory, no more files: each job gets that as its answer

@@ -34,6 +34,7 @@ from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
 
 STEPS, EPISODES, SECONDS = 2_000, 30, 2.0  # limits of random play; it also takes at most a twentieth of the budget
+WAITING = 0.5  # seconds of it where steps wait, as all other simulators are idle meanwhile
 CHEAP = 0.25  # seconds to make an environment and step it 100 times, below which copies are compared
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
@@ -57,7 +58,7 @@ def _one(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 def play(run: Run, env: Environment, seconds: float = SECONDS) -> RandomPlay:
     """The random play from which a run's configuration is derived."""
     rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
-    played = random_play.play(env, min(STEPS, run.total_steps // 20), EPISODES, seconds, rng)
+    played = random_play.play(env, min(STEPS, run.total_steps // 20), EPISODES, seconds, rng, WAITING)
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
         return random_play.play(env, MOST_MOVES + 1, 1, 5 * seconds, rng)  # a game that never ends is rejected now
     return played

@@ -2,9 +2,9 @@
 
 For such a network an update's bookkeeping in Python takes several times as long as its arithmetic. A burst records the
 kernel calls of one gradient, and repeats them between the kernels `pull` and `commit`, or `meet` under `sync`. Each
-update is still one transaction with its entries in the record, and has the bits that the Python path gives; deterministic replay takes that
-path. A burst makes only ordinary updates. It ends before one that counts environment steps, needs a checksum, is not
-finite or stops PPO's epochs, and at any request of the parent.
+update is still one transaction with its entries in the record, and has the bits that the Python path gives;
+deterministic replay takes that path. A burst makes only ordinary updates. It ends before one that counts environment
+steps, needs a checksum, is not finite or stops PPO's epochs, and at any request of the parent.
 """
 
 from __future__ import annotations

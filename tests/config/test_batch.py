@@ -1,0 +1,172 @@
+"""The batch belongs to the run: its updates do not depend on the number of cores or workers."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from fractions import Fraction
+from typing import Any
+
+import pytest
+
+from slipstream.config import presets
+from slipstream.config.checks import check_run
+from slipstream.config.defaults import Facts
+from slipstream.config.registry import names
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs import registry
+from slipstream.errors import ConfigError
+from slipstream.nets.kernels import library
+from slipstream.training.session import configure as configuring
+from slipstream.training.session.configure import Configuration, configure
+
+CORES = [*range(1, 13), 16, 24, 32, 48, 64, 128]
+SMALL = Facts("gaussian", features=4, horizon=100)
+
+
+@pytest.fixture(autouse=True)
+def any_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Presets are for patterns and for packages that may be missing; nothing is opened here."""
+    monkeypatch.setattr(registry, "find", lambda env: env)
+    monkeypatch.setattr(registry, "is_python", lambda env: False)
+    monkeypatch.setattr(configuring, "usable_cores", lambda: 2)
+
+
+def updates(run: Run) -> tuple[Fraction | float, Fraction | int]:
+    """The updates for each environment step, and the steps in one of them; a step is of all agents."""
+    if run.has_replay:
+        return run.replay.updates_per_step or run.replay.samples_per_insert / run.replay.batch, run.replay.batch
+    rollouts = run.batch_rollouts if run.has_learner else run.worker_count if run.update == "sync" else 1
+    batch, hyper = rollouts * run.copies * run.algo.rollout_steps, vars(run.algo)
+    parts = hyper.get("minibatches", 1)
+    if run.net.core != "none" and not run.agent_id:  # whole environments
+        parts = min(parts, run.copies * (rollouts if run.has_learner else 1))
+    return Fraction(hyper.get("epochs", 1) * parts, batch), Fraction(batch, parts)
+
+
+def derived(facts: Facts = SMALL, **options: Any) -> Configuration:
+    return configure("Unknown-v0", UserObjects(), {"total_steps": 100_000, **options}, examine=lambda *_: facts)
+
+
+def all_presets() -> list[tuple[str, str]]:
+    found = []
+    for pattern, options in presets._presets().items():
+        named = {options.get("algorithm", Run.algorithm), *(name for name in names("algorithm") if name in options)}
+        env = pattern.replace("*", "x")
+        found += [(env, algorithm) for algorithm in sorted(named) if presets.has_preset(env, algorithm)]
+    return found
+
+
+@pytest.mark.parametrize("env", sorted({env for env, _ in all_presets()}))
+def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -> None:
+    for algorithm in (algorithm for name, algorithm in all_presets() if name == env):
+        made = configure(env, UserObjects(), {"algorithm": algorithm})
+        tuned = presets.preset_for(env, algorithm)
+        on_two = made.on(2).run
+        assert (on_two.workers, on_two.copies) == (tuned.get("workers") or 2, tuned.get("copies", Run.copies))
+        assert vars(on_two.algo).items() >= tuned.get("algo", {}).items()
+        for cores in CORES:
+            run = check_run(made.on(cores).run)
+            assert updates(run) == updates(on_two), (algorithm, cores)
+            assert run.worker_count <= max(2, cores)
+            assert run.copies == 1 or not env.startswith("sumo:")
+        for workers in (1, 7, 32, 128):  # limits that the user has not given are raised
+            assert check_run(made.among(workers).run).workers == workers
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        SMALL,
+        Facts("categorical", features=7056, bytes=True, images=True),
+        *(replace(SMALL, agents=agents) for agents in (2, 3, 7, 50)),
+        Facts("categorical", features=27, two_players=True, length=7),
+        replace(SMALL, waits=True),
+    ],
+)
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"total_steps": 5_000},
+        {"total_steps": 10**7},
+        {"copies": 3},
+        {"algo.rollout_steps": 100},
+        {"copies": 3, "algo.rollout_steps": 100},
+        {"net.core": "lstm"},
+        {"algorithm": "ppo", "update": "lock"},
+        {"algorithm": "ppo", "update": "sync"},
+        {"algorithm": "appo"},
+        {"algorithm": "a2c"},
+    ],
+    ids=str,
+)
+def test_a_derived_configuration_has_the_same_updates_on_any_cores(facts: Facts, options: dict[str, Any]) -> None:
+    options = {**options, **({"algorithm": "a3c", "update": "sync"} if options.get("algorithm") == "a2c" else {})}
+    made = derived(facts, **options)
+    runs = [check_run(made.on(cores).run) for cores in CORES]
+    if "net.core" in options and facts.agents > 1:
+        runs = [replace(run, agent_id=True) for run in runs]  # for `updates`: each agent is a sequence
+    assert len({updates(run) for run in runs}) == 1
+    for run in runs:
+        assert run.algo.rollout_steps == options.get("algo.rollout_steps", run.algo.rollout_steps)
+        assert facts.waits or run.copies == options.get("copies", run.copies)
+
+
+@pytest.mark.parametrize("workers", [1, 2, 3, 8, 32])
+@pytest.mark.parametrize("options", [{}, {"algorithm": "ppo", "update": "sync"}, {"waits": True}], ids=str)
+def test_the_users_workers_share_the_batch(workers: int, options: dict[str, Any]) -> None:
+    run = check_run(derived(workers=workers, **options).run)
+    assert (run.workers, updates(run)) == (workers, (Fraction(40, 960), 240))
+
+
+def test_a_preset_keeps_its_minibatch_under_another_rule() -> None:
+    for options in ({}, {"workers": 8}, {"workers": 8, "update": "sync"}, {"workers": 1, "update": "sync"}):
+        assert updates(configure("ALE/Pong-v5", UserObjects(), options).run) == (Fraction(3, 32), 32)
+
+
+def test_the_default_is_asynchronous_where_that_is_faster() -> None:
+    def schedule(made: Configuration, cores: int) -> str | None:
+        return made.on(cores).run.split.schedule
+
+    assert [schedule(derived(), cores) for cores in (1, 2)] == [None, "rounds" if library.loaded() else None]
+    assert schedule(derived(replace(SMALL, waits=True)), 1) == "independent"
+    assert schedule(derived(replace(SMALL, waits=True), waits=False), 1) is None
+    assert schedule(derived(**{"net.hidden": (512, 512)}), 2) is None
+    assert schedule(derived(algorithm="ppo", update="sync"), 2) is None
+
+
+@pytest.mark.parametrize(
+    ("options", "opened"), [({}, 8), ({"workers": 16}, 16), ({"copies": 16}, 16), ({"workers": 3, "copies": 4}, 12)]
+)
+@pytest.mark.parametrize("algorithm", ["ppo", "a3c", "impala", "sac"])
+def test_each_waiting_environment_has_its_own_worker(algorithm: str, options: dict[str, int], opened: int) -> None:
+    run = check_run(derived(replace(SMALL, waits=True), algorithm=algorithm, **options).run)
+    assert (run.workers, run.copies) == ((3, 4) if len(options) == 2 and algorithm != "ppo" else (opened, 1))
+
+
+def test_unused_cores_are_named() -> None:
+    made = configure("CartPole-v1", UserObjects(), {})
+    assert "56 of 64 cores stay unused" in made.on(64).shape[-1]
+    assert not any("unused" in line for line in made.on(2).shape)
+
+
+def test_a_limit_that_the_user_gives_bounds_the_workers_or_is_refused() -> None:
+    made = configure("CartPole-v1", UserObjects(), {"algorithm": "appo", "split.max_lag": 20})
+    assert check_run(made.on(64).run).split.max_lag == 20
+    with pytest.raises(ConfigError, match=r"split\.max_lag: 20 is less"):
+        check_run(made.among(64).run)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"algorithm": "a3c"}, "is for ppo, appo and impala"),
+        ({"algorithm": "sac"}, "is for ppo, appo and impala"),
+        ({"algorithm": "ppo", "update": "sync"}, "incompatible with update: sync"),
+        ({"algorithm": "appo", "split.max_lag": 5}, "incompatible with split.max_lag"),
+        ({"algorithm": "ppo", "cluster": "auto"}, "needs shared memory"),
+    ],
+)
+def test_a_schedule_names_what_it_excludes(options: dict[str, Any], text: str) -> None:
+    with pytest.raises(ConfigError, match=text):
+        check_run(derived(**{"split.schedule": "rounds"}, **options).run)
