@@ -136,7 +136,8 @@ V1, JOB = "/sys/fs/cgroup/memory", "/sys/fs/cgroup/slurm/job_7"
 )
 def test_memory_limits_as_docker_and_slurm_set_them(monkeypatch, files, environ, free):
     monkeypatch.setattr(machine, "_read", files.get)
-    monkeypatch.setattr(os, "environ", environ)
+    for name in ("SLURM_MEM_PER_NODE", "SLURM_MEM_PER_CPU", "SLURM_CPUS_ON_NODE"):
+        monkeypatch.setenv(name, environ.get(name, ""))
     assert machine.free_memory() == free
 
 

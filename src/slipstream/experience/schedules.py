@@ -12,7 +12,6 @@ from slipstream.store.layout import Word
 from slipstream.store.messages import sending
 
 WINDOW = 64  # rollouts of an average actor over which speeds are estimated
-PRIOR = 2.0  # rollouts that every actor is credited with at first
 HEAVIEST = 10.0  # the largest weight of a slow actor's steps
 
 
@@ -50,7 +49,7 @@ class Independent(RolloutQueue):
     @cached_property
     def recent(self) -> Array:
         """The exponentially decaying number of each actor's rollouts."""
-        return np.full(len(self.rings), PRIOR)
+        return np.zeros(len(self.rings))
 
     def ready(self, version: int) -> int:
         """A whole batch; less only when every actor has left."""
@@ -69,7 +68,7 @@ class Independent(RolloutQueue):
         actors = [actor for actor, _ in self.taken]
         recent *= WINDOW * len(recent) / (WINDOW * len(recent) + count)
         recent += np.bincount(actors, minlength=len(recent))
-        weights = np.minimum(recent.mean() / recent[actors], HEAVIEST).astype(np.float32)
+        weights = np.minimum(recent[recent > 0].mean() / recent[actors], HEAVIEST).astype(np.float32)
         steps, columns = batch.reward.shape
         batch.weight = np.tile(weights.repeat(columns // count), (steps, 1))
         return batch
