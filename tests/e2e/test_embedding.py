@@ -64,7 +64,7 @@ def test_script_without_a_guard(tmp_path: Path) -> None:
     begins, ended = done.out.splitlines()
     assert begins == "begins"
     assert int(ended.split()[1]) >= 1500
-    assert most == 3  # a launcher and two workers
+    assert most == 4  # a launcher, two actors and the learner
 
 
 @pytest.mark.slow

@@ -36,8 +36,8 @@ def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_pa
     assert (weights(tmp_path / "a"), first.episodes) == (weights(tmp_path / "b"), second.episodes)
     assert first.summary["policy_lag_max"] == 2 * 40  # learning overlaps two rounds of collection
     kept = checkpoint.found(tmp_path / "b")
-    assert ss.replay(tmp_path / "b").checkpoints > 1
-    assert ss.replay(tmp_path / "b", begin=kept[0]).compared_with_checkpoint
+    again = ss.replay(tmp_path / "b", begin=kept[0])
+    assert (again.begun, again.checkpoints > 1) == (0, True)
 
 
 @pytest.mark.parametrize("waits", [False, True], ids=["rounds", "independent"])
@@ -90,8 +90,6 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
     assert done.steps >= 1500
     assert len(checkpoint.found(tmp_path / "r")) > 1
     assert "did not" not in (tmp_path / "r" / "log.jsonl").read_text()
-    with pytest.raises(ss.ConfigError, match="begin at the beginning"):
-        ss.replay(tmp_path / "r", begin=checkpoint.found(tmp_path / "r")[0])
 
 
 @pytest.mark.quiet

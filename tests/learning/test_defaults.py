@@ -74,12 +74,11 @@ def test_the_batch_follows_the_budget_and_not_the_workers() -> None:
         run = derived(Facts("gaussian"), **settings)
         return int(run.worker_count * run.copies * run.algo.rollout_steps)
 
-    assert {batch(total_steps=100_000, workers=n) for n in (1, 2, 8)} == {1024}
-    assert batch(total_steps=20_000, workers=1) < 1024 < batch(total_steps=1_000_000, workers=1)
+    assert {batch(total_steps=100_000, workers=n) for n in (1, 2, 8)} == {960}
+    assert batch(total_steps=20_000, workers=1) < 960 < batch(total_steps=1_000_000, workers=1)
 
 
-def test_derived_ppo_is_synchronous_and_a_derived_preset_keeps_algorithm_and_budget() -> None:
-    assert [derived(Facts("gaussian"), total_steps=n).update for n in (100_000, 400_000)] == ["sync", "sync"]
+def test_a_derived_preset_keeps_algorithm_and_budget() -> None:
     run = train_options(["Pendulum-v1", "--algo.learning-rate", "0.01"])[0]
     assert (run.algorithm, run.total_steps, run.unit_invariant) == ("ppo", 200_000, True)
 

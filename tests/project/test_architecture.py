@@ -156,7 +156,7 @@ def test_public_functions_and_classes_in_modules_are_documented() -> None:
 
 # class -> (its flags begin so, names under which an object of it is known where it is read)
 OPTIONS: dict[type, tuple[str, set[str]]] = {
-    Run: ("", {"run", "options", "old", "new", "ready", "base", "o"}),
+    Run: ("", {"run", "options", "old", "new", "ready", "base", "o", "self"}),
     options.Net: ("net.", {"net"}),
     options.Rule: ("rule.", {"rule", "options", "o", "self"}),
     options.Split: ("split.", {"split", "options", "o", "s"}),

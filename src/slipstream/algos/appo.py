@@ -39,7 +39,7 @@ class Hyperparameters(ppo.Hyperparameters):
     """Number of passes over each rollout or batch."""
     minibatches: int = 1
     """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
-    decoupled: bool | None = field(default=False, kw_only=True)
+    decoupled: bool = field(default=False, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
     against the behaviour policy."""
     rho_bar: float = 1.0

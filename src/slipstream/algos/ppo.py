@@ -146,7 +146,7 @@ def prepare(
 
 def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> dict[str, Array]:
     """Log-probabilities under the behaviour policy and, if that differs, the proximal one, which gave `log_prob`."""
-    if rollout.log_prob is None:
+    if rollout.log_prob is None or hyper.decoupled is None:  # the latter in runs of formats 1 to 3
         return {"log_prob": log_prob}
     return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
 

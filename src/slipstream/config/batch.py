@@ -62,9 +62,7 @@ class Division:
         run = self.run
         asked = run.workers if "workers" in self.given else 0
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
-            return with_room(
-                run, self.given, self.agents
-            ), []  # measured later, nothing to choose, or for `check_run` to refuse
+            return with_room(run, self.given), []  # measured later, nothing to choose, or for `check_run` to refuse
         if run.waits:
             return self._simulators(asked, cores)
         if asked:
@@ -113,8 +111,8 @@ class Division:
         """Updates that one epoch over `_batch` makes."""
         run = self.run
         each = int(vars(run.algo).get("minibatches", 1))
-        if run.net.core != "none":  # whose minibatches are whole environments
-            each = min(each, run.copies * self.agents) if self.agents > 1 or self.most_copies is None else each
+        if run.net.core != "none" and self.most_copies != 1:  # a single simulation has an unknown number of agents
+            each = min(each, run.copies * self.agents)  # minibatches are whole sequences
         joint = _joint(run) if "algo.minibatches" in self.given else find_rule(self.update).meets
         return max(1, each if joint else each * self.workers)
 
@@ -149,7 +147,7 @@ class Division:
             return bool(run.cluster) or workers <= 4 * run.split.batch  # the policy lag, in batches
         if _has_minibatches(run):
             parts = min(run.algo.minibatches, run.copies * self.agents if run.net.core != "none" else steps)
-            return bool(steps * self._minibatches == self._batch * parts) or self.most_copies == 1 == workers
+            return bool(steps * self._minibatches == self._batch * parts)
         return True
 
     # -- another number of workers -------------------------------------------------------------------

@@ -108,7 +108,8 @@ class Population:
     def options(self, life: Life) -> Run:
         """Of its run."""
         run = self.base
-        workers = run.workers if run.has_learner else min(run.worker_count, max(1, usable_cores() // self.jobs))
+        keeps = run.has_learner or run.update_rule.meets or run.waits  # else the updates do not depend on the workers
+        workers = run.workers if keeps else min(run.worker_count, max(1, usable_cores() // self.jobs))
         own = run_from_dict(nested(life["options"]), run)
         return dataclasses.replace(own, population=1, workers=workers, record=False, seed=run.seed + life["member"])
 

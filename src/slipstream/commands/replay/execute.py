@@ -122,7 +122,8 @@ def replay(
     Args:
         run: the run directory.
         until_update: stop after this version.
-        begin: a checkpoint of the run, or its name, to begin with instead of the first weights.
+        begin: a checkpoint of the run, or its name, to begin with instead of the first weights. Under a
+            `split.schedule` the replay begins with the first weights all the same.
         worker: stop at the last computation of this worker up to `until_update` and look at it (see `looked_at`): the
             first that was not finite there, if any was not.
         debug: look at it in a debugger, inside the loss.
@@ -151,6 +152,8 @@ def replay(
     while len(entries) and entries["kind"][-1] == Kind.TAKEN:  # its learner was killed as it wrote
         entries = entries[:-1]
     first = None if begin is None else checkpoint.Loaded(_checkpoint(directory, begin))
+    if first is not None and run_from_dict(first.state["config"]).split.schedule:
+        first = None  # it has neither the rollouts in flight nor the earlier weights that the actors had
     aim = None
     if worker is not None:
         entry = one_update.find(entries, worker, until_update)
@@ -345,11 +348,6 @@ class _Replayer:
             resumed = self.parts[part].get("checkpoint") == loaded.path.name
             if resumed and "states" in self.parts[part]:  # with another number of workers the states do not match
                 states = {int(i): loaded.path / name for i, name in self.parts[part]["states"].items()}
-            if run.split.schedule == "independent" and not resumed:
-                raise ConfigError(
-                    f"from: {loaded.path.name} has no state of the actors, which do not pause under split.schedule: "
-                    "independent; begin at the beginning"
-                )
             if run.replay.learners > 1 and not resumed:
                 raise ConfigError(
                     f"from: {loaded.path.name} has only the first learner's view of the replay buffer, and this run "

@@ -127,7 +127,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
         "ranges": {n: list(vars(r).values()) for n, r in ranges.items()}, "options": more,
     }  # fmt: skip
     cores, largest, gpus = capacity(cluster, base.device) if cluster else (usable_cores(), usable_cores(), 0)
-    jobs = options.jobs or (1 if base.exclusive else cores)
+    jobs = options.jobs or (1 if base.exclusive else max(1, cores // base.worker_count) if _joint(base) else cores)
     one = _workers(base, max(1, min(largest, cores // jobs)))
     study = open_study(directory, same, metric)
     work = Search(
@@ -169,10 +169,15 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
     }  # fmt: skip
 
 
+def _joint(base: Run) -> bool:
+    """Whether the batch would change with the number of workers."""
+    return base.workers not in (0, "auto") and (base.update_rule.meets or base.split.schedule is not None)
+
+
 def _workers(base: Run, workers: int) -> Run:
-    """A trial's fraction of the cores; algorithms with a learner keep the workers that their preset says are best."""
+    """A trial's fraction of the cores; it keeps the workers of a joint batch, and the actors of a learner."""
     base = base.with_learners(workers)
-    return base if base.has_learner and base.workers else dataclasses.replace(base, workers=workers)
+    return base if _joint(base) or (base.has_learner and base.workers) else dataclasses.replace(base, workers=workers)
 
 
 def _terminated(*_: object) -> None:

@@ -207,8 +207,8 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         store.spans.add(Counter.T_PULL, begun, snapshot.version)
         row[Counter.BYTES_DOWN] += snapshot.weights.nbytes
         row[Counter.BEAT] += 1
-        due = not independent and (rounds is None or rounds.next > control[Word.PAUSE_TICK])
-        if due and control[Word.PAUSE] > row[Counter.PAUSED]:
+        requested = control[Word.PAUSE] > row[Counter.PAUSED] and not independent
+        if requested and (rounds is None or rounds.next > control[Word.PAUSE_TICK]):
             pause(actor, store, directory)
             continue
         if over():
