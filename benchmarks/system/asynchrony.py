@@ -1,12 +1,13 @@
 """The command with no options on more cores, on more simulators, and with more workers.
 
-    python -m benchmarks.system.asynchrony [--parts cores simulators workers waits race] [--seeds N] [--only NAME ...]
+    python -m benchmarks.system.asynchrony [--parts cores simulators ...] [--seeds N] [--only NAME ...]
 
 cores: steps/s on two cores against one, in turns (Linux), beside the rule sync.
 simulators: the whole call on simulators that wait off the CPU, as a fraction of the speed that they have if none is
 ever idle, beside Stable-Baselines3's PPO with SubprocVecEnv (extra bench).
 workers: scores with 1, 2, 8 and 32 workers; 0 is random play and 1 the environment's reference rule.
 waits: the same on simulators that wait, with 20,000 steps.
+objectives: the decoupled objective beside the default one.
 race: return against wall time on 16 uneven simulators, beside Stable-Baselines3, as docs/images/simulators.png.
 """
 
@@ -226,6 +227,25 @@ def waits(seeds: int, only: list[str]) -> None:
     _table([kind for kind in kinds if not only or kind.__name__ in only], seeds, train, together=3)
 
 
+def objectives(seeds: int, only: list[str]) -> None:
+    """Clipping against the behaviour policy, and the decoupled objective, with a learner and under the rule lock."""
+    print("\n| | clipped against the behaviour policy | decoupled |\n| --- | --- | --- |")
+
+    def line(name: str, form: str, *arguments: Any, **options: Any) -> None:
+        env, steps, measure = arguments
+        found = (
+            [trained(env, steps, seed, measure, **options, **{"algo.decoupled": on}) for seed in range(seeds)]
+            for on in (False, True)
+        )
+        print(f"| {name} | {' | '.join(' · '.join(f'{v:{form}}' for v in values) for values in found)} |", flush=True)
+
+    for kind in (workaday.Inventory, industry.Cruise):
+        line(f"{kind.__name__}, two actors in rounds", ".2f", kind, 100_000, partial(_score, kind), workers=2)
+    raw = {"normalize_observations": False, "normalize_rewards": False, "algorithm": "ppo", "update": "lock"}
+    large = {"workers": 3, "copies": 8, "algo.rollout_steps": 256, "algo.minibatches": 32, "algo.learning_rate": 3e-3}
+    line("Pendulum, `lock`", ".0f", "Pendulum-v1", 120_000, lambda run: ss.evaluate(run, 20).mean, **raw, **large)
+
+
 def race(seeds: int, only: list[str]) -> None:
     """Plot the training return against wall time on 16 simulators."""
     import matplotlib.pyplot as plt
@@ -250,7 +270,7 @@ def race(seeds: int, only: list[str]) -> None:
     figure.savefig(PICTURE, dpi=110)
 
 
-PARTS = {part.__name__: part for part in (cores, simulators, workers, waits, race)}
+PARTS = {part.__name__: part for part in (cores, simulators, workers, waits, objectives, race)}
 
 
 def main() -> None:

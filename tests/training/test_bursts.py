@@ -85,11 +85,12 @@ def test_synchronous_workers_give_the_same_record_and_metrics(
     "options",
     [
         PPO | {"workers": 3, "update": "lock", "algo": EPOCHS, "total_steps": 4000},
+        PPO | {"workers": 3, "update": "lock", "algo": EPOCHS | {"decoupled": True}, "total_steps": 2000},
         PPO | {"algorithm": "appo", "workers": 2, "algo": EPOCHS, "split": {"max_lag": 1000}},
         {"algorithm": "sac", "total_steps": 700, "replay": {"start": 50, "batch": 16, "learners": 2}},
         {"algorithm": "sac", "total_steps": 700, "replay": {"start": 50, "batch": 16, "learners": 2}, "preset": False},
     ],
-    ids=["ppo", "appo", "sac", "sac with normalization"],
+    ids=["ppo", "decoupled", "appo", "sac", "sac with normalization"],
 )
 def test_asynchronous_bursts_replay_on_the_python_path(
     options: dict[str, Any], made: list[int], tmp_path: Path

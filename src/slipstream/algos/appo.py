@@ -41,7 +41,7 @@ class Hyperparameters(ppo.Hyperparameters):
     """Number of minibatches in each epoch; a recurrent policy's are whole environments."""
     decoupled: bool = field(default=False, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
-    against the behaviour policy."""
+    against the behaviour policy. It suits small steps."""
     rho_bar: float = 1.0
     """V-trace's bound on the importance weights of TD errors and of the policy gradient."""
     c_bar: float = 1.0

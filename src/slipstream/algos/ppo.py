@@ -1,9 +1,9 @@
 """PPO: proximal policy optimization (Schulman et al. 2017, arXiv 1707.06347), clipped.
 
 Details follow Huang et al. 2022, "The 37 implementation details of PPO". Under `sync` each optimizer step averages all
-workers' minibatches: N workers with M samples each form a minibatch of N·M. Under the other rules the objective is
-decoupled (Hilton et al. 2021, arXiv 2110.00641): the ratio is clipped against the proximal policy, which is the policy
-before the rollout's updates, and importance weights correct for the behaviour policy.
+workers' minibatches: N workers with M samples each form a minibatch of N·M. With policy lag, the ratio is clipped
+against the behaviour policy. The `decoupled` objective (Hilton et al. 2021, arXiv 2110.00641) clips it against the
+proximal policy, which is the policy before the batch's updates, and corrects by importance weights.
 
 With `magnet` it is magnetic mirror descent (MMD, Sokota et al. 2023, arXiv 2206.05825): the entropy and a KL penalty
 towards a slowly moving copy of the policy make self-play converge in games of hidden information, where it would cycle.
@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
-from slipstream.config.options import on_in_new_runs
 from slipstream.config.ranges import check_ranges
 from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, gae, normalized
@@ -35,7 +34,8 @@ if TYPE_CHECKING:
 
 BONUS = True  # see `divided`
 TURNS = True  # see `prepare`
-IMPORTANCE = 100.0  # the largest importance weight of the decoupled objective
+LOG_IMPORTANCE = math.log(100)  # the decoupled objective caps pi / mu
+LOG_RATIO = 20.0  # and keeps pi / p from overflowing, which leaves w rho = pi / mu as it is
 WHOLE = ("state", "order", "frames", "standard")  # the entries of prepared data that have no column for each sample
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3), "rollout_steps": [32, 64, 128, 256, 512], "epochs": [4, 8, 16],
@@ -94,9 +94,9 @@ class Hyperparameters:
     """Coefficient of KL(policy || magnet), where the magnet is a slowly moving copy of the policy (MMD); 0: none."""
     magnet_tau: float = field(default=0.005, kw_only=True)
     """Polyak coefficient of the magnet, per update."""
-    decoupled: bool | None = on_in_new_runs(documented=True)
+    decoupled: bool | None = field(default=None, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
-    against the behaviour policy. Default: yes in new runs without a learner."""
+    against the behaviour policy. It suits small steps, as on Atari. Default: no."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
@@ -146,7 +146,7 @@ def prepare(
 
 def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> dict[str, Array]:
     """Log-probabilities under the behaviour policy and, if that differs, the proximal one, which gave `log_prob`."""
-    if rollout.log_prob is None or hyper.decoupled is None:  # the latter in runs of formats 1 to 3
+    if rollout.log_prob is None or hyper.decoupled is None:  # `check_run` sets it where PPO has a learner
         return {"log_prob": log_prob}
     return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
 
@@ -317,9 +317,12 @@ def loss(
     if hyper.normalize_advantages and hyper.normalize_over == "minibatch" and samples > 1:
         advantage = normalized(advantage, valid, policy.networks(batch["obs"]), partial(torch.std, correction=0))
     # Invalid steps hold arbitrary values; their ratio must not become 0 * inf.
-    change = torch.where(valid, log_prob - cut.get("proximal", cut["log_prob"]), torch.zeros(()))
+    old = cut["log_prob"]
     if "proximal" in cut:
-        advantage = advantage * torch.where(valid, cut["proximal"] - cut["log_prob"], 0).exp().clamp(max=IMPORTANCE)
+        now = log_prob.detach()
+        behaviour, old = old.maximum(now - LOG_IMPORTANCE), cut["proximal"].clamp(now - LOG_RATIO, now + LOG_RATIO)
+        advantage = advantage * torch.where(valid, old - behaviour, 0).exp()
+    change = torch.where(valid, log_prob - old, torch.zeros(()))
     ratio = change.exp()
     reach = scheduled(hyper.clip_range, hyper.clip_schedule, steps, end)
     gain = torch.minimum(ratio * advantage, ratio.clamp(1 - reach, 1 + reach) * advantage)

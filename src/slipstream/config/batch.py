@@ -164,8 +164,6 @@ class Division:
             split = replace(split, schedule="rounds", queue=ROUNDS_QUEUE)
         if split.schedule is None:
             return run
-        # Several batches come from one behaviour policy. Only clipping against it keeps their steps from adding up.
-        run = self._with(run, decoupled=False)
         return replace(run, split=split, update=run.update if "update" in self.given else "lock")
 
     def _shaped(self, run: Run, steps: float) -> Run:

@@ -339,6 +339,8 @@ def check_run(run: Run) -> Run:
     if precision == "auto":
         precision = "bfloat16" if native_bfloat16() and run.device == "cpu" else "float32"
     run = dataclasses.replace(run, workers=workers, precision=precision)
+    if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
+        run = dataclasses.replace(run, algo=dataclasses.replace(run.algo, decoupled=False))
     run = run.with_learners(1 if run.population > 1 else usable_cores())
     one = run if workers != "auto" else dataclasses.replace(run, workers=1)
     _check_split(one)

@@ -91,8 +91,6 @@ def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> 
         new = dataclasses.replace(new, split=Split())  # the rule takes the place of the learner
     elif new.cluster and new.split.schedule == "rounds" and "split.schedule" not in asked:
         new = dataclasses.replace(new, split=Split(schedule="independent", batch=old.worker_count))
-    if new.split.schedule and vars(new.algo).get("decoupled", False) is None:  # a run of an earlier format
-        new = dataclasses.replace(new, algo=dataclasses.replace(new.algo, decoupled=False))
     # Only the limits follow the workers: the batch of a stored run keeps its options.
     new = with_room(new, frozenset(asked)) if new.workers != old.workers else new
     return check_run(on_cluster(Configuration(new)))

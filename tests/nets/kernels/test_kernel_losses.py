@@ -49,6 +49,7 @@ def check(name: str, hyper: Any, ours: tuple, theirs: tuple, gradient: np.ndarra
     loss, expected = algorithm.loss(hyper, *theirs[:2], 10, 100, *theirs[2:])
     loss.backward()
     terms = compiled(algorithm).differentiate(hyper, *ours[:2], 10, 100, *ours[2:])
+    assert np.isfinite(gradient).all()
     assert terms == pytest.approx(expected, rel=2e-4, abs=2e-5, nan_ok=True)
     assert_same_gradients(ours[0], gradient)
 
@@ -98,6 +99,8 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
     for key in ("log_prob", "value"):  # as after some updates, so that the clipping takes effect
         data[key] = data[key] + floats(rng, *data[key].shape) / 4
     assert ("proximal" in data, "weight" in data) == (hyper.decoupled, seed % 4 > 1)
+    if seed in (1, 3):  # actions far in the tails of the proximal or the behaviour policy
+        data["proximal" if seed == 1 else "log_prob"][:, ::2] -= 300
     if seed in (5, 6, 7):  # as among synchronous workers
         ppo.standardize(hyper, ours, data, 3 * ppo.advantage_sums(hyper, ours, data) + 1)
         hyper = replace(hyper, normalize_advantages=False)

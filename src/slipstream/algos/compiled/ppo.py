@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.algos.compiled.policy_gradient import TERMS as TERMS
 from slipstream.algos.compiled.policy_gradient import RolloutPass
 from slipstream.algos.compiled.returns import gae, vtrace
-from slipstream.algos.ppo import IMPORTANCE, Hyperparameters, divided, old_policies
+from slipstream.algos.ppo import LOG_IMPORTANCE, LOG_RATIO, Hyperparameters, divided, old_policies
 from slipstream.nets.kernels.layers import as_inputs
 from slipstream.nets.kernels.parameters import F32
 from slipstream.nets.kernels.policy import CompiledPolicy
@@ -119,7 +119,8 @@ def gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, step
         data["valid"],
         hyper.normalize_advantages and hyper.normalize_over == "minibatch",
         standard,
-        IMPORTANCE,
+        LOG_IMPORTANCE,
+        LOG_RATIO,
         scheduled(hyper.clip_range, hyper.clip_schedule, steps, end),
         hyper.value_clip,
         scheduled(hyper.entropy, hyper.entropy_schedule, steps, end),

@@ -8,12 +8,13 @@ ALE/*-v5 *NoFrameskip-v4:
     core_size: 256
   ppo:  # found by runs on Pong alone
     update: lock
-    workers: 2  # more workers add staleness
+    workers: 2  # more add staleness
     copies: 8
     net: &small
       torso: nips
       core_size: 256
     algo: &passes
+      decoupled: true  # so that more workers need no more steps
       rollout_steps: 128
       epochs: 3
       minibatches: 32  # of 32 steps each; see normalize_over
@@ -30,7 +31,7 @@ ALE/*-v5 *NoFrameskip-v4:
     net: *small
     split:
       max_lag: 1000
-    algo: *passes
+    algo: {<<: *passes, decoupled: false}
   impala:  # found on Pong, where it learns much more slowly without an LSTM
     copies: 4
     total_steps: 3_000_000

@@ -25,14 +25,14 @@ enum { LOSS, POLICY_LOSS, VALUE_LOSS, ENTROPY, EXPLAINED_VARIANCE, APPROX_KL, CL
  * replaced by the loss's gradients with respect to them.
  *
  * The samples are the `chosen` ones of a rollout's S (-1 is padding), or all. With `old_log_prob` the policy loss is
- * PPO's, else -A log pi(a|s). With `proximal` it is decoupled, with importance weights of at most `importance`.
+ * PPO's, else -A log pi(a|s). With `proximal` it is decoupled, within the bounds of `algos/ppo.py`.
  * `standard` is the mean and the reciprocal standard deviation of the advantages, if these are not the samples' own.
  */
 KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int64_t *chosen OF(N);
        OPTIONAL const float *old_log_prob, *proximal, *weights OF(S);
        const float *old_value, *advantage, *target OF(S); const bool *valid OF(S); Index standardize;
-       OPTIONAL const float *standard OF(P); double importance, clip_range, value_clip, beta, value_coefficient;
-       double *terms OF(K); Size N, S, P, K) {
+       OPTIONAL const float *standard OF(P); double log_importance, log_ratio, clip_range, value_clip, beta;
+       double value_coefficient; double *terms OF(K); Size N, S, P, K) {
     REQUIRE(a.K == POLICY_TERMS && (a.chosen || a.N == a.S) && (!a.standard || a.P == 2));
     Moments advantages = {0}, errors = {0}, targets = {0};
     FOR(i, a.N) {
@@ -59,9 +59,13 @@ KERNEL(policy_loss, float *log_prob, *entropy, *value OF(N); OPTIONAL const int6
         float advantage = (a.advantage[s] - mean) * scale;
         float gain = advantage * a.log_prob[i], by_log_prob = -advantage;
         if (a.old_log_prob) {
-            const float proximal = a.proximal ? a.proximal[s] : a.old_log_prob[s];
-            const float change = a.log_prob[i] - proximal, ratio = exponential(change);
-            if (a.proximal) advantage *= clamp(exponential(clamp(proximal - a.old_log_prob[s], -80, 80)), 0, a.importance);
+            float old = a.old_log_prob[s];
+            if (a.proximal) {
+                const float now = a.log_prob[i], behaviour = fmaxf(old, now - (float)a.log_importance);
+                old = clamp(a.proximal[s], now - (float)a.log_ratio, now + (float)a.log_ratio);
+                advantage *= exponential(old - behaviour);
+            }
+            const float change = a.log_prob[i] - old, ratio = exponential(change);
             const float unclipped = ratio * advantage, clipped = clamp(ratio, 1 - reach, 1 + reach) * advantage;
             gain = clipped < unclipped ? clipped : unclipped;
             by_log_prob = clipped < unclipped ? 0 : -unclipped;
