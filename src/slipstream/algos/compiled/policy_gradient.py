@@ -37,7 +37,8 @@ class RolloutPass:
         by_log_prob, by_entropy, by_value = self.log_prob, self.entropy, value.copy()
         net.library.policy_loss(
             by_log_prob, by_entropy, by_value, None, None, None, self.weight, value, advantage, target,
-            np.ascontiguousarray(self.valid), standardize, None, 0.0, 0.0, 0.0, 0.0, beta, hyper.value_coefficient, terms,
+            np.ascontiguousarray(self.valid), standardize, None, 0.0, 0.0, 0.0, 0.0, beta, hyper.value_coefficient,
+            terms,
         )  # fmt: skip
         net.backward(net.distribution.backward(self.kept, by_log_prob, by_entropy), by_value)
         return dict(zip(TERMS[:5], terms.tolist(), strict=False))
