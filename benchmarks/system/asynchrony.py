@@ -147,7 +147,7 @@ def ours(row: Simulators, seed: int) -> tuple[float, float, Curve]:
 def theirs(row: Simulators, seed: int, seconds: float) -> tuple[float, Curve]:
     """The same fraction and curve of Stable-Baselines3 for `seconds` of training; its start is not counted.
 
-    It gets normalization, rescaled actions, and the batch, minibatches and learning rate that Slipstream derives.
+    It gets normalization, rescaled actions, and about the batch and the decaying learning rate that Slipstream derives.
     """
     import torch
     from stable_baselines3 import PPO
@@ -163,7 +163,8 @@ def theirs(row: Simulators, seed: int, seconds: float) -> tuple[float, Curve]:
     batch = 512 if row.steps < 60_000 else 1024
     envs = VecNormalize(SubprocVecEnv([partial(make, i) for i in range(count)], start_method="fork"))
     network = {"log_std_init": -0.7, "activation_fn": torch.nn.ReLU}
-    model = PPO("MlpPolicy", envs, 3e-3, batch // count, batch // 4, gae_lambda=0.9, policy_kwargs=network, seed=seed)
+    shape = batch // count, batch // 4
+    model = PPO("MlpPolicy", envs, lambda left: 3e-3 * left, *shape, gae_lambda=0.9, policy_kwargs=network, seed=seed)
     begun = time.perf_counter()
 
     def watch(variables: dict[str, Any], _: object) -> bool:

@@ -313,7 +313,7 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
     assert ss.resume(done, cluster="", total_steps=more, show="none").steps >= more
 
 
-@pytest.mark.parametrize("options", [{}, {"update": "sync"}], ids=["default", "sync"])
+@pytest.mark.parametrize("options", [{}, pytest.param({"update": "sync"}, marks=pytest.mark.slow)], ids=str)
 def test_ppo_on_two_nodes_is_replayed(options: dict[str, Any], nodes: Any, tmp_path: Path) -> None:
     def make() -> gym.Env[Any, Any]:
         return Calm(gym.make("Pendulum-v1"))
