@@ -1,0 +1,1 @@
+"""Environments that others published, on which the command with no options is judged."""

@@ -1,0 +1,123 @@
+"""What the command with no options learns on other people's environments. 0 is random play, and 1 the reference.
+
+    pip install --no-deps -r benchmarks/learning/suite/requirements.txt
+    python -m benchmarks.learning.suite [--parts development set-aside] [--seeds 3] [--only NAME ...] [--peer]
+
+--peer also trains Stable-Baselines3's PPO with VecNormalize and rescaled actions, in 8 environments.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import statistics
+import tempfile
+import warnings
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+
+import slipstream as ss
+from benchmarks.common.figures import about
+from benchmarks.learning.suite.tasks import DEVELOPMENT, SET_ASIDE, TASKS, Task
+from slipstream.watch.iqm import iqm
+
+PARTS = {"development": DEVELOPMENT, "set-aside": SET_ASIDE}
+LONGEST = 3_000  # steps of an evaluated episode
+
+
+def mean_return(task: Task, act: Callable[[gym.Env, Any], Any], reset: Callable[[], None] = lambda: None) -> float:
+    """Of the same episodes for every policy."""
+    env, total = task.make(), 0.0
+    env.action_space.seed(0)
+    for episode in range(task.episodes):
+        obs, _ = env.reset(seed=1000 + episode)
+        reset()
+        for _ in range(LONGEST):
+            obs, reward, terminated, truncated, _ = env.step(act(env, obs))
+            total += float(reward)
+            if terminated or truncated:
+                break
+    return total / task.episodes
+
+
+def random_play(name: str) -> float:
+    """The return that scores 0."""
+    return mean_return(TASKS[name], lambda env, _: env.action_space.sample())
+
+
+def ours(name: str, seed: int, **options: Any) -> float:
+    """The return of the deterministic policy after training with no option but the steps."""
+    task = TASKS[name]
+    with tempfile.TemporaryDirectory() as place:
+        policy = ss.load(
+            ss.train(task.make, total_steps=task.steps, seed=seed, run=f"{place}/run", show="none", **options)
+        )
+    return mean_return(task, lambda _, obs: policy.act(obs), policy.reset)
+
+
+def peer(name: str, seed: int) -> float:
+    """The same of Stable-Baselines3."""
+    import torch
+    from stable_baselines3 import PPO
+    from stable_baselines3.common.env_util import make_vec_env
+    from stable_baselines3.common.vec_env import VecNormalize
+
+    task, (space, seen) = TASKS[name], ((env := TASKS[name].make()).action_space, env.observation_space)
+
+    def stretched(action: Any) -> Any:
+        box = isinstance(space, gym.spaces.Box)
+        return (space.low + (action + 1) / 2 * (space.high - space.low)).astype(space.dtype) if box else int(action)
+
+    def make() -> gym.Env:
+        unit = gym.spaces.Box(-1, 1, space.shape) if isinstance(space, gym.spaces.Box) else space
+        return gym.wrappers.TransformAction(gym.wrappers.FlattenObservation(task.make()), stretched, unit)
+
+    def act(_: gym.Env, obs: Any) -> Any:
+        return stretched(model.predict(envs.normalize_obs(gym.spaces.flatten(seen, obs)), deterministic=True)[0])
+
+    torch.set_num_threads(1)
+    envs = VecNormalize(make_vec_env(make, 8, seed=seed))
+    model = PPO("MlpPolicy", envs, n_steps=256, seed=seed).learn(task.steps)
+    return mean_return(task, act)
+
+
+def table(names: list[str], seeds: int, sides: list[Callable[[str, int], float]], pool: ProcessPoolExecutor) -> None:
+    """Print every seed's score, then the interquartile mean over all runs and the worst median."""
+    lows = {name: pool.submit(random_play, name) for name in names}
+    runs = {name: [[pool.submit(side, name, seed) for seed in range(seeds)] for side in sides] for name in names}
+    titles = ["Slipstream", "Stable-Baselines3"][: len(sides)]
+    print(f"\n| task | steps | random play | reference | {' | '.join(titles)} |\n{'| --- ' * (4 + len(sides))}|")
+    scores = []
+    for name in names:
+        low, task = lows[name].result(), TASKS[name]
+        scores.append([[(run.result() - low) / (task.reference - low) for run in side] for side in runs[name]])
+        cells = " | ".join(" · ".join(f"{score:.2f}" for score in side) for side in scores[-1])
+        print(f"| {name} | {task.steps:,} | {low:,.4g} | {task.reference:,g} | {cells} |", flush=True)
+    each = np.array(scores).swapaxes(0, 1)
+    print(f"| interquartile mean | | | | {' | '.join(f'{float(iqm(side.ravel())):.2f}' for side in each)} |")
+    print(f"| worst median | | | | {' | '.join(f'{min(map(statistics.median, side)):.2f}' for side in each)} |")
+
+
+def main() -> None:
+    """Measure and print."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS))
+    parser.add_argument("--seeds", type=int, default=3)
+    parser.add_argument("--only", nargs="+", choices=list(TASKS), default=list(TASKS), metavar="NAME")
+    parser.add_argument("--peer", action="store_true")
+    parser.add_argument("--jobs", type=int, default=2, help="runs at the same time")
+    a = parser.parse_args()
+    os.environ.update(MPLBACKEND="Agg", SDL_VIDEODRIVER="dummy", MUJOCO_GL="disable")
+    print(about()["machine"])
+    with ProcessPoolExecutor(a.jobs, initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
+        for part in a.parts:
+            if names := [name for name in PARTS[part] if name in a.only]:
+                table(names, a.seeds, [ours, peer][: 1 + a.peer], pool)
+
+
+if __name__ == "__main__":
+    main()
