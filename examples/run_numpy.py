@@ -28,7 +28,8 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None) -> Any:
     if policy["kind"] in ("squashed", "noisy"):  # sac, tqc and td3
         x = np.tanh(x[:, : len(policy["sizes"])])
     if policy["kind"] in ("gaussian", "squashed", "noisy"):
-        return np.clip(policy["middle"] + policy["stretch"] * x, policy["low"], policy["high"])
+        action = np.clip(policy["middle"] + policy["stretch"] * x, policy["low"], policy["high"])
+        return np.rint(action).astype(int) if "integers" in policy else action
     if mask is not None:
         x = np.where(mask, x, -np.inf)
     choices = np.split(x, np.cumsum(policy["sizes"])[:-1], -1)

@@ -94,6 +94,9 @@ class Hyperparameters:
     """Coefficient of KL(policy || magnet), where the magnet is a slowly moving copy of the policy (MMD); 0: none."""
     magnet_tau: float = field(default=0.005, kw_only=True)
     """Polyak coefficient of the magnet, per update."""
+    desired_kl: float = field(default=0.0, kw_only=True)
+    """Lower the learning rate, down to 1 % of its schedule, while the KL divergence from the behaviour policy at the
+    end of a batch exceeds this value, and raise it again below; 0: follow the schedule."""
     decoupled: bool | None = field(default=None, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
     against the behaviour policy. It suits small steps, as on Atari. Default: no."""
@@ -105,7 +108,7 @@ class Hyperparameters:
             at_least_one=("rollout_steps", "epochs", "minibatches"),
             fractions=("gamma", "gae_lambda", "rmsprop_decay", "magnet_tau"),
             not_negative=("learning_rate", "epsilon", "entropy", "value_coefficient", "max_gradient_norm",
-                "schedule_steps", "clip_range", "value_clip", "target_kl", "magnet"),
+                "schedule_steps", "clip_range", "value_clip", "target_kl", "magnet", "desired_kl"),
         )  # fmt: skip
 
 

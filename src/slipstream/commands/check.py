@@ -29,7 +29,9 @@ from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.training.assembly.environment import request
 from slipstream.training.session import probe
 from slipstream.training.session.configure import configure, request_of
+from slipstream.training.session.precision import with_precision
 
+SECONDS = 2.0  # of the random play that the figures are of
 SLOW = 500  # steps/s below which the environment is the bottleneck
 CONVENTIONS = (  # warnings of Gymnasium's checker that normalization makes needless, or that this check repeats
     "recommend using a symmetric", "value is -infinity", "value is infinity", "not having a spec",
@@ -120,13 +122,15 @@ def check_env(env: object, *, preset: bool = True, options: Run | None = None, *
             made = configure(name, objects, settings, preset=preset, base=options, examine=examine)
             if not examined:
                 examine(made.run, objects)
+            made = with_precision(made, objects, None)
     except _Unusable:
         pass
     else:
         run = check_run(made.run)
         source = "the given configuration" if options is not None else f"the preset of {run.env}"
         found.config = run_to_dict(run)
-        found.reasons = list(made.reasons) or [f"configuration: {run.algorithm}, from {source}"]
+        derived = any("derived" in line for line in made.reasons)
+        found.reasons = [*([] if derived else [f"configuration: {run.algorithm}, from {source}"]), *made.reasons]
         found.reasons += made.shape
     found.problems.sort(key=lambda problem: problem.severity != "error")
     return found
@@ -151,7 +155,7 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
         warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker
         run, env = probe.opened(run, objects)
         with closing(env):
-            relabels, played = probe.relabels(env), probe.play(run, env)
+            relabels, played = probe.relabels(env), probe.play(run, objects, env)
             rng = np.random.default_rng(seeds(run, Role.EVALUATION, 6))
             longer = _longer(env, played, rng)
         found.measured = _measured(longer)
@@ -173,7 +177,7 @@ def _longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPla
     """More random play than a small budget allows the run itself."""
     if played.description.team is None:
         env.encoder = played.description.encoder
-    return random_play.play(env, 10_000, 100, probe.SECONDS, rng)
+    return random_play.play(env, 10_000, 100, rng, lambda found: found.seconds > SECONDS)
 
 
 def _measured(played: RandomPlay) -> Json:
@@ -221,6 +225,8 @@ def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:
         yield Problem("error", played.not_finite, "return finite numbers; rollouts with NaN are not learned from")
+    if unsaved := probe.unsaved_statistics(played):
+        yield Problem("warning", *unsaved.split("; "))
     for text in filter(None, (feature.outside() for feature in played.features)):
         yield Problem("warning", text, "widen the observation space, or clip the observation")
     if not played.returns:

@@ -16,7 +16,7 @@ COMMON = """usage: {usage} [options]
 Train a policy. ENV is a Gymnasium id, file.py:Class or module:Class; `slipstream envs` lists the ids.
 Options that you leave out come from the environment's preset, or are derived from the environment.
 
-  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, or ./file.py
+  --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or ./file.py
   --total-steps N           environment steps, over all workers
   --workers N               worker processes; default: one for each core
   --num-envs N              parallel environments in each worker

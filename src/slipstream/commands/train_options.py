@@ -267,10 +267,12 @@ def asked_for(arguments: list[str], prog: str = "slipstream train") -> Asked:
 def train_options(arguments: list[str]) -> tuple[Run, Any]:
     """The run that `slipstream train` would make of its options, and all options: also where and how to show it."""
     from slipstream.training.session.configure import configure, request_of
+    from slipstream.training.session.precision import with_precision
 
     asked = asked_for(arguments)
     name, objects = request_of(asked.env, None, asked.settings, asked.base)
-    return configure(name, objects, asked.settings, preset=asked.preset, base=asked.base).run, asked.parsed
+    made = configure(name, objects, asked.settings, preset=asked.preset, base=asked.base)
+    return with_precision(made, objects, None).run, asked.parsed
 
 
 def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:

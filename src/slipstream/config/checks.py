@@ -59,7 +59,7 @@ def _check_cluster(run: Run) -> None:
         raise ConfigError(
             f"{said} is incompatible with update: {run.update!r}, as that needs shared memory; a cluster supports "
             "algorithms with a learner "
-            "(impala, appo, dqn, sac, td3, tqc), and a3c and ppo with update: server, sync or gossip"
+            "(impala, appo, dqn, sac, td3, tqc, xqc), and a3c and ppo with update: server, sync or gossip"
         )
     for name, value, plain in (
         ("backend", run.backend, "process"), ("self_play", run.self_play, "mirror"), ("trace", run.trace, False),
@@ -191,7 +191,7 @@ def _check_replay(run: Run) -> None:
         for name, value in vars(r).items():
             if value != getattr(Replay(), name):
                 raise ConfigError(
-                    f"replay.{name}: {value} is an option of algorithms with a replay buffer (dqn, sac, td3, tqc), "
+                    f"replay.{name}: {value} is an option of algorithms with a replay buffer (dqn, sac, td3, tqc, xqc), "
                     f"not of {run.algorithm!r}"
                 )
         return
@@ -374,7 +374,9 @@ def check_resumed(old: Run, new: Run) -> None:
             )
     if bool(was := vars(old.algo).get("magnet")) != bool(vars(new.algo).get("magnet")):
         raise ConfigError(f"algo.magnet: the run's state belongs to {was!r}; it cannot be turned on or off")
-    of_critics = ("critics", "layer_norm") if find_algorithm(new.algorithm).critics else ()
+    of_critics = (
+        ("critics", "layer_norm", "critic_hidden", "atoms", "support") if find_algorithm(new.algorithm).critics else ()
+    )
     for part in ("optimizer", "quantiles", *of_critics):
         if (was := getattr(old.algo, part, None)) != getattr(new.algo, part, None):
             raise ConfigError(f"algo.{part}: the run's state belongs to {was!r}")

@@ -57,6 +57,10 @@ class Critics:
     """Standard deviation of what is added to actions, of which 2 is the whole range; None: the policy has its own."""
     layer_norm: bool = False
     """Normalize the features of each layer (Ba et al. 2016)."""
+    hidden: tuple[int, ...] = ()
+    """Widths of the hidden layers; by default `net.hidden`."""
+    support: float = 0.0
+    """If not 0, XQC's critics: the outputs are the logits of evenly spaced returns in [-support, support]."""
 
 
 @dataclass(frozen=True)

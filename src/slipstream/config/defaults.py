@@ -1,6 +1,6 @@
-"""The configuration of an environment without a preset, derived from its spaces, its episodes and the step budget.
+"""The configuration of an environment without a preset, derived from its spaces, random play and the step budget.
 
-It is one rule for all environments; `benchmarks/learning/defaults/` measures it. Options have their dotted names here.
+`benchmarks/learning/suite/` measures it. Options have their dotted names here.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from slipstream.config.run import Run
 
 Options = dict[str, Any]
 Derived = tuple[Options, list[str]]  # and the reasons, as lines for the user
-TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc")
+TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc", "xqc")
+FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
+DESIRED_KL = 0.05
 ENVIRONMENTS = 8  # of all workers together
 
 
@@ -28,15 +30,16 @@ class Facts:
         actions: kind of the policy's distribution: categorical, multi, gaussian or mixed.
         bounded: all continuous actions have bounds.
         features: size of an encoded observation.
-        bytes: observations stay 8-bit up to the network.
+        bytes: observations need no normalization: they are bytes, or images within [-1, 1].
         images: they go through convolutions.
         goals: it is goal-conditioned and has a `compute_reward`.
         policies: the parameter sharing that its agents' spaces allow.
         turns, mixed_strategies: see `Description`.
         largest: absolute value among a game's observations.
         length: the mean of the episodes of random play; 0 if none ended.
-        horizon: steps of an episode that does not end early, if that is known.
-        terminates: random play ended some episodes before the horizon.
+        hidden: what the history predicts that the observation does not; empty if nothing was found.
+        flat: all returns of random play were equal.
+        expensive: the class of `Run.step_cost`.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
         conflict: why two copies cannot be open at once; empty if nothing speaks against it.
         returns: of the episodes of random play.
@@ -54,8 +57,9 @@ class Facts:
     agents: int = 1
     policies: str = "shared"
     two_players: bool = False
-    horizon: int | None = None
-    terminates: bool = False
+    hidden: str = ""
+    flat: bool = False
+    expensive: bool = False
     offset: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
     conflict: str = ""
@@ -77,18 +81,20 @@ class Facts:
 def implied(asked: Options) -> tuple[str | None, str]:
     """The algorithm that the user's options name or imply, and why; None where they leave it open.
 
-    An update rule or hyperparameters of A3C mean A3C: such values were chosen for it.
+    Only a hyperparameter that PPO lacks implies another algorithm.
     """
     if asked.get("algorithm"):
         return asked["algorithm"], "as given"
-    hyper = [name for name in asked if name.startswith("algo.")]
-    of_a3c = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters("a3c"))}
-    if others := [name for name in hyper if name not in of_a3c]:
-        return "ppo", f"since {others[0]} is given"
-    rule = [name for name in asked if name in ("update", "compress", "hierarchy.every") or name.startswith("rule.")]
-    if named := rule or hyper:
-        return "a3c", f"since {named[0]} is given without an algorithm (name ppo for the usual default)"
+    if foreign := _lacking("ppo", asked):
+        other = "a3c" if not _lacking("a3c", asked) else "ppo"
+        return other, f"since {foreign[0]} is given, which ppo lacks"
     return None, ""
+
+
+def _lacking(algorithm: str, asked: Options) -> list[str]:
+    """The hyperparameters among the options that an algorithm does not have."""
+    own = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters(algorithm))}
+    return [name for name in asked if name.startswith("algo.") and name not in own]
 
 
 def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
@@ -101,9 +107,17 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
         found.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions"))
     if facts.goals and not facts.images and facts.actions == "gaussian" and facts.bounded:
         found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
+    if (
+        facts.expensive
+        and _budget(asked) <= FEW_STEPS
+        and facts.actions == "gaussian"
+        and facts.bounded
+        and not (facts.images or facts.game or facts.agents > 1)
+    ):
+        found.insert(0, ("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}"))
     if asked.get("exclusive"):
         found.append(("appo", "so that the only environment is not blocked by learning"))
-    return [*found, ("ppo", "the default")]
+    return [*(pair for pair in found if not _lacking(pair[0], asked)), ("ppo", "the default")]
 
 
 def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derived:
@@ -112,7 +126,16 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
         return {}, ["a hierarchical agent has the algorithm's own defaults"]
     steps = [_normalization(facts, asked, own_torso or "." in asked.get("net.torso", "")), _agents(facts, asked)]
     if algorithm in TUNED:
-        steps += [_discount(facts, asked), _network(algorithm, facts, asked, own_torso)]
+        steps.append(_network(algorithm, facts, asked, own_torso))
+        if facts.mixed_strategies:
+            steps.append(
+                (
+                    {"algo.gamma": 1.0},
+                    [] if "algo.gamma" in asked else ["gamma 1.0: a discount would change the game's equilibria"],
+                )
+            )
+        if not find_algorithm(algorithm).REPLAY and algorithm != "nstep_q":
+            steps += [_memory(facts, asked, own_torso), _exploration(facts, asked)]
         if find_algorithm(algorithm).REPLAY:
             steps.append(_off_policy(algorithm, facts, asked))
         elif algorithm in ("ppo", "appo"):
@@ -179,31 +202,27 @@ def _agents(facts: Facts, asked: Options) -> Derived:
     return {"policies": facts.policies}, [f"{facts.agents} agents {how}"]
 
 
-def _discount(facts: Facts, asked: Options) -> Derived:
-    """gamma = 1 - 2 / horizon within [0.98, 0.995].
+def _memory(facts: Facts, asked: Options, own_torso: bool) -> Derived:
+    """An LSTM where the environment is partially observable, unless the user has chosen the kind of network."""
+    if not facts.hidden or own_torso or {"net.core", "net.critic", "algo.hindsight"} & set(asked):
+        return {}, []
+    return {"net.core": "lstm"}, [f"an LSTM, as {facts.hidden} in random play; policy.reset() starts an episode"]
 
-    With continuous actions it is at most 0.99, and 0.98 where no episode ends early: then no failure lies far ahead.
-    """
-    if facts.mixed_strategies:
-        gamma, why = 1.0, "a discount would change the game's equilibria"
-    elif facts.horizon is None or facts.game:
-        gamma, why = 0.99, "episodes vary in length"
-    else:
-        most = 0.995 if facts.actions != "gaussian" else 0.99 if facts.terminates else 0.98
-        gamma = round(min(most, max(0.98, 1 - 2 / facts.horizon)), 3)
-        why = f"episodes of {'up to ' if facts.terminates else ''}{facts.horizon:,} steps"
-    return {"algo.gamma": gamma}, [] if "algo.gamma" in asked else [f"gamma {gamma}: {why}"]
+
+def _exploration(facts: Facts, asked: Options) -> Derived:
+    """An exploration bonus where random play finds nothing to prefer."""
+    if not facts.flat or facts.goals or "explore" in asked:
+        return {}, []
+    return {"explore": "counts"}, ["an exploration bonus (explore counts), as all returns of random play were equal"]
 
 
 def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
     options: Options = {}
     if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
-        wide = 128 if find_algorithm(algorithm).REPLAY or facts.features > 12 or facts.game else 64
-        # tanh where ReLU is unreliable: with few updates (a constant observation leaves its units at 0), and for
-        # continuous actions that must avoid a termination
-        balances = algorithm in ("ppo", "appo") and facts.actions == "gaussian" and facts.terminates
-        smooth = balances or algorithm in ("a3c", "impala")
-        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if smooth else "relu"}
+        replay = find_algorithm(algorithm).REPLAY
+        wide = 256 if algorithm == "xqc" else 128 if replay or facts.features > 12 or facts.game else 64
+        # With few updates, a constant observation leaves ReLU units at 0.
+        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if algorithm in ("a3c", "impala") else "relu"}
     if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
         options["net.log_std"] = -0.7
     return options, []
@@ -223,16 +242,13 @@ def _batch(asked: Options, images: bool = False) -> int:
 
 def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """For the reference number of workers; `batch.Division` keeps the updates with another."""
-    budget, batch, workers = _budget(asked), _batch(asked, facts.images), reference_workers(asked)
+    batch, workers = _batch(asked, facts.images), reference_workers(asked)
     copies = max(
         1, asked.get("copies", min(facts.most_copies or ENVIRONMENTS, ENVIRONMENTS // workers // facts.agents))
     )
     rows = copies * facts.agents
     steps = max(1, asked.get("algo.rollout_steps", max(15, -(-batch // (workers * rows)))))
     minibatch = max(min(240, batch // 4), batch // 8)
-    short = (facts.horizon or math.inf) <= 200
-    gae_lambda = 0.95 if facts.images or (facts.horizon and facts.terminates and not short) else 0.8 if short else 0.9
-    rate = 0.8 if facts.actions == "gaussian" else 1.3
     update = asked.get("update", "sync" if algorithm == "ppo" else "lock")
     meet = workers if update == "sync" else 1  # their minibatches are then one
     options: Options = {
@@ -241,15 +257,13 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows * meet // 30)),
         "algo.epochs": 4 if facts.images else 10,
-        "algo.learning_rate": 5e-4 if facts.images else float(f"{min(3e-3, rate / math.sqrt(budget)):.1g}"),
-        "algo.gae_lambda": gae_lambda,
+        "algo.learning_rate": 5e-4 if facts.images else 3e-3,
+        "algo.desired_kl": DESIRED_KL,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
     used = options | asked
-    line = (
-        f"{used['algo.epochs']} epochs, learning rate {used['algo.learning_rate']:g}: for a budget of {budget:,} steps"
-    )
-    return options, [line]
+    rate, kl = used["algo.learning_rate"], used["algo.desired_kl"]
+    return options, [f"learning rate at most {rate:g}, lower while the KL divergence exceeds {kl:g}"] * bool(kl)
 
 
 def _self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
@@ -257,26 +271,31 @@ def _self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
     workers = reference_workers(asked)
     copies = max(1, asked.get("copies", _batch(asked) // (workers * 30)))
     options, _ = _ppo(algorithm, replace(facts, agents=1), {**asked, "copies": copies, "workers": workers})
-    options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9}
+    options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9, "algo.desired_kl": 0.0, "algo.learning_rate": 2e-3}
+    entropy = options["algo.entropy"]  # a Gaussian's has no maximum, so a large bonus would grow it without end
+    discrete = facts.actions in ("categorical", "multi")
     lines = [f"self-play in {workers * copies} games: for a budget of {_budget(asked):,} moves"]
     if facts.mixed_strategies:
         # the entropy stays: as it decays to 0, the policy becomes exploitable again
-        options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.entropy": 0.1, "algo.magnet": 0.2}
+        options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.magnet": 0.2}
+        options["algo.entropy"] = 0.1 if discrete else entropy
+        options["algo.learning_rate"] = float(f"{min(3e-3, 1.3 / math.sqrt(_budget(asked))):.1g}")
         lines.append("magnetic mirror descent (algo.magnet), as information is hidden; its policy is sampled")
     else:  # beside advantages in units of the result, entropy counts most where no move matters
-        entropy = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")
-        options |= {
-            "algo.minibatches": 8, "algo.learning_rate": 2e-3, "algo.normalize_advantages": False,
-            "algo.entropy": entropy,
-        }  # fmt: skip
-        lines.append(f"entropy {entropy:g}: random games have about {facts.length or 200:.0f} moves")
+        if discrete:
+            entropy = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")
+            lines.append(f"entropy {entropy:g}: random games have about {facts.length or 200:.0f} moves")
+        options |= {"algo.minibatches": 8, "algo.normalize_advantages": False, "algo.entropy": entropy}
     return options, lines
 
 
 def _short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """A3C, IMPALA and n-step Q-learning: one update for each rollout."""
     if facts.game and algorithm != "nstep_q":
-        return {"algo.learning_rate": 1e-3, "algo.entropy": 0.1}, []
+        return {
+            "algo.learning_rate": 1e-3,
+            "algo.entropy": 0.1 if facts.actions in ("categorical", "multi") else 0.01,
+        }, []
     if facts.images or facts.two_players:
         return {}, []
     options: Options = {"algo.learning_rate": 2e-3}
@@ -293,6 +312,11 @@ def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
     recurrent = asked.get("net.core", "none") != "none"
     her = facts.goals and asked.get("replay.hindsight") != "none" and not recurrent and asked.get("algo.n_step", 1) == 1
     options: Options = {"replay.hindsight": "auto"} if her else {}
+    if algorithm == "xqc":
+        if not facts.expensive:
+            return options, []
+        line = "the learner makes as many updates as the time allows, and never holds up the environments"
+        return options | {"replay.throttle": False, "workers": 0}, [] if asked.get("replay.throttle") else [line]
     if not facts.images and not facts.two_players:
         options |= {"algo.learning_rate": 1e-3, "replay.batch": 128}
     if algorithm != "dqn":

@@ -281,6 +281,9 @@ class Replay:
     """Replay ratio: times each transition is sampled, on average. The faster side waits; 0: neither does."""
     updates_per_step: float = field(default=0.0, kw_only=True)
     """Gradient updates for each environment step; 0: use samples_per_insert."""
+    throttle: bool = field(default=True, kw_only=True)
+    """Actors wait for a learner that is behind the replay ratio. Without it the ratio is an upper bound, and the
+    learner makes as many updates as the time allows."""
     alpha: float = 0.6
     """Priority exponent of prioritized replay; 0 is uniform."""
     beta: float = 0.4

@@ -32,7 +32,7 @@ class Run:
     env_kwargs: dict[str, Any] = field(default_factory=dict)
     """Keyword arguments of the environment's constructor."""
     algorithm: str = "a3c"
-    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, or a file of your own."""
+    """The algorithm: ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or a file of your own."""
     update: str = "lock"
     """The update rule, by which gradients become new weights: lock, sync, server, gossip or hogwild."""
     compress: str = "none"
@@ -48,6 +48,9 @@ class Run:
     waits: bool | None = field(default=None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
+    step_cost: Literal["cheap", "expensive"] | None = field(default=None, kw_only=True)
+    """The cost of an environment step, for the derived configuration. expensive: random play before training is short,
+    and a small budget of continuous actions gets xqc. Default: measured; expensive from 5 ms."""
     backend: Literal["process", "thread"] = "process"
     """Whether workers are processes or threads."""
     cluster: str = field(default="", kw_only=True)
@@ -110,6 +113,8 @@ class Run:
     """SUMO scenarios keep their own times and signal plans, signals observe by stage, and only agents change lanes."""
     whole_batch: bool | None = on_in_new_runs()
     """Synchronous workers normalize, standardize and clip over their joint batch, not each over its own part."""
+    whole_signal: bool | None = on_in_new_runs()
+    """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False

@@ -18,6 +18,7 @@ from slipstream.envs.multi_agent.policy_mapping import Part
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.envs.wrappers.hierarchy import Levels, TwoLevels
 from slipstream.nets.distributions import Head
+from slipstream.nets.images import image_like, usual
 
 
 @dataclass(frozen=True)
@@ -105,6 +106,16 @@ class Description:
     def single_box(self) -> bool:
         """Whether one agent observes a plain array."""
         return self.team is None and isinstance(self.observation_space, spaces.Box)
+
+    @property
+    def torso(self) -> str:
+        """The torso that a single array of these observations gets by default."""
+        return usual(self.shape) if self.single_box else "nature" if image_like(self.shape) else "mlp"
+
+    @property
+    def images(self) -> bool:
+        """Whether the default network has convolutions."""
+        return self.images_apart or self.torso != "mlp"
 
     @property
     def groups(self) -> tuple[Part, ...]:

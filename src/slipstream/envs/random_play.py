@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs import history
 from slipstream.envs.core.fingerprint import layers
 from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
 from slipstream.envs.description import Description, describe
@@ -22,7 +23,8 @@ from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment, Step
 
 COMPARED_STEPS = 24  # of the trajectories that are compared
-EVIDENT = 10  # steps that blocked, after which random play may end
+EVIDENT = 10  # steps after which their cost is known
+EXPENSIVE = 5e-3  # seconds of an average step
 WAIT = 2e-4  # seconds of waiting in an average step from which a process for each environment pays
 
 
@@ -57,23 +59,22 @@ class RandomPlay:
 
     Attributes:
         returns, lengths: of the episodes that ended.
-        truncated: lengths of those that a time limit ended.
-        time_limit: `max_episode_steps` of the environment, if it declares one.
         rewards: of every step.
         not_finite: what was NaN or infinite first, in words.
         largest: the largest absolute value of an encoded observation of a game.
         failures: tracebacks of steps that raised.
         cpu_seconds: that this process spent in the steps.
         waited: seconds off the CPU in each step that blocked.
+        calls, cost, costliest: the number of steps, their seconds on the CPU or waiting, and the longest one's.
+        transitions: of a single agent with few features.
+        wrappers: the classes of the environment's wrappers.
     """
 
     description: Description
-    time_limit: int | None = None
     steps: int = 0
     seconds: float = 0.0
     returns: list[float] = field(default_factory=list)
     lengths: list[int] = field(default_factory=list)
-    truncated: list[int] = field(default_factory=list)
     rewards: list[float] = field(default_factory=list)
     features: list[Feature] = field(default_factory=list)
     masks: bool = False
@@ -82,6 +83,11 @@ class RandomPlay:
     failures: list[str] = field(default_factory=list)
     cpu_seconds: float = 0.0
     waited: list[float] = field(default_factory=list)
+    calls: int = 0
+    cost: float = 0.0
+    costliest: float = 0.0
+    transitions: history.Transitions | None = None
+    wrappers: tuple[type, ...] = ()
 
     @property
     def waits(self) -> bool:
@@ -96,14 +102,9 @@ class RandomPlay:
         return first and f"the environment raised {len(self.failures)} times in random play, first {first}"
 
     @property
-    def horizon(self) -> int | None:
-        """The length of an episode that does not end early; None where random play cannot tell."""
-        if self.truncated:
-            return max(self.truncated)
-        longest = max(self.lengths, default=0)
-        if len(self.lengths) > 1 and self.lengths.count(longest) > len(self.lengths) / 2:
-            return longest
-        return self.time_limit
+    def expensive(self) -> bool:
+        """Whether a step costs `EXPENSIVE` seconds or more; likewise without the longest."""
+        return self.calls > EVIDENT and self.cost - self.costliest >= EXPENSIVE * (self.calls - 1)
 
 
 def random_actions(head: distributions.Head, rows: int, rng: np.random.Generator, mask: Array | None) -> Array:
@@ -113,11 +114,9 @@ def random_actions(head: distributions.Head, rows: int, rng: np.random.Generator
     return rng.uniform(-1, 1, (rows, *head.action_shape)).astype(np.float32)
 
 
-def _time_limit(env: object) -> int | None:
-    one = env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None)
-    limits = [getattr(layer, "__dict__", {}).get("_max_episode_steps") for layer in layers(one)]
-    limits.append(getattr(getattr(one, "spec", None), "max_episode_steps", None))
-    return min((int(limit) for limit in limits if limit), default=None)
+def wrappers_of(env: object) -> tuple[type, ...]:
+    """The classes of the wrappers around the first environment of a batch, and its own."""
+    return tuple(map(type, layers(env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None))))
 
 
 def _features(described: Description) -> list[Feature]:
@@ -145,14 +144,18 @@ def _timed(env: Environment, action: Array, found: RandomPlay) -> Step:
     found.cpu_seconds += cpu
     if blocked:
         found.waited.append(max(0.0, wall - cpu))
+    cost = wall if blocked else min(wall, cpu)
+    found.calls, found.cost, found.costliest = found.calls + 1, found.cost + cost, max(found.costliest, cost)
     return step
 
 
 def play(
-    env: Any, steps: int, episodes: int, seconds: float, rng: np.random.Generator, waiting: float = math.inf
+    env: Any, steps: int, episodes: int, rng: np.random.Generator, enough: Callable[[RandomPlay], bool]
 ) -> RandomPlay:
-    """Step one copy at random until any of the three limits is reached; for `waiting` seconds if its steps wait."""
-    found = RandomPlay(describe(env), _time_limit(env))
+    """Step one copy at random until there are these steps or episodes, or it is `enough`."""
+    found, rows = RandomPlay(describe(env), wrappers=wrappers_of(env)), list[tuple[Any, ...]]()
+    d = found.description
+    small = d.team is None and not d.two_players and max(math.prod(d.shape), d.head.outputs) <= history.WIDEST
     found.features = _features(found.description)
     obs, mask = env.reset()
     origin = np.zeros(env.encoder.floats if found.features else 0)
@@ -162,10 +165,14 @@ def play(
         env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
-    while found.steps < steps and len(found.returns) < episodes and found.seconds < seconds:
-        if found.seconds > waiting and len(found.waited) >= EVIDENT and found.waits:
-            break
-        step = _timed(env, random_actions(env.head, env.agents, rng, mask), found)
+    seen = obs[0].ravel() - (origin if small and len(origin) else 0)
+    while found.steps < steps and len(found.returns) < episodes and not enough(found):
+        step = _timed(env, action := random_actions(env.head, env.agents, rng, mask), found)
+        if small:
+            before, seen = seen, step.obs[0].ravel().copy()
+            if step.valid[0]:
+                ends = step.terminated[0] or step.final is not None
+                rows.append((before, action[0], step.reward[0], seen, length, ends))
         mask, found.seconds = step.mask, time.perf_counter() - begun
         found.masks |= mask is not None
         found.failures += step.failures
@@ -177,7 +184,7 @@ def play(
         if not found.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):
             what = "the observation" if np.isfinite(step.reward).all() else "the reward"
             found.not_finite = f"{what} was NaN or infinite at step {found.steps:,} of random play"
-        if found.features:
+        if found.features and not (step.terminated[0] and step.final is None):  # that may be a placeholder
             finite = np.where(np.isfinite(numbers), numbers, np.nan)
             low, high = np.fmin(low, finite), np.fmax(high, finite)
         ended = [(returned, n) for returned, n, who, _ in step.over if not who]
@@ -188,9 +195,27 @@ def play(
         for returned, n in ended:
             found.returns.append(returned)
             found.lengths.append(n)
-            found.truncated += [n] * bool(step.truncated.any())
     for feature in found.features:
         feature.low, feature.high = (origin + low)[feature.place], (origin + high)[feature.place]
+    if rows:
+        first, actions, reward, following, age, ended_early = map(np.array, zip(*rows, strict=True))
+        first, following = first.astype(np.float64), following.astype(np.float64)
+        found.transitions = history.Transitions(first, _encoded(d.head, actions), reward, following, age, ended_early)
+    return found
+
+
+def _encoded(head: distributions.Head, actions: Array) -> Array:
+    """Raw actions `[N, ...]` with their discrete components one-hot."""
+    flat, sizes = actions.reshape(len(actions), -1), head.sizes if head.choices else ()
+    return np.hstack([*(flat[:, i, None] == np.arange(n) for i, n in enumerate(sizes)), flat[:, len(sizes) :]]) * 1.0
+
+
+def timed(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
+    """Only the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
+    found, (obs, mask) = RandomPlay(describe(env), wrappers=wrappers_of(env)), env.reset()
+    for _ in range(steps):
+        step = _timed(env, act(obs, mask), found)
+        obs, mask, found.steps = step.obs, step.mask, found.steps + env.agents
     return found
 
 

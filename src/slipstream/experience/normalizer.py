@@ -20,6 +20,7 @@ from slipstream.store.running_stats import (
 )
 
 CLIP = 10.0  # bound of normalized observations and rewards
+HEADROOM = 0.8  # the fraction of a categorical critic's support that the returns so far may fill
 
 
 class Normalizer:
@@ -32,19 +33,21 @@ class Normalizer:
     def __init__(
         self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, epsilon: float = 0.0,
         alike: tuple[slice, slice] | None = None,
-        *, invariant: bool = False,
+        *, invariant: bool = False, whole: bool = False, support: float = 0.0,
     ) -> None:  # fmt: skip
         """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
 
-        `invariant`: see `Run.unit_invariant`.
+        `invariant`: see `Run.unit_invariant`. `whole`: see `Run.whole_signal`. `support`: of a categorical critic,
+        within which the scaled returns must lie.
         """
+        self.whole, self.support = whole, support
         self.invariant, self.kernels = invariant, library.loaded()
         self.mean_and_scale = invariant_mean_and_scale if invariant else mean_and_scale
         self.epsilon, self.alike = epsilon, alike
         self.features = int(np.prod(shape))
         self.obs, self.reward, self.gamma = obs, reward, gamma
         self.obs_size = stats_size(self.features) if obs else 0
-        self.size = self.obs_size + (stats_size(1) if reward else 0)
+        self.size = self.obs_size + (stats_size(2 if support else 1) if reward else 0)
         self.mean: Array = np.zeros(shape, np.float32)
         self.scale: Array = np.ones(shape, np.float32)
         self.reward_scale = 1.0
@@ -64,9 +67,12 @@ class Normalizer:
         self.scale[:] = scale.reshape(self.scale.shape)
 
     def _use_returns(self, moments: Vector) -> None:
-        (mean,), (scale,) = self.mean_and_scale(moments)
+        mean, scale = (found[0] for found in self.mean_and_scale(moments))
         if self.invariant and mean:  # returns that hardly vary still have a size
             scale = min(scale or np.inf, CLIP / abs(mean))
+        if self.support and moments[2]:  # (E G^8 / E G^4)^(1/4) is near the largest return, however rare that is
+            peak = (moments[2] + moments[4] / moments[0] / moments[2]) ** 0.25
+            scale = min(scale or np.inf, HEADROOM * self.support / peak)
         self.reward_scale = float(scale)
 
     def include(self, gathered: Array) -> bool:
@@ -98,16 +104,18 @@ class Normalizer:
     def rewards(self, reward: Array, columns: Array | None = None) -> None:
         """Scale rewards in place."""
         reward *= self.reward_scale
-        np.clip(reward, -CLIP, CLIP, out=reward)
+        if not (self.whole and self.invariant):  # there the statistics include every reward, which bounds it
+            np.clip(reward, -CLIP, CLIP, out=reward)
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
         """Moments of this rollout's observations and discounted returns; `discounted [B]` continues."""
         parts = []
         if self.obs and raw is not None:
             # every observation but the last row's, which opens the next rollout
-            parts.append(self.adjusted(stats_of(raw[:-1].reshape(-1, self.features))))
+            seen = raw[:-1][valid] if self.whole else raw[:-1]  # a terminal observation may be a placeholder
+            parts.append(self.adjusted(stats_of(seen.reshape(-1, self.features))))
         if self.reward:
-            parts.append(of_returns(reward, valid, ended, discounted, self.gamma))
+            parts.append(of_returns(reward, valid, ended, discounted, self.gamma, bool(self.support)))
         return np.concatenate(parts) if parts else np.zeros(0)
 
     def adjusted(self, stats: Vector) -> Vector:
@@ -122,8 +130,13 @@ class Normalizer:
         return stats
 
 
-def of_returns(reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float) -> Vector:
-    """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` continues."""
+def of_returns(
+    reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float, peak: bool = False
+) -> Vector:
+    """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` continues.
+
+    `peak`: also those of their fourth powers.
+    """
     seen = reward.astype(np.float64)
     for t, ends in enumerate(np.count_nonzero(ended, 1).tolist()):
         discounted *= gamma
@@ -131,7 +144,8 @@ def of_returns(reward: Array, valid: Array, ended: Array, discounted: Array, gam
         seen[t] = discounted
         if ends:
             discounted[ended[t]] = 0.0
-    return stats_of(seen[valid][:, None])
+    returns = seen[valid][:, None]
+    return stats_of(np.hstack([returns, returns**4]) if peak else returns)
 
 
 class Normalizers:
@@ -143,11 +157,14 @@ class Normalizers:
 
     def __init__(
         self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, network: Array, epsilon: float = 0.0,
-        last_frozen: bool = False, *, invariant: bool = False,
+        last_frozen: bool = False, *, invariant: bool = False, whole: bool = False, support: float = 0.0,
     ) -> None:  # fmt: skip
         """`network`: the number of each agent's, `[agents]`; `last_frozen`: what the last observes is not gathered."""
         self.network, count = network, int(network.max()) + 1
-        self.each = [Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant) for _ in range(count)]
+        self.each = [
+            Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant, whole=whole, support=support)
+            for _ in range(count)
+        ]
         self.invariant = invariant
         self.obs, self.reward, self.gamma, self.last_frozen = obs, reward, gamma, last_frozen
         self.obs_size = count * self.each[0].obs_size
@@ -201,7 +218,9 @@ class Normalizers:
                 of_obs.append(one.adjusted(stats_of(rows[:0] if frozen else rows)))
             if self.reward:
                 part = discounted[mine]
-                of_reward.append(of_returns(reward[:, mine], valid[:, mine], ended[:, mine], part, self.gamma))
+                of_reward.append(
+                    of_returns(reward[:, mine], valid[:, mine], ended[:, mine], part, self.gamma, bool(one.support))
+                )
                 discounted[mine] = part
         return np.concatenate([*of_obs, *of_reward]) if self.size else np.zeros(0)
 

@@ -47,7 +47,7 @@ class ActorCritic(Policy):
         plain = isinstance(self.torso, MLP)
         self.encoder = None if plain else make_torso(shape, net, torso, parts)
         features = math.prod(shape) if self.encoder is None else self.encoder.out_features
-        sizes = [features + head.action_shape[0], *net.hidden, critics.quantiles]
+        sizes = [features + head.action_shape[0], *(critics.hidden or net.hidden), critics.quantiles]
         self.weights, self.biases = nn.ParameterList(), nn.ParameterList()
         for before, after in pairwise(sizes):
             bound = 1 / math.sqrt(before)  # as nn.Linear begins
@@ -100,13 +100,20 @@ class ActorCritic(Policy):
         half = self.precision == "bfloat16" and torch.is_grad_enabled()
         return torch.autocast(obs.device.type, torch.bfloat16) if half else nullcontext()
 
-    def _judged(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
+    def critic_layers(self) -> list[tuple[Tensor, Tensor]]:
+        """The weights `[critics, inputs, outputs]` and biases of the critics' layers."""
+        return list(zip(self.weights, self.biases, strict=True))
+
+    def _inputs(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
         if self.encoder is None:
             x = self.torso.inputs(obs).float()
         else:
             with torch.set_grad_enabled(torch.is_grad_enabled() and not frozen):
                 x = self.encoder(obs)
-        x = torch.cat([x, action], -1).expand(self.critics.count, -1, -1)
+        return torch.cat([x, action], -1)
+
+    def _judged(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
+        x = self._inputs(obs, action, frozen).expand(self.critics.count, -1, -1)
         activation, last = IN_TORCH[self.net.activation], len(self.weights) - 1
         for i, (w, b) in enumerate(zip(self.weights, self.biases, strict=True)):
             x = torch.baddbmm(b.detach(), x, w.detach()) if frozen else torch.baddbmm(b, x, w)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import TYPE_CHECKING
 
+from slipstream.store import step_size
 from slipstream.store.contribution import Contribution, count
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Snapshot
@@ -64,7 +65,12 @@ class Rule:
             row[Counter.WRITES_BEGUN] += 1
             if contribution.rows:
                 gradient = self.optimizer.compensated(slot, contribution) if staleness else contribution.gradient
-                self.optimizer.step(slot, gradient, self.optimizer.slower(self.learning_rate(steps), staleness))
+                rate, by_kl = self.learning_rate(steps), self.optimizer.by_kl
+                if by_kl is not None:
+                    rate *= (factor := by_kl.factor(slot))
+                    if len(contribution.sums):
+                        slot.optimizer[step_size.STATE][0] = by_kl.after(factor, [contribution])
+                self.optimizer.step(slot, gradient, self.optimizer.slower(rate, staleness))
                 self.optimizer.target(slot, version + 1)
             row[Counter.WRITES_DONE] += 1
             store.spans.add(Counter.T_APPLY, begun, version + 1, staleness)

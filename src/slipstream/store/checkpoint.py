@@ -23,6 +23,7 @@ from slipstream.config.files import write_file as write_file
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, shell_word
 from slipstream.rollout import Array
+from slipstream.store import step_size
 from slipstream.store.layout import Header, Slot, Word, checksum
 from slipstream.store.parameters import Store
 
@@ -232,6 +233,8 @@ class Loaded:
                 and name.startswith("optimizer.")
             ):
                 source = each_its_own(source, target, 1 if name == "optimizer.step" else len(slot.weights))
+            if source is None and name == f"optimizer.{step_size.STATE}":  # a resume has turned it on
+                source = np.zeros_like(target)
             if source is None or source.shape != target.shape:
                 have = None if source is None else source.shape
                 raise ConfigError(

@@ -39,7 +39,8 @@ class Contribution:
         fingerprint: of the rollout, if it was collected for this gradient; for the record.
         sources: of a learner: the rollouts used for this gradient, in their order; for the record.
         stage: what follows for its worker, where workers learn from a joint batch.
-        sums: statistics that are added to those of the round's other workers, with `Stage.EXCHANGE`.
+        sums: statistics that are added to those of the round's other workers, with `Stage.EXCHANGE`; at the end
+            of a batch, those of `StepSize`.
     """
 
     gradient: NDArray[np.float32]

@@ -89,6 +89,7 @@ class Layout:
         sums: float64 elements of the statistics that synchronous workers add up in a round.
         kept: slots with the weights after the learner's last batches, for `split.schedule` rounds.
         networks: where each network begins in the weights, if there are several, which are clipped separately.
+        unit_columns: offset and shape `[critics, inputs, outputs]` of the weights whose columns have length 1.
     """
 
     weights: int
@@ -112,6 +113,7 @@ class Layout:
     sums: int = 0
     kept: int = 0
     networks: tuple[int, ...] = ()
+    unit_columns: tuple[tuple[int, ...], ...] = ()
 
     @property
     def head_bytes(self) -> int:
@@ -182,7 +184,7 @@ def layout_from(fields: Json) -> Layout:
     optimizer = tuple((name, n) for name, n in fields["optimizer"])
     tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
     pairs: Json = {name: tuple(fields[name]) for name in tuples if name in fields}
-    spans = {name: tuple((first, end) for first, end in fields.get(name, ())) for name in ("resting", "decaying")}
+    spans: Json = {name: tuple(map(tuple, fields.get(name, ()))) for name in ("resting", "decaying", "unit_columns")}
     return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
 
 

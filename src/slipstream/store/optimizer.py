@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.run import Rule
+from slipstream.store import step_size
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Slot, Stage, as_memoryview
@@ -24,19 +25,21 @@ STATE = {"adam": ("exp_avg", "exp_avg_sq"), "rmsprop": ("square_avg",), "sgd": (
 
 
 def state_layout(
-    kind: Kind, size: int, options: Rule | None = None, target: bool = False, replicas: int = 0
+    kind: Kind, size: int, options: Rule | None = None, target: bool = False, replicas: int = 0,
+    by_kl: bool = False,
 ) -> tuple[tuple[str, int], ...]:  # fmt: skip
     """Name and number of float32 elements of each piece of state of an optimizer over `size` weights.
 
     A target network is one more piece: whatever holds for weights and their optimizer holds for it. Workers with
-    weights of their own (`replicas`) have an optimizer each.
+    weights of their own (`replicas`) have an optimizer each. `by_kl`: the learning rate has a `StepSize`.
     """
+    factor = ((step_size.STATE, 1),) if by_kl else ()
     if replicas:
         own = ((name, size * replicas) for name in ("replicas", *STATE[kind]))
-        return (*own, *((("target", size),) if target else ()), ("step", replicas))
+        return (*own, *((("target", size),) if target else ()), ("step", replicas), *factor)
     adaptive = options is not None and options.delay_compensation == "adaptive"
     names = (*STATE[kind], *(("mean_square",) if adaptive else ()), *(("target",) if target else ()))
-    return (*((name, size) for name in names), ("step", 1))
+    return (*((name, size) for name in names), ("step", 1), *factor)
 
 
 class Arithmetic(Protocol):
@@ -71,6 +74,7 @@ class SharedOptimizer:
         self, store: Store, kind: Kind, epsilon: float, decay: float, moment_sizes: tuple[int, ...] = (),
         options: Rule | None = None, target_update: TargetUpdate | None = None, weight_decay: float = 0.0,
         arithmetic: Arithmetic | None = None, max_norm: float | None = None,
+        by_kl: step_size.StepSize | None = None,
     ) -> None:  # fmt: skip
         """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
 
@@ -79,7 +83,7 @@ class SharedOptimizer:
         None where each worker has clipped its own.
         """
         self.max_norm, self.row, self.networks = max_norm, store.row, store.layout.networks[1:]
-        self.target_update = target_update
+        self.target_update, self.by_kl, self.unit_columns = target_update, by_kl, store.layout.unit_columns
         self.kind, self.epsilon, self.decay, self.moment_sizes = kind, epsilon, decay, moment_sizes
         self.options = options or Rule()
         self.resting, self.decaying, self.weight_decay = store.layout.resting, store.layout.decaying, weight_decay
@@ -117,13 +121,15 @@ class SharedOptimizer:
         after.count[0] = before.count[0] + 1.0
         if not idle:
             self.arithmetic.step(gradient, before.arrays, after.arrays, after.count[0], learning_rate)
-            return
-        for part in awake:
+        for part in awake if idle else ():
             old, new = ([array[part] for array in state.arrays] for state in (before, after))
             self.arithmetic.step(gradient[part], old, new, after.count[0], learning_rate)
         for first, end in idle if slot.source else ():
             for source, array in zip(before.arrays, after.arrays, strict=True):
                 array[first:end] = source[first:end]
+        for first, *shape in self.unit_columns:
+            matrices = after.arrays[0][first : first + math.prod(shape)].reshape(shape)
+            matrices /= np.sqrt(np.einsum("cio,cio->co", matrices, matrices))[:, None]
 
     def _shrink(self, weights: NDArray[np.float32], awake: list[slice], learning_rate: float) -> None:
         """Weight decay apart from the gradient, as AdamW's (Loshchilov & Hutter 2019, arXiv 1711.05101)."""
@@ -139,6 +145,14 @@ class SharedOptimizer:
         all the same. The order of `contributions` is part of the result (floating-point sums). Returns whether
         a version was made.
         """
+        if self.by_kl is None:
+            return self._apply(slot, contributions, learning_rate)
+        factor = self.by_kl.factor(slot)
+        made = self._apply(slot, contributions, lambda steps: learning_rate(steps) * factor)
+        slot.optimizer[step_size.STATE][0] = self.by_kl.after(factor, contributions)
+        return made
+
+    def _apply(self, slot: Slot, contributions: list[Contribution], learning_rate: Callable[[int], float]) -> bool:
         numbers = slot.numbers
         if not self.fills:
             slot.fill()

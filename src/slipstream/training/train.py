@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -128,8 +127,7 @@ def begin(
     settings = without_aliases(settings)
     name, objects = request_of(env, torso, settings, options)
     made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
-    measured, why = with_precision(made.run, objects, launcher)
-    made = dataclasses.replace(made.with_run(precision=measured.precision), reasons=(*made.reasons, *why))
+    made = with_precision(made, objects, launcher)
     ready = check_run(on_cluster(made))
     if ready.workers == "auto":
         ready = with_best_workers(made, objects)

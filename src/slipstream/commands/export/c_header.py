@@ -19,7 +19,7 @@ from gymnasium import spaces
 
 from slipstream.commands.export.standalone import Standalone, affines, dueling_layer
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import is_image, leaves, width
+from slipstream.envs.core.spaces import integers, is_image, leaves, width
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
@@ -128,6 +128,8 @@ def _act(s: Standalone, source: Source) -> None:
         middle, stretch, low, high = map(source.constant, ("middle", "stretch", "low", "high"), bounds)
         mean = "parameters[i]" if s.head.kind == "gaussian" else "$_tanh(parameters[i])"
         source.loop(len(s.head.sizes), f"action[i] = $_clip({middle}[i] + {stretch}[i] * {mean}, {low}[i], {high}[i])")
+        if integers(s.action_space):
+            source.loop(len(s.head.sizes), "action[i] = (float)(long long)(action[i] + (action[i] < 0 ? -0.5f : 0.5f))")
         return
     source.loop(s.head.outputs, "if (mask && !mask[i]) parameters[i] = -1e9f")
     for n, (size, start) in enumerate(zip(s.head.sizes, s.start.reshape(-1).tolist(), strict=True)):

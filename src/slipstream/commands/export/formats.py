@@ -22,10 +22,12 @@ from slipstream.commands.export import c_header
 from slipstream.commands.export.standalone import Standalone, dueling_layer
 from slipstream.config import telemetry
 from slipstream.config.values import Json
+from slipstream.envs.core.spaces import integers
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.categorical_critics import CategoricalActorCritic
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array
@@ -228,10 +230,14 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     made |= _layers("policy", [*torso.layers, last])
     if isinstance(net, ActorCritic):
         made["layer_norm"] = net.critics.layer_norm
-        for i, (w, b) in enumerate(zip(net.weights, net.biases, strict=True)):
+        for i, (w, b) in enumerate(net.critic_layers()):
             made[f"critics.{i}.weight"], made[f"critics.{i}.bias"] = w.numpy(), b.numpy()
+        if isinstance(net, CategoricalActorCritic):
+            made["atoms"] = net.atoms.numpy()
     elif not standalone.by_value and standalone.has_value:
         made |= _layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
+    if integers(standalone.action_space):
+        made["integers"] = True
     if net.deviations is not None:
         made["log_std"] = net.deviations.numpy()
     made |= {k: v.numpy() for k, v in standalone.named_buffers() if k not in ("mean", "scale", "offset_0", "factor_0")}
@@ -270,6 +276,7 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
         if kind in ("gaussian", "squashed", "noisy"):
             mean = params if kind == "gaussian" else np.tanh(params[:, : len(f["sizes"])])
             action = np.clip(f["middle"] + f["stretch"] * mean, f["low"], f["high"])
+            action = np.rint(action) if "integers" in f else action
             if "log_std" in f:
                 params = np.concatenate([params, np.broadcast_to(f["log_std"], params.shape)], -1)
         else:
@@ -278,7 +285,11 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
             action = np.stack([p.argmax(-1) for p in parts], -1) + f["start"]
             action = action[:, 0] if kind == "categorical" else action
         if "critics.0.weight" in f:
-            value = network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"])).mean(-1).min(0)
+            value = network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"]))
+            if "atoms" in f:  # the outputs are their logits
+                odds = np.exp(value - value.max(-1, keepdims=True))
+                value = odds @ f["atoms"][:, None] / odds.sum(-1, keepdims=True)
+            value = value.mean(-1).min(0)
         else:
             value = network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
         return [params, *([value] if standalone.has_value else []), action]

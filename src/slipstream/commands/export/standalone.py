@@ -22,6 +22,7 @@ from slipstream.envs.core.spaces import (
     fits_cnn,
     is_image,
     leaves,
+    reach,
     width,
 )
 from slipstream.experience.normalizer import CLIP
@@ -190,7 +191,9 @@ class Standalone(nn.Module):
         if self.head.kind in ("gaussian", "squashed", "noisy"):
             mean = params.chunk(2, -1)[0]
             mean = mean if self.head.kind == "gaussian" else torch.tanh(mean)
-            chosen = torch.minimum(torch.maximum(self.middle + self.stretch * mean, self.low), self.high)
+            chosen = self.middle + self.stretch * mean
+            chosen = chosen if kind.is_floating_point else chosen.round()
+            chosen = torch.minimum(torch.maximum(chosen, self.low), self.high)
         elif self.head.kind == "multi":
             parts = torch.split(params, list(self.head.sizes), -1)
             chosen = torch.stack([p.argmax(-1) for p in parts], -1) + self.start
@@ -210,7 +213,8 @@ def dueling_layer(net: Any) -> nn.Linear:
 def affine(space: Space) -> dict[str, Array]:
     """The mapping from a raw action to the environment's.
 
-    Discrete actions add `start`. Continuous actions are clip(middle + stretch * raw, low, high), as in `Actions`.
+    Discrete actions add `start`. Continuous actions are clip(middle + stretch * raw, low, high), as in `Actions`;
+    a Box of integers is rounded.
     """
     if isinstance(space, spaces.MultiBinary):
         return {"start": np.zeros(math.prod(space.shape), np.int64)}
@@ -220,6 +224,7 @@ def affine(space: Space) -> dict[str, Array]:
     kind = np.promote_types(space.dtype, np.float32)  # bounds stay exactly those of the space
     low, high = space.low.ravel().astype(kind), space.high.ravel().astype(kind)
     finite = bounded(space)
+    first, last = (bound.ravel().astype(kind) / 2 for bound in reach(space))
     with np.errstate(invalid="ignore"):
-        middle, stretch = np.where(finite, low / 2 + high / 2, 0), np.where(finite, high / 2 - low / 2, 1)
+        middle, stretch = np.where(finite, first + last, 0), np.where(finite, last - first, 1)
     return {"middle": middle.astype(kind), "stretch": stretch.astype(kind), "low": low, "high": high}

@@ -156,6 +156,9 @@ def differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[
             found[name] = float("inf")
         elif name == "action" and head.choices:
             found[name] = _preference(head, one["parameters"], a != b)
+        elif name == "action" and a.dtype.kind != "f":  # rounding differs only on the boundary between two integers
+            apart = np.abs(a.astype(np.int64) - b.astype(np.int64))
+            found[name] = 0.0 if apart.max(initial=0) <= 1 and apart.sum() <= 1 + 0.01 * apart.size else float("inf")
         elif a.size:
             gap = np.abs(a - b) / np.maximum(1, np.abs(a))
             found[name] = float("inf") if np.isnan(gap).any() else float(gap.max())

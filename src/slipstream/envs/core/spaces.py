@@ -293,9 +293,22 @@ def decoded(space: Space, encoded: Array) -> Iterator[Array]:
 
 
 def bounded(space: spaces.Box) -> Array:
-    """Which components of a Box have two real bounds, flat."""
+    """Which components of a Box have two real bounds, flat; an infinite bound of integers is their type's limit."""
     low, high = (np.abs(bound.ravel().astype(np.float64)) for bound in (space.low, space.high))
-    return np.asarray((low < UNBOUNDED) & (high < UNBOUNDED))
+    most = min(
+        UNBOUNDED, np.iinfo(space.dtype).max if space.dtype.kind in "iu" and space.dtype.itemsize > 2 else math.inf
+    )
+    return np.asarray((low < most) & (high < most))
+
+
+def integers(space: Space) -> bool:
+    """Whether a space is a Box of integers or booleans."""
+    return isinstance(space, spaces.Box) and space.dtype.kind != "f"
+
+
+def reach(space: spaces.Box) -> tuple[Array, Array]:
+    """The actions to which raw ones of -1 and 1 are stretched, before integers are rounded."""
+    return (space.low - 0.5, space.high + 0.5) if integers(space) else (space.low, space.high)
 
 
 @dataclass(frozen=True)
@@ -305,6 +318,7 @@ class Actions:
     Box: the raw sample is clipped to [-1, 1] and stretched to [low, high] (no tanh), so 0 is the middle of
     the range and a standard deviation of 1 is half of it. A component that is not `bounded` gets the raw
     sample, clipped on the side that is bounded. The raw sample is what is stored and learned from.
+    A Box of integers is stretched half a unit further on each side and rounded, so every value has the same width.
 
     Dict and Tuple: `decode` gives the numbers of all parts side by side, which `unpack` puts into place.
     """
@@ -334,7 +348,8 @@ class Actions:
         low, high = space.low.ravel(), space.high.ravel()
         finite, start, span = self._range
         values = start + (np.minimum(np.maximum(raw, -1), 1) + 1) * 0.5 * span
-        values = np.minimum(np.maximum(values if finite is None else np.where(finite, values, raw), low), high)
+        values = values if finite is None else np.where(finite, values, raw)
+        values = np.minimum(np.maximum(np.rint(values) if integers(space) else values, low), high)
         return np.asarray(values.astype(space.dtype).reshape(*lead, *space.shape))
 
     @cached_property
@@ -353,7 +368,7 @@ class Actions:
         """Of a Box: which components are bounded (None: all), and their lower bounds and widths."""
         assert isinstance(self.space, spaces.Box)
         finite = bounded(self.space)
-        low, high = (np.where(finite, bound.ravel(), 0) for bound in (self.space.low, self.space.high))
+        low, high = (np.where(finite, bound.ravel(), 0) for bound in reach(self.space))
         return None if finite.all() else finite, low, high - low
 
     def encode(self, action: Array) -> Array:
@@ -366,7 +381,7 @@ class Actions:
             return np.asarray(flat - space.start.ravel())
         if not isinstance(space, spaces.Box):
             return flat
-        low, high = space.low.ravel().astype(np.float64), space.high.ravel().astype(np.float64)
+        low, high = (bound.ravel().astype(np.float64) for bound in reach(space))
         finite = bounded(space) & (high > low)
         with np.errstate(invalid="ignore", over="ignore", divide="ignore"):
             within = np.clip(2 * (flat - low) / (high - low) - 1, -1, 1)
@@ -429,7 +444,7 @@ def actions(space: Space) -> Actions:
         return Actions(space, Head("multi", tuple(int(n) for n in space.nvec.ravel())))
     if isinstance(space, spaces.MultiBinary):
         return Actions(space, Head("multi", (2,) * math.prod(space.shape)))
-    if isinstance(space, spaces.Box) and np.issubdtype(space.dtype, np.floating):
+    if isinstance(space, spaces.Box):
         return Actions(space, Head("gaussian", (1,) * math.prod(space.shape or (1,))))
     if isinstance(space, spaces.Dict | spaces.Tuple) and leaves(space):
         parts = tuple(actions(leaf) for leaf in leaves(space))
@@ -440,8 +455,7 @@ def actions(space: Space) -> Actions:
         if not numbers:
             return Actions(space, Head("multi", sizes) if len(sizes) > 1 else Head("categorical", sizes), parts)
         return Actions(space, Head("mixed", sizes, numbers), parts)
-    hint = "; a Box of integers can be offered as MultiDiscrete" if isinstance(space, spaces.Box) else ""
     raise ConfigError(
-        f"action space {space} is not supported; supported are Discrete, MultiDiscrete, MultiBinary, Box of floats, "
-        f"and Dict and Tuple of these{hint}"
+        f"action space {space} is not supported; supported are Discrete, MultiDiscrete, MultiBinary, Box, "
+        "and Dict and Tuple of these"
     )

@@ -82,7 +82,7 @@ class Limiter:
 
     def blocked(self) -> bool:
         """Whether actors are so far ahead that they wait for the learner."""
-        return bool(self.per_insert) and self.ahead() > self.slack
+        return bool(self.per_insert) and self.options.throttle and self.ahead() > self.slack
 
     def written(self) -> int:
         """Transitions inserted into the replay buffer, which a resumed run may start without."""

@@ -10,7 +10,6 @@ from slipstream.config.seeding import Role, seeds
 from slipstream.envs.core.goals import REACHED, WANTED, places_of_goals
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
-from slipstream.nets.images import usual
 from slipstream.nets.relative_goals import RelativeGoals
 
 
@@ -41,7 +40,7 @@ def architecture(run: Run, env: Description) -> Net:
             raise ConfigError(f"net.critic: central is for algorithms with a critic (a3c, ppo), not {run.algorithm!r}")
         if net.critic == "auto":  # the value is part of what acts, or nothing at all
             net = replace(net, critic="shared")
-    return replace(net, torso=usual(env.shape)) if net.parts and net.torso == "auto" and env.single_box else net
+    return replace(net, torso=env.torso) if net.parts and net.torso == "auto" and env.single_box else net
 
 
 def relative_goals(env: Description, mlp: bool) -> RelativeGoals:

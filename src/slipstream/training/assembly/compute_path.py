@@ -5,10 +5,10 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.algos.compiled import GRADIENTS
-from slipstream.config.registry import find_algorithm
+from slipstream.config.registry import find_algorithm, names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
-from slipstream.nets.images import CONVOLUTIONS, image_like, usual
+from slipstream.nets.images import CONVOLUTIONS, image_like
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.library import Library
 
@@ -38,14 +38,14 @@ def torso_of(run: Run, env: Description) -> str:
     """The name of the torso, which may depend on the observations."""
     if run.net.torso != "auto":
         return run.net.torso
-    return usual(env.shape) if run.net.parts and env.single_box else "nature" if image_like(env.shape) else "mlp"
+    return env.torso if run.net.parts else "nature" if image_like(env.shape) else "mlp"
 
 
 def _of_options(run: Run, objects: UserObjects) -> str:
     net, algorithm = run.net, find_algorithm(run.algorithm)
     by_values = algorithm.explore is not None
     uncovered = {
-        "a custom algorithm": run.algorithm not in GRADIENTS,
+        run.algorithm if run.algorithm in names("algorithm") else "a custom algorithm": run.algorithm not in GRADIENTS,
         "a custom torso": objects.torso is not None,
         f"net.torso {net.torso}": net.torso not in ("auto", "mlp", *CONVOLUTIONS),
         f"net.core {net.core} with {run.algorithm}": net.core == "attention" or (net.core != "none" and by_values),

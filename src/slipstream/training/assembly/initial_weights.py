@@ -27,11 +27,11 @@ class Traits:
 def _seen(run: Run, network: Compiled, env: Environment) -> Array:
     """Observations of random play; an episode's first frame is often a title screen that no later one resembles.
 
-    An environment that exists once, which may be a robot, is only reset.
+    An environment that exists once, which may be a robot, is only reset; so is one in which a policy is fine-tuned.
     """
     rng, (obs, mask) = np.random.default_rng(weights_seed(run)), env.reset()
     seen, uniform = [obs], np.zeros((len(obs), env.head.parameters), np.float32)
-    for t in range(0 if run.exclusive else BACKGROUND_STEPS):
+    for t in range(0 if run.exclusive or run.init else BACKGROUND_STEPS):
         step = env.step(network.distribution.sample(uniform, rng, mask))
         mask = step.mask
         if t % 2:

@@ -9,8 +9,7 @@ from slipstream.envs.core.goals import places_of_goals
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import Normalizer, Normalizers
-from slipstream.store.running_stats import stats_size
-from slipstream.training.assembly.environment import Described
+from slipstream.training.assembly.environment import Described, critics_of
 from slipstream.training.assembly.exploration import make_exploration
 
 
@@ -21,14 +20,18 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
         what = "8-bit images" if len(env.shape) > 1 else "images and numbers, or bytes"
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
     options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma, run.normalize_epsilon
+    invariant, whole = run.unit_invariant, bool(run.whole_signal)
+    support = critics.support if (critics := critics_of(run)) is not None else 0.0
     if env.team is not None:
         network, frozen = np.array(env.team.network), run.hierarchy.frozen
-        return Normalizers(*options[:-1], network, run.normalize_epsilon, frozen, invariant=run.unit_invariant)
+        return Normalizers(
+            *options[:-1], network, run.normalize_epsilon, frozen, invariant=invariant, whole=whole, support=support
+        )
     # the achieved goal takes the place of the desired one
     alike = places_of_goals(env) if env.relabels and relabels(run) else None
     if run.net.relative_goals:  # otherwise the offset would not be 0 at the goal
         alike = places_of_goals(env)
-    return Normalizer(*options, alike, invariant=run.unit_invariant)
+    return Normalizer(*options, alike, invariant=invariant, whole=whole, support=support)
 
 
 def relabels(run: Run) -> bool:
@@ -44,4 +47,4 @@ def moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
 def normalizer_sizes(n: Normalizer | Normalizers) -> tuple[int, ...]:
     """The first of `moment_sizes`, which are the normalizer's."""
     count = len(n.each) if isinstance(n, Normalizers) else 1
-    return tuple(s for s in (n.obs_size // count, stats_size(1) if n.reward else 0) for _ in range(count) if s)
+    return tuple(s for s in (n.obs_size // count, (n.size - n.obs_size) // count) for _ in range(count) if s)

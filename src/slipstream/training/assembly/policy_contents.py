@@ -55,6 +55,9 @@ def _built_in(run: Run) -> Json:
         return {}
     algo: Json = {"gamma": run.algo.gamma}
     if (critics := critics_of(run)) is not None:
+        if critics.support:
+            shape = {"critic_hidden": list(critics.hidden or run.net.hidden), "atoms": critics.quantiles}
+            return {"algorithm": "xqc", "algo": algo | shape | {"critics": critics.count, "support": critics.support}}
         algo |= {"critics": critics.count, "layer_norm": critics.layer_norm}
         if critics.noise is not None:
             return {"algorithm": "td3", "algo": algo | {"noise": critics.noise}}

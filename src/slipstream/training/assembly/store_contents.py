@@ -43,13 +43,13 @@ from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
 from slipstream.store.optimizer import state_layout
 from slipstream.training.assembly import compute_path, low_level_policy
-from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.environment import critics_of, make_environment
 from slipstream.training.assembly.fine_tuning import source, transfer
 from slipstream.training.assembly.initial_weights import initialize
 from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
 from slipstream.training.assembly.normalization import moment_sizes, relabels
 from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, make_rollout_her, rollout_shapes
-from slipstream.training.assembly.updates import exchanged_sums, make_compressor, weight_decay
+from slipstream.training.assembly.updates import exchanged_sums, make_compressor, step_size_of, weight_decay
 
 
 def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], Json]:
@@ -124,11 +124,16 @@ def _layout(
         replay = rows, memory_size(row, run.worker_count, rows, sum(moment_sizes(run, env)))
         parts["memory"] = describe(row, stack)
     replicas = run.worker_count if run.update_rule.replicated else 0
-    networks = policy.beginnings
+    networks, projected = policy.beginnings, (critics := critics_of(run)) is not None and critics.support
     made = Layout(
         weights=len(weights),
         optimizer=state_layout(
-            run.algo.optimizer, len(weights), run.rule_options, target_update(run) is not None, replicas
+            run.algo.optimizer,
+            len(weights),
+            run.rule_options,
+            target_update(run) is not None,
+            replicas,
+            by_kl=step_size_of(run) is not None,
         ),
         moments=sum(moment_sizes(run, env)),
         workers=run.worker_count + len(run.hubs),
@@ -149,6 +154,9 @@ def _layout(
         kept=run.slots_per_actor if run.split.schedule == "rounds" else 0,
         sums=exchanged_sums(run, len(networks)),
         networks=networks if len(networks) > 1 else (),
+        unit_columns=tuple(
+            (p.offset, *p.shape) for p in places if projected and p.name.split(".")[-2:-1] == ["weights"]
+        ),
     )
     return made, weights, parts
 

@@ -12,6 +12,7 @@ from slipstream.nets.kernels.optimizer import CompiledArithmetic
 from slipstream.rules import compression
 from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
+from slipstream.store.step_size import StepSize
 from slipstream.training.assembly.compute_path import kernels_of
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import target_update
@@ -39,7 +40,20 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         weight_decay=weight_decay(run),
         arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
         max_norm=a.max_gradient_norm if run.joint_batch else None,
+        by_kl=step_size_of(run),
     )
+
+
+def step_size_of(run: Run) -> StepSize | None:
+    """The control of the learning rate by KL divergence, if the run has it. A trained policy starts with small steps."""
+    desired = vars(run.algo).get("desired_kl") if find_algorithm(run.algorithm).prepare else 0
+    return StepSize(desired, 0.1 if run.init else 1.0) if desired else None
+
+
+def rate_factor(run: Run, store: Store) -> float:
+    """The present factor of the scheduled learning rate."""
+    by_kl = step_size_of(run)
+    return 1.0 if by_kl is None else by_kl.factor(store.current)
 
 
 def weight_decay(run: Run) -> float:
@@ -50,7 +64,7 @@ def weight_decay(run: Run) -> float:
 def exchanged_sums(run: Run, networks: int) -> int:
     """`Layout.sums`: three for each network and minibatch, and for the whole batch; see `ppo.advantage_sums`."""
     if not run.joint_batch or find_algorithm(run.algorithm).prepare is None:
-        return 0
+        return 2 if step_size_of(run) else 0
     return 3 * networks * (run.updates_per_batch + 1)
 
 

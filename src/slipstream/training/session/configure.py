@@ -156,6 +156,8 @@ def configure(
         return Configuration(first, tuple(reasons), warnings)
     limit = registry.family_of(objects.env or first.env).copies
     if known:
+        if asked.get("step_cost"):
+            warnings += (f"step_cost: {first.step_cost} changes nothing, as {name} has a preset; see --no-preset",)
         division = _of_preset(first, tuned, _given(asked | constrained), limit)
         return Configuration(first, tuple(reasons), warnings, division=division).on(_cores(first))
     asked |= {"env": first.env, "env_kwargs": first.env_kwargs, "evaluate_env_kwargs": first.evaluate_env_kwargs}
@@ -260,6 +262,11 @@ def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reason
             run = run_from_dict(nested({k: v for k, v in flat(layer).items() if k != "algorithm"}), run)
         lines = [f"configuration derived from the environment: {algorithm}, {why}", *(f"  {s}" for s in said)]
         run = replace(run, waits=facts.waits if run.waits is None else run.waits).as_new()
+        if run.step_cost is None:
+            run = replace(run, step_cost="expensive" if facts.expensive else "cheap")
+            lines.append(
+                f"  steps are {run.step_cost}: {'5 ms or more' if facts.expensive else 'below 5 ms'} (step_cost)"
+            )
         tuned = {**flat(below), **flat(above)}.get("workers")
         workers = defaults.reference_workers(typed)
         division = Division(

@@ -14,6 +14,7 @@ from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
+from slipstream.training.session.configure import Configuration
 
 DENSE = 0.5  # the fraction of changed windows above which the convolutions on differences save too little
 
@@ -32,13 +33,14 @@ def measure(run: Run, objects: UserObjects, file: Path) -> None:
     write_file(file, json.dumps({"density": density}).encode())
 
 
-def with_precision(run: Run, objects: UserObjects, launcher: Launcher | None) -> tuple[Run, tuple[str, ...]]:
-    """The run with `precision: auto` decided where that takes a measurement, and the reason."""
+def with_precision(made: Configuration, objects: UserObjects, launcher: Launcher | None) -> Configuration:
+    """The configuration with `precision: auto` decided where that takes a measurement, and the reason."""
+    run = made.run
     if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.native_bfloat16():
-        return run, ()
+        return made
     density = probe.in_worker(measure, run, objects, launcher)[0]["density"]
     if density is None:
-        return run, ()
+        return made
     precision = "bfloat16" if density > DENSE else "float32"
     why = f"precision {precision}: {density:.0%} of the first convolution's windows differ from the background"
-    return replace(run, precision=precision), (why,) if density else ()  # type: ignore[arg-type]
+    return replace(made.with_run(precision=precision), reasons=(*made.reasons, *([why] if density else [])))

@@ -7,7 +7,7 @@ import json
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,14 +18,13 @@ from slipstream.config.defaults import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
-from slipstream.envs import random_play
+from slipstream.envs import history, random_play
 from slipstream.envs.core.goals import outermost
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.description import describe
-from slipstream.envs.random_play import RandomPlay
+from slipstream.envs.random_play import EVIDENT, RandomPlay
 from slipstream.envs.turn_based.game import MOST_MOVES
 from slipstream.errors import ConfigError, RunFailed
-from slipstream.nets.images import image_like, small_layout
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment
@@ -33,8 +32,9 @@ from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
 
-STEPS, EPISODES, SECONDS = 2_000, 30, 2.0  # limits of random play; it also takes at most a twentieth of the budget
-WAITING = 0.5  # seconds of it where steps wait, as all other simulators are idle meanwhile
+STEPS, EPISODES = 2_000, 100  # limits of random play; it also takes at most a twentieth of the budget
+ENDLESS = 10.0  # seconds for which a game that has not ended is played further
+FLAT = 100  # steps of random play from which equal returns mean sparse rewards
 CHEAP = 0.25  # seconds to make an environment and step it 100 times, below which copies are compared
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
@@ -55,13 +55,31 @@ def _one(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     return run, make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 3), training=True)
 
 
-def play(run: Run, env: Environment, seconds: float = SECONDS) -> RandomPlay:
-    """The random play from which a run's configuration is derived."""
-    rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
-    played = random_play.play(env, min(STEPS, run.total_steps // 20), EPISODES, seconds, rng, WAITING)
+def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
+    """The play from which a run's configuration is derived. The clock decides only whether steps are expensive."""
+    if run.init:
+        return _timed_policy(run, objects, env)
+    rng, steps = np.random.default_rng(seeds(run, Role.EVALUATION, 4)), min(STEPS, run.total_steps // 20)
+    played = random_play.play(env, steps, EPISODES, rng, lambda p: p.calls > EVIDENT and _is_expensive(run, p))
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
-        return random_play.play(env, MOST_MOVES + 1, 1, 5 * seconds, rng)  # a game that never ends is rejected now
+        # a game that never ends is rejected now
+        return random_play.play(env, MOST_MOVES + 1, 1, rng, lambda p: p.seconds > ENDLESS)
     return played
+
+
+def _is_expensive(run: Run, played: RandomPlay) -> bool:
+    return played.expensive if run.step_cost is None else run.step_cost == "expensive"
+
+
+def _timed_policy(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
+    """A few steps of the policy that is fine-tuned, as random actions may harm a real machine."""
+    from slipstream.training.trained.loading import load
+
+    steps = 0 if run.exclusive else min(EVIDENT + 1, run.total_steps // 20)
+    with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
+        if steps and (policy := load(run.init, torso=objects.torso)).description.fits(describe(env)):
+            return random_play.timed(env, lambda obs, mask: policy.choose(obs, True, mask), steps)
+    return RandomPlay(describe(env), wrappers=random_play.wrappers_of(env))
 
 
 def independence(run: Run, objects: UserObjects) -> random_play.Independence:
@@ -76,14 +94,16 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
     """What the derived configuration depends on; `relabels`: the environment has a `compute_reward`."""
     d = played.description
     boxes = [leaf for leaf in leaves(d.action_space) if isinstance(leaf, spaces.Box)]
-    bytes_ = d.dtype == np.uint8
+    grid = d.images and d.single_box and bool((np.abs([d.observation_space.low, d.observation_space.high]) <= 1).all())
+    hidden = history.hidden_state(played.transitions) if played.transitions is not None else ""
+    problems = [played.raised, played.not_finite, unsaved_statistics(played), *(f.outside() for f in played.features)]
     offset, scale = _affine(played) if not d.goals else ((), ())
     return Facts(
         actions=d.head.kind if d.head.choices else "gaussian",
         bounded=all(bounded(box).all() for box in boxes),
         features=int(np.prod(d.shape)),
-        bytes=bytes_,
-        images=d.images_apart or image_like(d.shape) or (bytes_ and small_layout(d.shape) is not None),
+        bytes=d.dtype == np.uint8 or grid,
+        images=d.images,
         goals=d.relabels and relabels,
         agents=d.agents,
         policies=run.policies,
@@ -92,15 +112,39 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         mixed_strategies=d.mixed_strategies,
         largest=played.largest,
         length=float(np.mean(played.lengths or 0)),
-        horizon=played.horizon,
-        terminates=any(n != played.horizon for n in played.lengths),
+        hidden=hidden,
+        flat=flat_returns(played),
+        expensive=_is_expensive(run, played),
         offset=offset,
         scale=scale,
         conflict=conflict,
         waits=played.waits,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
-        warnings=tuple(filter(None, [played.raised, played.not_finite, *(f.outside() for f in played.features)]))[:3],
+        warnings=tuple(filter(None, problems))[:3],
     )
+
+
+def flat_returns(played: RandomPlay) -> bool:
+    """Whether random play found nothing to prefer: all its returns were equal, or all its rewards."""
+    if played.steps < FLAT or played.description.team is not None or played.description.two_players:
+        return False
+    return len(set(played.returns if len(played.returns) > 1 else played.rewards)) == 1
+
+
+def unsaved_statistics(played: RandomPlay) -> str:
+    """The problem with a wrapper that normalizes by statistics of its own, in words; empty if there is none."""
+    names = {kind.__name__ for wrapper in played.wrappers for kind in wrapper.__mro__}
+    if "NormalizeObservation" in names:
+        return (
+            "the statistics of the wrapper NormalizeObservation are not saved with the policy, so evaluation and export "
+            "give it other inputs than training did; leave the wrapper out, as Slipstream normalizes observations itself"
+        )
+    if "NormalizeReward" in names:
+        return (
+            "the wrapper NormalizeReward changes the returns that are reported, differently in each environment; leave "
+            "it out, as Slipstream normalizes rewards itself"
+        )
+    return ""
 
 
 def _affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:
@@ -132,19 +176,19 @@ def relabels(env: Environment) -> bool:
 def examine(run: Run, objects: UserObjects, file: Path) -> None:
     """In a worker process: write the facts, at first those of the spaces alone."""
 
-    def write(played: RandomPlay, conflict: str = "") -> None:
-        write_file(file, json.dumps(dataclasses.asdict(facts_of(run, played, goals, conflict))).encode())
+    def write(found: Facts) -> None:
+        write_file(file, json.dumps(dataclasses.asdict(found)).encode())
 
     begun = time.perf_counter()
     run, env = opened(run, objects)
     with closing(env):
         making, goals = time.perf_counter() - begun, relabels(env)
-        write(RandomPlay(describe(env)))
-        played = play(run, env)
-    write(played)
+        write(facts_of(run, RandomPlay(describe(env)), goals))
+        played = play(run, objects, env)
+    write(found := facts_of(run, played, goals))
     cheap = played.steps and making + 100 * played.seconds / played.steps < CHEAP
-    if cheap and run.copies > 1 and not (run.exclusive or played.failures):
-        write(played, independence(run, objects).conflict)
+    if cheap and run.copies > 1 and not (run.exclusive or run.init or played.failures):
+        write(replace(found, conflict=independence(run, objects).conflict))
 
 
 def in_worker(

@@ -8,6 +8,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
+from slipstream.training.assembly.updates import rate_factor
 from slipstream.training.session.context import Context
 from slipstream.watch.health import Health
 from slipstream.watch.usage import Usage
@@ -47,6 +48,7 @@ class Reporting:
         """The metrics of the time since the last call."""
         m, run, supervisor = self.context.meter.poll(), self.context.run, self.context.supervisor
         m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
+        m["learning_rate"] *= rate_factor(run, self.context.store)
         m |= self.usage.poll(supervisor.pool.pids())
         m["restarts"] = sum(seat.restarts for seat in supervisor.seats)
         return m

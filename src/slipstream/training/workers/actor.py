@@ -148,7 +148,7 @@ class Actor:
 def begin(context: WorkerContext, store: Store) -> Actor:
     """An actor that lets the learner go first."""
     # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
-    if current_thread() is main_thread() and not context.run.waits:
+    if current_thread() is main_thread() and not context.run.waits and context.run.replay.throttle:
         os.nice(YIELD)  # before the environment starts threads of its own, which take it over
     return Actor(context)
 

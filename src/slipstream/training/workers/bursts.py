@@ -32,7 +32,7 @@ from slipstream.store.counters import STALENESS_BINS, Counter, Phase
 from slipstream.store.layout import Header, Stage, Word
 from slipstream.store.parameters import CHECKSUM_EVERY, Store
 from slipstream.training.assembly.network import target_update
-from slipstream.training.assembly.updates import weight_decay
+from slipstream.training.assembly.updates import rate_factor, weight_decay
 from slipstream.training.workers.gradients import Gradients
 
 BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, APPLIED, NORM, TERMS = range(9)  # as in c/store.h's log
@@ -166,6 +166,7 @@ class Bursts:
             snapshot.target, order, program.rows, done, log,
         )  # fmt: skip
         rate = self.gradients.learning.algorithm.learning_rate(hyper, steps, horizon=self.run.total_steps)
+        rate *= rate_factor(self.run, store)  # it changes only together with the steps, which ends the burst
         gradient, step = self.gradients.policy.gradient, (until, hyper.max_gradient_norm, rate, hyper.epsilon)
         record = store.recorder.fd if store.recorder else -1, recording.HEADER
         last: tuple[object, ...] = store.all_slots, tick, holder, context.index, store.lock.fd, *record

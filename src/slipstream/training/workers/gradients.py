@@ -12,14 +12,14 @@ import numpy as np
 from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
 from slipstream.rollout import Array, Drawn, Rollout, Saved
-from slipstream.store.contribution import Contribution
+from slipstream.store.contribution import NO_SUMS, Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import Compiled
 from slipstream.training.assembly.pipeline import rollout_transforms
 from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.updates import make_compressor
+from slipstream.training.assembly.updates import make_compressor, step_size_of
 from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
 from slipstream.training.workers.compiled_backward import CompiledBackward
 
@@ -69,6 +69,8 @@ class Gradients:
         self.shares_kl = self.joint and bool(vars(run.algo).get("target_kl"))
         self.sums: Array | None = None  # of its advantages, until those of all workers have been applied
         self.kl: Array | None = None  # likewise the samples of the last minibatch, and their summed KL divergence
+        self.reports_kl = step_size_of(run) is not None
+        self.last_kl = NO_SUMS  # the same, for the control of the learning rate at the end of the batch
 
     def begin(self, experience: Rollout | Drawn, finite: bool, rng: np.random.Generator) -> None:
         """Start on a rollout or batch; nothing is learned from it unless it is `finite`."""
@@ -145,8 +147,8 @@ class Gradients:
         self.loss = self.norm = 0.0
         if (self.sums is not None or self.kl is not None) and not self.agree():
             self.left = 0
-            return replace(self.empty(Stage.COLLECT), samples=self.steps)
-        rows = self.rows
+            return replace(self.empty(Stage.COLLECT), samples=self.steps, sums=self.last_kl)
+        rows, self.last_kl = self.rows, NO_SUMS
         finite = finite and self._learn(rows)
         self.left = max(0, self.left - 1)
         context.spans.add(Counter.T_GRADIENT, begun, snap.version)
@@ -171,7 +173,7 @@ class Gradients:
             if self.kl is not None:
                 c.stage, c.sums = Stage.EXCHANGE, self.kl
         else:
-            self.kl = None
+            self.kl, c.sums = None, NO_SUMS if self.left else self.last_kl
         if self.compressor is not None and finite:
             c.payload = self.compressor.encode(self.policy.gradient, snap.steps)
         return c
@@ -226,6 +228,8 @@ class Gradients:
         for name, value in terms.items():  # every term of the loss is a metric
             if name != "loss" and math.isfinite(value):
                 context.numbers.add(name, value)
+        if self.reports_kl and "approx_kl" in terms:
+            self.last_kl = np.array([rows, rows * terms["approx_kl"]])
         if self.shares_kl and "approx_kl" in terms:
             self.kl = np.array([rows, rows * terms["approx_kl"]])
         elif self.left and algorithm.too_far is not None and algorithm.too_far(hyper, terms):

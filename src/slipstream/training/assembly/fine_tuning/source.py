@@ -21,7 +21,17 @@ NOT_INHERITED = (
     "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen",
 )  # fmt: skip
 # With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
-OF_ALGORITHM = ("gamma", "dueling", "quantiles", "critics", "layer_norm", "initial_temperature")
+OF_ALGORITHM = (
+    "gamma",
+    "dueling",
+    "quantiles",
+    "critics",
+    "layer_norm",
+    "initial_temperature",
+    "critic_hidden",
+    "atoms",
+    "support",
+)
 
 
 def read(name: str, directory: Path | None = None) -> PolicyFile:

@@ -14,6 +14,7 @@ from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 from slipstream.store.policy_file import PolicyFile
+from slipstream.training.assembly.environment import critics_of
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.network import FlatNetwork
 
@@ -84,7 +85,9 @@ def _check(
 
 def _statistics(source: PolicyFile, run: Run) -> tuple[bool, bool]:
     """Whether the statistics of observations, and those of rewards, are taken."""
-    return run.normalize_observations, run.normalize_rewards and bool(source.options.get("normalize_rewards"))
+    critics = critics_of(run)
+    alike = (source.options["algorithm"] == "xqc") == bool(critics and critics.support)  # it keeps other statistics
+    return run.normalize_observations, run.normalize_rewards and bool(source.options.get("normalize_rewards")) and alike
 
 
 def moments(source: PolicyFile, run: Run, sizes: list[int], networks: int) -> Array:

@@ -1,0 +1,185 @@
+"""XQC (Palenicek et al. 2025, arXiv 2509.25174): SAC with a well-conditioned critic, for small budgets of steps.
+
+The critics have batch normalization, weights of unit length and a cross-entropy loss on a categorical distribution of
+returns (Bellemare et al. 2017, arXiv 1707.06887). The policy is SAC's plain MLP. Its loss normalizes by the statistics
+of the update's batch, as constants, where the paper takes their running average.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal
+
+import numpy as np
+
+from slipstream.algos.sac import explore, normal, target_update
+from slipstream.config.contracts import Critics
+from slipstream.config.ranges import check_ranges
+from slipstream.errors import ConfigError
+from slipstream.rollout import Batch
+from slipstream.schedule import Shape
+
+if TYPE_CHECKING:
+    from torch import Tensor
+
+    from slipstream.nets.categorical_critics import CategoricalActorCritic
+
+__all__ = ["PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss", "target_update"]
+SPLIT = True  # separate actors and a learner
+REPLAY = True  # the learner samples from a replay buffer
+TURNS = True  # the replay buffer handles agents that wait for their turn
+PRESETS: dict[str, dict[str, Any]] = {
+    "*": {
+        "workers": 1,
+        "copies": 1,
+        "normalize_observations": True,
+        "normalize_rewards": True,  # into the critics' support
+        "unit_invariant": True,
+        "net": {"hidden": [256, 256], "activation": "relu"},
+        "replay": {
+            "kind": "uniform",
+            "capacity": 1_000_000,
+            "batch": 128,
+            "updates_per_step": 2.0,
+            "start": 1_000,
+            "hindsight": "auto",
+            "learners": 0,
+        },
+    }
+}
+SEARCH = {  # search space: (low, high), or a list of choices
+    "learning_rate": (1e-4, 3e-3), "gamma": [0.95, 0.98, 0.99, 0.995], "tau": [0.005, 0.01, 0.02], "n_step": [1, 3],
+    "replay.updates_per_step": [0.5, 1.0, 2.0],
+}  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Hyperparameters:
+    """Hyperparameters of XQC."""
+
+    rollout_steps: int = 8
+    """Steps of each environment between an actor's weight updates."""
+    n_step: int = 1
+    """Length of the n-step returns."""
+    gamma: float = 0.99
+    """Discount factor."""
+    tau: float = 0.01
+    """Polyak averaging coefficient of the target network; 1 is a hard copy."""
+    critics: int = 2
+    """Number of Q-networks."""
+    critic_hidden: tuple[int, ...] = (256, 256, 256)
+    """Widths of the Q-networks' hidden layers; net.hidden is the policy's."""
+    atoms: int = 101
+    """Number of returns in the categorical distribution."""
+    support: float = 5.0
+    """The atoms span [-support, support]; normalize_rewards scales the returns into it."""
+    policy_delay: int = 3
+    """Number of critic updates for each update of the policy."""
+    initial_temperature: float = 0.01
+    """Initial value of the learned entropy coefficient."""
+    target_entropy: float | None = None
+    """Target entropy; none: minus half the dimension of the action."""
+    random_steps: int = 1_000
+    """Environment steps with uniformly random actions at the start."""
+    random_share: float = 0.0
+    """Fraction of uniformly random actions after random_steps."""
+    optimizer: Literal["adam", "rmsprop", "sgd"] = "adam"
+    """The optimizer; all workers share its state."""
+    learning_rate: float = 1e-3
+    """Initial learning rate."""
+    learning_rate_schedule: Shape = (1.0, 0.1)
+    """Decay of the learning rate over environment steps."""
+    schedule_steps: int = 0
+    """The step at which the schedule ends; 0: total_steps."""
+    epsilon: float = 1e-8
+    """The optimizer's epsilon."""
+    rmsprop_decay: float = 0.99
+    """RMSProp's decay rate."""
+    max_gradient_norm: float = 0.0
+    """Global norm to which each gradient is clipped; 0: no clipping."""
+
+    def check(self) -> None:
+        """Raise ConfigError where a value is out of range."""
+        check_ranges(
+            self, "algo.",
+            at_least_one=("rollout_steps", "n_step", "critics", "policy_delay"),
+            fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
+            not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "random_steps"),
+        )  # fmt: skip
+        for name, value in (
+            ("tau", self.tau),
+            ("initial_temperature", self.initial_temperature),
+            ("support", self.support),
+        ):
+            if not value > 0:
+                raise ConfigError(f"algo.{name}: {value} is not a positive number")
+        if self.atoms < 2:
+            raise ConfigError(f"algo.atoms: {self.atoms} is too small; the minimum is 2")
+        if min(self.critic_hidden, default=0) < 1:
+            raise ConfigError(f"algo.critic_hidden: {self.critic_hidden} needs at least one layer, each with units")
+
+
+def critics(hyper: Hyperparameters) -> Critics:
+    """The specification of the Q-networks."""
+    return Critics(hyper.critics, hyper.atoms, hidden=hyper.critic_hidden, support=hyper.support)
+
+
+def loss(
+    hyper: Hyperparameters,
+    policy: CategoricalActorCritic,
+    batch: Batch,
+    steps: int,
+    horizon: int,
+    target: CategoricalActorCritic,
+) -> tuple[Tensor, dict[str, float]]:
+    """The loss of one batch and its metrics; stores the TD errors in the batch.
+
+    Critics: the cross-entropy with the distribution of R + discount (z - alpha log pi(a'|s')), where the atoms z have
+    the probabilities of the target critic whose mean is lowest. Policy and temperature: as in SAC.
+    """
+    import torch
+
+    from slipstream.nets.actor_critic import draw
+
+    assert policy.log_temperature is not None
+    n, atoms, alpha = batch.samples, policy.atoms, hyper.initial_temperature * policy.log_temperature.exp().item()
+    later, now = normal(batch.rng, (2, *batch.action.shape))
+    # A terminal observation may be a placeholder, which must not enter the batch statistics.
+    ended = (batch.discount == 0).reshape(n, *[1] * (batch.obs.ndim - 1))
+    both = torch.from_numpy(np.concatenate([batch.obs, np.where(ended, batch.obs, batch.next_obs)]))
+    reward, discount, weight = map(torch.from_numpy, (batch.reward, batch.discount, batch.weight))
+    with torch.no_grad():
+        next_action, log_prob = draw(policy.parameters_of(both[n:]), later)
+        actions = torch.cat([torch.from_numpy(batch.action), next_action])
+        each = target.logits(both, actions, slice(n, None))[0].softmax(-1)
+        lowest = each[(each @ atoms).argmin(0), torch.arange(n)]
+        returns = reward[:, None] + discount[:, None] * (atoms - alpha * log_prob[:, None])
+        wanted, y = projected(returns, lowest, hyper.support), (returns * lowest).sum(-1)
+    logits, statistics = policy.logits(both, actions, slice(n))
+    log_probs = logits.log_softmax(-1)
+    total = critic_loss = -((wanted * log_probs).sum(-1) * weight).mean(1).sum()
+    q = log_probs.detach().exp() @ atoms
+    batch.set_errors((q - y).abs().mean(0).numpy())
+    terms = {"loss": critic_loss.item(), "value_loss": critic_loss.item(), "q_value": q.mean().item()}
+    terms["beyond_support"] = (y.abs() > 0.95 * hyper.support).float().mean().item()
+    if batch.version % hyper.policy_delay == 0:
+        action, log_prob = draw(policy.parameters_of(both[:n]), now)
+        actor_loss = (alpha * log_prob - policy.q_values(both[:n], action, True, statistics)[..., 0].amin(0)).mean()
+        entropy = -log_prob.detach().mean()
+        goal = -action.shape[-1] / 2 if hyper.target_entropy is None else hyper.target_entropy
+        total = total + actor_loss + policy.log_temperature * (entropy - goal) + policy.tracking_loss(statistics)
+        terms |= {"policy_loss": actor_loss.item(), "entropy": entropy.item(), "temperature": alpha}
+    return total, terms
+
+
+def projected(returns: Tensor, probabilities: Tensor, support: float) -> Tensor:
+    """A distribution `[N, atoms]` on the atoms: each return's probability is split between its two neighbours."""
+    import torch
+
+    last = returns.shape[-1] - 1
+    place = ((returns / support + 1) * (last / 2)).clamp(0, last)
+    below = place.floor().clamp(max=last - 1)
+    above, index = probabilities * (place - below), below.nan_to_num().long()
+    return (
+        torch.zeros_like(probabilities).scatter_add_(1, index, probabilities - above).scatter_add_(1, index + 1, above)
+    )

@@ -1,0 +1,100 @@
+"""Whether an environment is partially observable: does the history predict what the observation does not?
+
+Ridge regression predicts the reward and the change of the observation from the observation and the action, with random
+nonlinear features. It is then given one earlier step too. Both are judged on steps that they were not fitted to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import numpy as np
+
+from slipstream.rollout import Array
+
+WIDEST = 64  # features of an observation or an action; with more, a few thousand steps decide nothing
+FEWEST = 40  # samples of a regression
+LAGS = 8
+RANDOM_FEATURES = 128
+FOLDS = 4
+GAIN = 0.3  # the fraction of a target's variance that history must explain in addition
+LEFT = 0.25  # and the largest fraction of the error that it may leave
+
+
+@dataclass(frozen=True)
+class Transitions:
+    """Consecutive steps `[N, ...]` of one environment; `age` counts the steps of the episode before each."""
+
+    obs: Array
+    action: Array
+    reward: Array
+    next_obs: Array
+    age: Array
+    terminated: Array
+
+
+def hidden_state(steps: Transitions) -> str:
+    """What the history predicts that the observation does not, in words; empty if nothing was found."""
+    if len(steps.age) < FEWEST or not all(np.isfinite(a).all() for a in (steps.obs, steps.next_obs, steps.reward)):
+        return ""
+    rows = np.arange(len(steps.age))
+    moving = rows[~steps.terminated & (steps.age > 0)]
+    change = _standard((steps.next_obs - steps.obs)[moving])
+    if change.size and _explained(steps, moving, change, [moving - 1]).mean() >= 0.5:
+        return "the previous step predicts the next observation"
+    rewarded = rows[steps.reward != 0]  # of sparse rewards, which one comes may be predicted, if not when
+    for chosen in [rows, rewarded][: 1 + (len(rewarded) < len(rows) / 2)]:
+        age, reward = steps.age[chosen], _standard(steps.reward[chosen, None])
+        earlier = [chosen - np.minimum(lag, age) for lag in range(1, LAGS + 1)] + [chosen - age]
+        if reward.size and _explained(steps, chosen, reward, earlier).any():
+            return "earlier steps predict the reward"
+    return ""
+
+
+def _explained(steps: Transitions, rows: Array, targets: Array, earlier: list[Array]) -> Array:
+    """Which of the targets `[len(rows), K]` the most promising choice of earlier steps explains."""
+    if len(rows) < FEWEST:
+        return np.zeros(1, bool)
+    obs, action, rng = steps.obs[rows], steps.action[rows], np.random.default_rng(0)
+    now = _standard(np.hstack([obs, action]))
+    planes = rng.standard_normal((now.shape[1], min(RANDOM_FEATURES, len(rows) // 8))) / np.sqrt(now.shape[1] or 1)
+    bent = np.cos(np.float32(now @ planes + rng.uniform(0, 2 * np.pi, planes.shape[1])))
+    present = np.hstack([now, _standard(np.hstack([*_products(obs, action, len(rows)), bent]))])
+    residuals = _residuals(present, targets)
+    without = np.square(residuals).mean(0)
+    if without.max() < GAIN:
+        return np.zeros(1, bool)
+
+    def features(past: Array) -> Array:
+        seen = np.hstack([obs - steps.obs[past], steps.action[past] * (past < rows)[:, None]])
+        return _standard(np.hstack([seen, *_products(seen, action, len(rows))]))
+
+    best = max(map(features, earlier), key=lambda x: float(np.abs(x.T @ residuals).max(initial=0)))
+    error = np.square(_residuals(np.hstack([present, best]), targets)).mean(0)
+    return np.asarray((np.minimum(without, 1) - error > GAIN) & (error < LEFT * without))
+
+
+def _products(features: Array, action: Array, samples: int) -> Iterator[Array]:
+    """Each feature times each component of the action, if the samples are enough to fit that many."""
+    if features.shape[1] * action.shape[1] <= min(RANDOM_FEATURES, samples // 4):
+        yield (features[:, :, None] * action[:, None]).reshape(samples, -1)
+
+
+def _standard(x: Array) -> Array:
+    """The columns that vary, with mean 0 and variance 1."""
+    if not len(x):
+        return x
+    deviation = x.std(0)
+    varies = deviation > 1e-6 * np.abs(x).max(0)
+    return np.asarray((x - x.mean(0))[:, varies] / deviation[varies])
+
+
+def _residuals(features: Array, targets: Array) -> Array:
+    """The cross-validated errors of a regression; folds are contiguous, as neighbouring steps are alike."""
+    features = np.hstack([features, np.ones((len(features), 1))])
+    folds = list(zip(np.array_split(features, FOLDS), np.array_split(targets, FOLDS), strict=True))
+    grams, moments = [x.T @ x for x, _ in folds], [x.T @ y for x, y in folds]
+    gram, moment = sum(grams) + np.eye(features.shape[1]), sum(moments)
+    errors = [x @ np.linalg.solve(gram - g, moment - m) - y for (x, y), g, m in zip(folds, grams, moments, strict=True)]
+    return np.concatenate(errors)

@@ -1,0 +1,37 @@
+"""The learning rate by KL divergence, as in Rudin et al. 2022 (arXiv 2109.11978), with a proportional controller."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from slipstream.store.contribution import Contribution
+from slipstream.store.layout import Slot
+
+STATE = "rate_factor"  # its name in the optimizer's state; 0 stands for the initial factor
+LOWEST = 0.01
+SLOWER, FASTER = 0.5, 1.5  # the largest changes after one batch
+
+
+@dataclass(frozen=True)
+class StepSize:
+    """A factor in [0.01, 1] of the scheduled learning rate; after each batch it is multiplied by sqrt(desired / KL)."""
+
+    desired: float
+    initial: float = 1.0
+
+    def factor(self, slot: Slot) -> float:
+        """The factor of a slot's next update."""
+        return float((slot.source or slot).optimizer[STATE][0]) or float(np.float32(self.initial))
+
+    def after(self, factor: float, contributions: Sequence[Contribution]) -> float:
+        """The factor after these contributions; the last of a batch has its samples and their summed KL as `sums`."""
+        reports = [c.sums for c in contributions if c.finite and c.samples and len(c.sums)]
+        samples, total = (sum(float(report[i]) for report in reports) for i in (0, 1))
+        if not samples or math.isnan(total):
+            return factor
+        change = math.sqrt(self.desired * samples / max(total, 1e-30))
+        return min(1.0, max(LOWEST, factor * min(FASTER, max(SLOWER, change))))
