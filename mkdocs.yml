@@ -56,6 +56,7 @@ nav:
       - algorithms/sac.md
       - algorithms/td3.md
       - algorithms/tqc.md
+      - algorithms/xqc.md
   - Reference:
       - reference/options.md
       - reference/api.md

@@ -13,6 +13,7 @@ import slipstream as ss
 from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
 from slipstream.config.defaults import Facts
+from slipstream.config.files import differences
 from slipstream.config.run import Run, UserObjects
 from slipstream.training.session.configure import configure
 
@@ -52,13 +53,19 @@ def derived(facts: Facts, **settings: Any) -> Run:
     ("facts", "settings", "algorithm"),
     [
         (Facts("gaussian"), {}, "ppo"),
-        (Facts("gaussian"), {"update": "hogwild"}, "a3c"),
-        (Facts("gaussian"), {"algo": {"entropy": 0.1}}, "a3c"),
+        (Facts("gaussian"), {"update": "hogwild"}, "ppo"),
+        (Facts("gaussian"), {"algo": {"entropy": 0.1}}, "ppo"),
         (Facts("gaussian"), {"algo": {"entropy": 0.1, "epochs": 2}, "update": "sync"}, "ppo"),
         (Facts("gaussian"), {"workers": 1, "copies": 1}, "appo"),
         (Facts("gaussian", goals=True), {}, "sac"),
         (Facts("gaussian", goals=True), {"device": "cuda"}, "ppo"),
         (Facts("gaussian", goals=True), {"algo": {"hindsight": 1}}, "a3c"),
+        (Facts("gaussian", goals=True), {"algo": {"learning_rate": 0.01}}, "sac"),
+        (Facts("gaussian", goals=True), {"algo": {"epochs": 3}}, "ppo"),
+        (Facts("gaussian", expensive=True), {"total_steps": 100_000}, "xqc"),
+        (Facts("gaussian", expensive=True), {"total_steps": 200_000}, "ppo"),
+        (Facts("gaussian", expensive=True, bounded=False), {"total_steps": 5_000}, "ppo"),
+        (Facts("categorical", expensive=True), {"total_steps": 5_000}, "ppo"),
         (Facts("categorical", goals=True), {}, "dqn"),
         (Facts("categorical", bytes=True, images=True), {"net": {"core": "lstm"}}, "ppo"),
     ],
@@ -67,6 +74,17 @@ def test_the_algorithm_fits_environment_and_options(facts: Facts, settings: dict
     run = derived(facts, **settings)
     assert (run.algorithm, run.normalize_observations) == (algorithm, not facts.bytes)
     assert all(getattr(run.algo, name) == value for name, value in settings.get("algo", {}).items())
+
+
+@pytest.mark.parametrize("name", ["learning_rate", "gamma", "entropy", "clip_range"])
+def test_one_changed_hyperparameter_changes_nothing_else(name: str) -> None:
+    before, after = derived(Facts("gaussian"), workers=1), derived(Facts("gaussian"), workers=1, algo={name: 0.125})
+    assert [line.partition(":")[0] for line in differences(before, after)] == [f"algo.{name}"]
+
+
+@pytest.mark.parametrize("mixed_strategies", [False, True])
+def test_a_game_with_continuous_actions_has_no_entropy_bonus(mixed_strategies: bool) -> None:
+    assert derived(Facts("gaussian", turns=True, mixed_strategies=mixed_strategies, length=9)).algo.entropy == 0
 
 
 def test_the_batch_follows_the_budget_and_not_the_workers() -> None:
@@ -90,7 +108,7 @@ def test_options_in_raw_units_turn_reward_normalization_off() -> None:
 def test_presets_can_be_ignored_and_are_for_ids_only() -> None:
     assert train_options(["CartPole-v1"])[0].algorithm == "a3c"
     run = train_options(["CartPole-v1", "--no-preset", "--seed", "3"])[0]
-    assert (run.algorithm, run.target_return, run.seed, run.algo.gamma) == ("ppo", None, 3, 0.995)
+    assert (run.algorithm, run.target_return, run.seed, run.algo.gamma) == ("ppo", None, 3, 0.99)
     fetcher = type("FetchParcels", (Corridor,), {})
     assert ss.check_env(fetcher, seed=np.int64(1)).config["algorithm"] == "ppo"
 

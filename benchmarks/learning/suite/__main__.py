@@ -29,15 +29,15 @@ PARTS = {"development": DEVELOPMENT, "set-aside": SET_ASIDE}
 LONGEST = 3_000  # steps of an evaluated episode
 
 
-def mean_return(task: Task, act: Callable[[gym.Env, Any], Any], reset: Callable[[], None] = lambda: None) -> float:
-    """Of the same episodes for every policy."""
+def mean_return(task: Task, act: Callable[[gym.Env, Any, Any], Any], reset: Callable[[], None] = lambda: None) -> float:
+    """Of the same episodes for every policy; `act` gets the environment, its observation and its action mask."""
     env, total = task.make(), 0.0
     env.action_space.seed(0)
     for episode in range(task.episodes):
-        obs, _ = env.reset(seed=1000 + episode)
+        obs, info = env.reset(seed=1000 + episode)
         reset()
         for _ in range(LONGEST):
-            obs, reward, terminated, truncated, _ = env.step(act(env, obs))
+            obs, reward, terminated, truncated, info = env.step(act(env, obs, info.get("action_mask")))
             total += float(reward)
             if terminated or truncated:
                 break
@@ -46,7 +46,7 @@ def mean_return(task: Task, act: Callable[[gym.Env, Any], Any], reset: Callable[
 
 def random_play(name: str) -> float:
     """The return that scores 0."""
-    return mean_return(TASKS[name], lambda env, _: env.action_space.sample())
+    return mean_return(TASKS[name], lambda env, _, mask: env.action_space.sample(mask))
 
 
 def ours(name: str, seed: int, **options: Any) -> float:
@@ -56,7 +56,7 @@ def ours(name: str, seed: int, **options: Any) -> float:
         policy = ss.load(
             ss.train(task.make, total_steps=task.steps, seed=seed, run=f"{place}/run", show="none", **options)
         )
-    return mean_return(task, lambda _, obs: policy.act(obs), policy.reset)
+    return mean_return(task, lambda _, obs, mask: policy.act(obs, action_mask=mask), policy.reset)
 
 
 def peer(name: str, seed: int) -> float:
@@ -76,7 +76,7 @@ def peer(name: str, seed: int) -> float:
         unit = gym.spaces.Box(-1, 1, space.shape) if isinstance(space, gym.spaces.Box) else space
         return gym.wrappers.TransformAction(gym.wrappers.FlattenObservation(task.make()), stretched, unit)
 
-    def act(_: gym.Env, obs: Any) -> Any:
+    def act(env: gym.Env, obs: Any, mask: Any) -> Any:
         return stretched(model.predict(envs.normalize_obs(gym.spaces.flatten(seen, obs)), deterministic=True)[0])
 
     torch.set_num_threads(1)

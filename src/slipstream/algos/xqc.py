@@ -35,6 +35,7 @@ PRESETS: dict[str, dict[str, Any]] = {
         "normalize_observations": True,
         "normalize_rewards": True,  # into the critics' support
         "unit_invariant": True,
+        "precision": "auto",
         "net": {"hidden": [256, 256], "activation": "relu"},
         "replay": {
             "kind": "uniform",

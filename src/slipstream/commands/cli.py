@@ -31,6 +31,7 @@ from slipstream.config.files import load_config
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, shell_word
 from slipstream.training.processes.launcher import Launcher
 from slipstream.version import __version__
+from slipstream.watch.digits import figure
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
@@ -173,11 +174,11 @@ def _finished(result: Any, as_json: bool) -> int:
     if s["solved_at"] is not None:
         after = s["seconds_to_solved"]  # None: solved before the resume
         print(
-            f"solved: mean return {s['mean_return']:.1f} over {s['episodes_in_mean']} episodes at step "
+            f"solved: mean return {figure(s['mean_return'])} over {s['episodes_in_mean']} episodes at step "
             f"{s['solved_at']:,}{'' if after is None else f', {after:.1f} s after the start'}"
         )
     elif s["episodes"]:
-        print(f"mean return of the last {s['episodes_in_mean']} episodes: {s['mean_return']:.1f}")
+        print(f"mean return of the last {s['episodes_in_mean']} episodes: {figure(s['mean_return'])}")
     else:
         print("no episode has ended yet")
     lapped = s.get("reads_overlapped_share")
@@ -265,13 +266,14 @@ def _eval(arguments: list[str]) -> int:
         return 0
     how = "deterministic actions" if e.deterministic else "sampled actions"
     print(f"{e.episodes} episodes, {how}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
-    print(f"return  mean {e.mean:.2f}  std {e.std:.2f}  min {e.minimum:.2f}  max {e.maximum:.2f}")
-    print(f"IQM     {e.iqm:.2f}  (95 % bootstrap interval {e.iqm_low:.2f} to {e.iqm_high:.2f})")
+    spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
+    print("return  " + "  ".join(f"{name} {figure(value, 2)}" for name, value in spread.items()))
+    print(f"IQM     {figure(e.iqm, 2)}  (95 % bootstrap interval {figure(e.iqm_low, 2)} to {figure(e.iqm_high, 2)})")
     print(f"length  mean {e.length:.1f}")
     if e.success_rate is not None:
         print(f"success {100 * e.success_rate:.1f} % of episodes")
     for name, mean in e.agents.items():
-        print(f"of {name}  mean return {mean:.2f}")
+        print(f"of {name}  mean return {figure(mean, 2)}")
     if e.cut:
         print(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
     if e.baselines:
@@ -321,7 +323,7 @@ def _watch(arguments: list[str]) -> int:
     how = "deterministic actions" if v.deterministic else "sampled actions"
     print(f"{v.episodes} episodes, {how}, checkpoint {v.checkpoint} ({v.steps:,} steps)")
     for i, (total, length) in enumerate(zip(v.returns, v.lengths, strict=True)):
-        print(f"episode {i + 1}  return {total:.2f}  length {length}")
+        print(f"episode {i + 1}  return {figure(total, 2)}  length {length}")
     if v.cut:
         print(f"{v.cut} episodes did not end within the limit of steps")
     if v.file:

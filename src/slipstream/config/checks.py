@@ -191,8 +191,8 @@ def _check_replay(run: Run) -> None:
         for name, value in vars(r).items():
             if value != getattr(Replay(), name):
                 raise ConfigError(
-                    f"replay.{name}: {value} is an option of algorithms with a replay buffer (dqn, sac, td3, tqc, xqc), "
-                    f"not of {run.algorithm!r}"
+                    f"replay.{name}: {value} is an option of algorithms with a replay buffer "
+                    f"(dqn, sac, td3, tqc, xqc), not of {run.algorithm!r}"
                 )
         return
     find_sampler(r.kind)
@@ -239,6 +239,7 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         "algo.schedule_steps": "every schedule is constant" if shapes == {"constant"} else "",
         "algo.magnet_tau": "" if algo.get("magnet") else "algo.magnet is 0",
         "explore_bonus": "explore is none" if run.explore == "none" else "",
+        "explore_until": "" if run.explore == "counts" else "explore is not counts",
         "hierarchy.reach": "" if run.hierarchy.every else "hierarchy.every is 0",
         "watch.histograms_every": "" if run.watch.tensorboard else "watch.tensorboard is false",
     }
@@ -372,6 +373,10 @@ def check_resumed(old: Run, new: Run) -> None:
                 f"{name}: {now!r} differs from the run's {was!r}, with which its weights were trained; start a new "
                 "run instead"
             )
+    if (old.explore_until is None) != (new.explore_until is None) and old.explore == "counts":
+        raise ConfigError(
+            f"explore_until: the run's state belongs to {old.explore_until}; it cannot be turned on or off"
+        )
     if bool(was := vars(old.algo).get("magnet")) != bool(vars(new.algo).get("magnet")):
         raise ConfigError(f"algo.magnet: the run's state belongs to {was!r}; it cannot be turned on or off")
     of_critics = (

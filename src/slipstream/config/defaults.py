@@ -18,7 +18,8 @@ Options = dict[str, Any]
 Derived = tuple[Options, list[str]]  # and the reasons, as lines for the user
 TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc", "xqc")
 FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
-DESIRED_KL = 0.05
+VERY_FEW_STEPS = 20_000
+DESIRED_KL = 0.03
 ENVIRONMENTS = 8  # of all workers together
 
 
@@ -213,16 +214,26 @@ def _exploration(facts: Facts, asked: Options) -> Derived:
     """An exploration bonus where random play finds nothing to prefer."""
     if not facts.flat or facts.goals or "explore" in asked:
         return {}, []
-    return {"explore": "counts"}, ["an exploration bonus (explore counts), as all returns of random play were equal"]
+    until = max(facts.returns, default=0.0)
+    until += 1e-4 * abs(until)  # sums of the same rewards differ by their rounding
+    line = f"an exploration bonus (explore counts) until episodes do better, as random play always returned {until:.3g}"
+    return {"explore": "counts", "explore_bonus": 1.0, "explore_until": until}, [line]
 
 
 def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
     options: Options = {}
     if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
         replay = find_algorithm(algorithm).REPLAY
-        wide = 256 if algorithm == "xqc" else 128 if replay or facts.features > 12 or facts.game else 64
-        # With few updates, a constant observation leaves ReLU units at 0.
-        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if algorithm in ("a3c", "impala") else "relu"}
+        wide = (
+            256
+            if algorithm == "xqc" and _budget(asked) > VERY_FEW_STEPS
+            else 128
+            if replay or facts.features > 12 or facts.game
+            else 64
+        )
+        # ReLU is unreliable with few updates, and its unbounded outputs drive continuous actions to their limits.
+        smooth = algorithm in ("a3c", "impala") or (facts.actions == "gaussian" and not replay)
+        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if smooth else "relu"}
     if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
         options["net.log_std"] = -0.7
     return options, []
@@ -313,10 +324,8 @@ def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
     her = facts.goals and asked.get("replay.hindsight") != "none" and not recurrent and asked.get("algo.n_step", 1) == 1
     options: Options = {"replay.hindsight": "auto"} if her else {}
     if algorithm == "xqc":
-        if not facts.expensive:
-            return options, []
-        line = "the learner makes as many updates as the time allows, and never holds up the environments"
-        return options | {"replay.throttle": False, "workers": 0}, [] if asked.get("replay.throttle") else [line]
+        more, lines = _xqc(facts, asked, her)
+        return options | more, lines
     if not facts.images and not facts.two_players:
         options |= {"algo.learning_rate": 1e-3, "replay.batch": 128}
     if algorithm != "dqn":
@@ -336,3 +345,20 @@ def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
         if {"replay.alpha", "replay.beta"} & set(asked):
             del options["replay.kind"]
     return options, []
+
+
+def _xqc(facts: Facts, asked: Options, her: bool) -> Derived:
+    """A very small budget has few updates, so each is cheaper and goes further."""
+    options: Options = {}
+    lines = []
+    if (budget := _budget(asked)) <= VERY_FEW_STEPS:
+        options |= {
+            "algo.critic_hidden": (128, 128), "algo.learning_rate": 3e-3, "algo.tau": 0.03, "algo.policy_delay": 2,
+            "algo.n_step": 1 if her else 3, "algo.random_steps": budget // 20, "replay.start": max(1, budget // 20),
+        }  # fmt: skip
+        lines.append(f"small networks and large steps, for a budget of at most {VERY_FEW_STEPS:,}")
+    if facts.expensive:
+        options |= {"replay.throttle": False, "workers": 0}
+        if not asked.get("replay.throttle"):
+            lines.append("the learner makes as many updates as the time allows, and never holds up an environment")
+    return options, lines

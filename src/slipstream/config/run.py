@@ -107,6 +107,8 @@ class Run:
     confidence bound (ucb, for dqn)."""
     explore_bonus: float = field(default=0.0, kw_only=True)
     """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
+    explore_until: float | None = field(default=None, kw_only=True)
+    """The bonus of counts fades as episodes exceed this return: by a factor of e for every 20. None: it stays."""
     hindsight_info: bool | None = on_in_new_runs()
     """HER passes each step's info to compute_reward, not an empty one."""
     revised_traffic: bool | None = on_in_new_runs()

@@ -207,7 +207,8 @@ def play(
 def _encoded(head: distributions.Head, actions: Array) -> Array:
     """Raw actions `[N, ...]` with their discrete components one-hot."""
     flat, sizes = actions.reshape(len(actions), -1), head.sizes if head.choices else ()
-    return np.hstack([*(flat[:, i, None] == np.arange(n) for i, n in enumerate(sizes)), flat[:, len(sizes) :]]) * 1.0
+    hot = [flat[:, i, None] == np.arange(n) for i, n in enumerate(sizes)]
+    return np.hstack([*hot, flat[:, len(sizes) :]], dtype=np.float64)
 
 
 def timed(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:

@@ -7,6 +7,8 @@ state-action pairs, and the bonus is added to Q-values, in acting and in the tar
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 
 from slipstream.envs.core.spaces import Observations
@@ -15,26 +17,34 @@ from slipstream.exploration.state_hash import BUCKETS, StateHash, Visits
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
 
+FADE = 20  # episodes above `Run.explore_until` that divide the bonus by e
+
 
 class Counts(Exploration):
     """Visit counts of states, or of state-action pairs."""
 
-    def __init__(self, encoder: Observations, width: int, bonus: float, actions: int = 0) -> None:
+    def __init__(
+        self, encoder: Observations, width: int, bonus: float, actions: int = 0, until: float | None = None
+    ) -> None:
         """`width`: see `StateHash`. `bonus`: of a first visit. `actions`: their number, if pairs are counted.
 
-        Pairs share buckets where there are more of them than buckets.
+        Pairs share buckets where there are more of them than buckets. `until`: see `Run.explore_until`; the number of
+        episodes above it follows the counts.
         """
         self.bonus, self.buckets = np.float32(bonus), StateHash(encoder, width)
         self.actions, size = np.arange(actions), self.buckets.size * max(1, actions)
         self.shared = size > BUCKETS
         if self.shared:
             self.actions, size = np.random.default_rng(0).permutation(BUCKETS)[self.actions % BUCKETS], BUCKETS
-        self.sizes = (size + size % 2,)  # an even length marks plain sums
+        self.initial, self.until = bonus, until
+        self.sizes = (size + size % 2 + 2 * (until is not None),)  # an even length marks plain sums
         self.counts = np.zeros(self.size)
 
     def use(self, shared: Array) -> None:
         """See `Exploration.use`."""
         self.counts = shared
+        if self.until is not None:
+            self.bonus = np.float32(self.initial * math.exp(-min(shared[-1] / FADE, 50)))
 
     def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
         """See `Exploration.selector`."""
@@ -83,6 +93,8 @@ class _Selector(ActionSelector):
     def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
         buckets = self.counts.buckets.of_rollout(obs[:-1]) if self.taken is None else self.taken
         bonus, added = self.counts.visit(buckets, rollout.valid)
+        if (until := self.counts.until) is not None:
+            added[-1] = sum(total > until for _, total, *_ in rollout.episodes)
         if self.visits is not None:  # only the first visit in an episode earns it
             bonus[~self.visits.first(buckets, rollout.starts[:-1])] = 0
             rollout.reward += bonus

@@ -19,6 +19,7 @@ from slipstream.training.callbacks import Callback, Callbacks, Progress
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.train import Pending, begin, finish
+from slipstream.watch.digits import figure
 
 if TYPE_CHECKING:
     from slipstream.training.trained.policy import Policy
@@ -115,7 +116,7 @@ class LiveRun:
         last = (self._lines() or [{}])[-1]
         state = "running" if self.running else "ended" if self._error is None else f"ended: {self._error}"
         mean = last.get("return")
-        seen = f"{last.get('steps', 0):,} steps" + ("" if mean is None else f", mean return {mean:.1f}")
+        seen = f"{last.get('steps', 0):,} steps" + ("" if mean is None else f", mean return {figure(mean)}")
         return f"<{self.directory}: {state}, {seen}>"
 
     @property

@@ -25,6 +25,7 @@ from slipstream.training.session.precision import with_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
 from slipstream.watch import notify as notifying
+from slipstream.watch.digits import figure
 
 
 def train(
@@ -106,7 +107,7 @@ def finish(pending: Pending, notify: str = "") -> Result:
             notifying.notify(notify, f"{place} ended: {e or type(e).__name__}", {"run": place, "error": str(e)})
         raise
     if notify:
-        mean = f", mean return {result.mean_return:.1f}" if result.episodes else ""
+        mean = f", mean return {figure(result.mean_return)}" if result.episodes else ""
         notifying.notify(notify, f"{place} has ended after {result.steps:,} steps{mean}", result.summary)
     return result
 

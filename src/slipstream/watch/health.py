@@ -18,6 +18,7 @@ import psutil
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.watch.digits import figure
 
 Line = dict[str, Any]
 Lines = Sequence[Line]
@@ -115,8 +116,8 @@ def entropy(past: Lines, recent: Lines, run: Run, actions: Json) -> str | None:
         return None
     return (
         f"the policy's entropy is {now:.3f} nats, where {most:.2f} is a uniform policy's, and its mean return "
-        f"{recent[-1]['return']:.1f}, where it was {max(returns):.1f}: it has stopped exploring too soon. Raise "
-        "--algo.entropy, or lower --algo.learning-rate"
+        f"{figure(recent[-1]['return'])}, where it was {figure(max(returns))}: it has stopped exploring too soon. "
+        "Raise --algo.entropy, or lower --algo.learning-rate"
     )
 
 
@@ -191,6 +192,16 @@ def learning_over(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
+def support(past: Lines, recent: Lines, run: Run) -> str | None:
+    """The targets of a categorical critic lie at the ends of its support."""
+    if (now := middle(recent, "beyond_support")) is None or now < 0.25:
+        return None
+    return (
+        f"{100 * now:.0f} % of the critics' targets are at the ends of algo.support, where better and worse actions "
+        "look alike. Use --normalize-rewards True, or a larger --algo.support"
+    )
+
+
 Alarm = Callable[[Lines, Lines, Run], str | None]
 
 
@@ -203,6 +214,7 @@ class Health:
         self.alarms: dict[str, Alarm] = {
             "memory grows": memory, "slower": speed, "entropy collapsed": partial(entropy, actions=actions),
             "gradients explode": gradient, "stale gradients": staleness, "slow environment": environment,
+            "returns beyond the support": support,
             "learning is over": learning_over, "losses differ": partial(apart, name="worker_losses", what="loss"),
         }  # fmt: skip
         if not find_algorithm(run.algorithm).by_value:  # there each actor explores to its own degree

@@ -9,6 +9,7 @@ from collections import deque
 from typing import Any, TextIO
 
 from slipstream.config.values import Json
+from slipstream.watch.digits import figure
 
 BARS = "▁▂▃▄▅▆▇█"
 TERMS = 6  # of the loss that fit a line
@@ -74,7 +75,9 @@ class Plain:
         if now - self.last < self.every and not last:
             return
         self.last = now
-        mean = f"{m['return']:.1f} (last {m['return_episodes']})" if m["return_episodes"] else "-"
+        mean = f"{figure(m['return'])} (last {m['return_episodes']})" if m["return_episodes"] else "-"
+        if m["return_episodes"] and "length" in m:
+            mean += f"  length {number(m['length'])}"
         if "success_rate" in m:
             mean += f"  success {100 * m['success_rate']:.0f} %"
         print(
@@ -124,7 +127,7 @@ class Live:
             ("speed", f"{number(rate)} steps/s   {number(self.updates.after(m))} updates/s"),
             (
                 "return",
-                f"{m['return']:.1f}  {spark(list(self.returns))}  mean of {m['return_episodes']} episodes"
+                f"{figure(m['return'])}  {spark(list(self.returns))}  mean of {m['return_episodes']} episodes"
                 if m["return_episodes"]
                 else "no episode has ended yet",
             ),
@@ -138,6 +141,8 @@ class Live:
         ]
         if "success_rate" in m:
             rows.insert(3, ("success", f"{100 * m['success_rate']:.1f} % of episodes"))
+        if m["return_episodes"] and "length" in m:
+            rows.insert(3, ("length", f"{number(m['length'])} steps an episode"))
         if m.get("terms"):
             rows.append(("loss", "   ".join(f"{name} {m[name]:.3g}" for name in m["terms"][:TERMS])))
         if "reads_overlapped_share" in m:

@@ -276,7 +276,7 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
         if kind in ("gaussian", "squashed", "noisy"):
             mean = params if kind == "gaussian" else np.tanh(params[:, : len(f["sizes"])])
             action = np.clip(f["middle"] + f["stretch"] * mean, f["low"], f["high"])
-            action = np.rint(action) if "integers" in f else action
+            action = np.rint(action).astype(standalone.action_space.dtype) if "integers" in f else action
             if "log_std" in f:
                 params = np.concatenate([params, np.broadcast_to(f["log_std"], params.shape)], -1)
         else:

@@ -12,6 +12,7 @@ from slipstream.commands.federate.settings import Federation
 from slipstream.commands.json_output import put
 from slipstream.commands.train_options import asked_for, yaml_option
 from slipstream.errors import shell_word
+from slipstream.watch.digits import figure
 
 ASKED = "a YAML list of mappings is needed, such as '[{length: 0.3}, {length: 0.8}]'"
 
@@ -42,7 +43,7 @@ def main(arguments: list[str]) -> int:
         put({name: value for name, value in vars(found).items() if name != "given"})
         return 0
     for device, mean in found.devices.items():
-        print(f"device {device}  mean return {mean:.1f}")
+        print(f"device {device}  mean return {figure(mean)}")
     run = shell_word(found.run)
     print(f"\nrun: {found.run}\nnext:\n  slipstream eval {run}\n  slipstream report {run}")
     return 0

@@ -34,6 +34,7 @@ from slipstream.store import checkpoint
 from slipstream.store.layout import Header, checksum
 from slipstream.training.assembly.user_objects import EnvFactory, user_objects_of, write_user_objects
 from slipstream.training.session.run_directory import make_directory
+from slipstream.watch.digits import figure
 from slipstream.watch.log import Log
 from slipstream.watch.writer import Writer
 
@@ -143,7 +144,7 @@ class Rounds:
         }  # fmt: skip
         checkpoint.save_checkpoint(self.directory, slot, state, [], self.run.watch.keep_checkpoints or 1)
         self.say(
-            f"round {number}/{self.federation.rounds}  steps {self.steps:,}  return {mean:.1f}  "
+            f"round {number}/{self.federation.rounds}  steps {self.steps:,}  return {figure(mean)}  "
             f"sent {self.bytes / 2**20:,.1f} MiB  {seconds:.0f} s"
         )
 

@@ -20,6 +20,7 @@ from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.checkpoint import write_file
 from slipstream.training.train import train
+from slipstream.watch.digits import figure
 
 if TYPE_CHECKING:
     import optuna
@@ -93,8 +94,8 @@ def write_preset(file: Path, base: Run, best: Checked, metric: Metric) -> None:
     values = {
         n: v for n, v in flat(run_to_dict(run)).items() if v != plain[n] or n in ("env", "algorithm", *best.chosen)
     }
-    again = f", on fresh seeds {', '.join(f'{v:.1f}' for v in best.again)}" if best.again else ""
-    head = f"{MARK} {base.env}`: {metric.unit} {best.value:.1f}{again}.\n"
+    again = f", on fresh seeds {', '.join(f'{figure(v)}' for v in best.again)}" if best.again else ""
+    head = f"{MARK} {base.env}`: {metric.unit} {figure(best.value)}{again}.\n"
     try:
         write_file(file, (head + to_yaml(nested(values))).encode())
     except OSError as e:
@@ -126,7 +127,7 @@ def table(candidates: list[Checked], shares: dict[str, float], metric: Metric) -
     ]
     rows = [
         [
-            str(c.number), f"{c.value:.1f}", *([" ".join(f"{v:.1f}" for v in c.again)] if c.again else []),
+            str(c.number), f"{figure(c.value)}", *([" ".join(f"{figure(v)}" for v in c.again)] if c.again else []),
             *(shorter(c.chosen[n]) for n in names),
         ]
         for c in candidates

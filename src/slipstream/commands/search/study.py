@@ -25,6 +25,7 @@ from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.training.callbacks import Progress
 from slipstream.training.session.result import Result
 from slipstream.training.train import train
+from slipstream.watch.digits import figure
 from slipstream.watch.warnings import Warnings
 
 if TYPE_CHECKING:
@@ -191,7 +192,7 @@ class Search:
         state = optuna.trial.TrialState.PRUNED if ended else optuna.trial.TrialState.COMPLETE
         self.study.tell(trial, None if ended else value, state=state)
         shown = ", ".join(f"{name.rpartition('.')[2]} {shorter(v)}" for name, v in chosen.items())
-        how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {value:.1f}"
+        how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {figure(value)}"
         self.tell(f"trial {trial.number}: {how}  ({shown})")
 
     def _train(self, options: Run, name: str, should_stop: Callable[[int, float], str]) -> Result:

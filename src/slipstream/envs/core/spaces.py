@@ -295,9 +295,8 @@ def decoded(space: Space, encoded: Array) -> Iterator[Array]:
 def bounded(space: spaces.Box) -> Array:
     """Which components of a Box have two real bounds, flat; an infinite bound of integers is their type's limit."""
     low, high = (np.abs(bound.ravel().astype(np.float64)) for bound in (space.low, space.high))
-    most = min(
-        UNBOUNDED, np.iinfo(space.dtype).max if space.dtype.kind in "iu" and space.dtype.itemsize > 2 else math.inf
-    )
+    wide = integers(space) and space.dtype.itemsize > 2
+    most = min(UNBOUNDED, np.iinfo(space.dtype.name).max) if wide else UNBOUNDED
     return np.asarray((low < most) & (high < most))
 
 

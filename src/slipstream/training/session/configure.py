@@ -151,7 +151,7 @@ def configure(
     constrained, reasons = _constraints(first, objects, asked if base is None else {**vars(first), **asked}, asked)
     first = replace(first, **constrained).as_new()
     lacking = library.find() if asked.get("kernels") else None
-    warnings = (f"kernels: True cannot take effect, as {lacking}",) if isinstance(lacking, str) else ()
+    warnings: tuple[str, ...] = (f"kernels: True cannot take effect, as {lacking}",) if isinstance(lacking, str) else ()
     if base is not None:
         return Configuration(first, tuple(reasons), warnings)
     limit = registry.family_of(objects.env or first.env).copies

@@ -7,12 +7,15 @@ import time
 from contextlib import suppress
 
 from slipstream.config.values import Json
+from slipstream.envs import description
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.training.processes.process_pool import Ended
 from slipstream.training.session.context import Context, Service
+from slipstream.training.trained.evaluation import Evaluation, against_training
 from slipstream.training.workers.entry_points import evaluate
+from slipstream.watch.digits import figure
 
 FAILURES = 3  # in a row, after which evaluation is given up
 
@@ -111,10 +114,20 @@ class PeriodicEvaluation(Service):
             context.best_evaluation, self.worse, note = result, 0, "the best so far"
             self._keep(policy, result)
         else:
-            self.worse, note = self.worse + 1, f"best: {best['mean']:.1f}"
-        figures = f"{result['mean']:.1f} over {result['episodes']} episodes"
+            self.worse, note = self.worse + 1, f"best: {figure(best['mean'])}"
+        figures = f"{figure(result['mean'])} over {result['episodes']} episodes"
         context.view.say(f"evaluation at step {result['steps']:,}: {figures} ({note})")
+        self._compare_with_training(result)
         return result
+
+    def _compare_with_training(self, result: Json) -> None:
+        """Only after the budget is used: an early deterministic policy is often stuck, and learns past that."""
+        context, run = self.context, self.context.run
+        env = description.stored(context.parts)
+        if env is None or run.evaluate_env_kwargs or result["steps"] < run.total_steps:
+            return
+        if warning := against_training(Evaluation(**result), run, env, context.meter.episodes.returns):
+            context.warn(warning)
 
     def _keep(self, policy: SavedPolicy, result: Json) -> None:
         policy.state["evaluation"] = result
@@ -127,7 +140,7 @@ class PeriodicEvaluation(Service):
     def _stop_reason(self) -> str | None:
         run, best = self.context.run, self.context.best_evaluation
         if best is not None and run.evaluate_target is not None and best["mean"] >= run.evaluate_target:
-            return f"an evaluation reached {best['mean']:.1f} (evaluate_target {run.evaluate_target:g})"
+            return f"an evaluation reached {figure(best['mean'])} (evaluate_target {run.evaluate_target:g})"
         if run.evaluate_patience and self.worse >= run.evaluate_patience:
             return f"{self.worse} evaluations were no better than that at step {best['steps'] if best else 0:,}"
         return None

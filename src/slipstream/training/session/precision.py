@@ -11,6 +11,7 @@ from slipstream.config import machine
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.store.checkpoint import write_file
+from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
@@ -22,7 +23,7 @@ DENSE = 0.5  # the fraction of changed windows above which the convolutions on d
 def measure(run: Run, objects: UserObjects, file: Path) -> None:
     """In a worker process: write the images' density, or null where the kernels do not cover the network."""
     from slipstream.envs.description import describe
-    from slipstream.training.assembly import compute_path, initial_weights
+    from slipstream.training.assembly import initial_weights
     from slipstream.training.assembly.network import compiled_network
 
     with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
@@ -37,6 +38,8 @@ def with_precision(made: Configuration, objects: UserObjects, launcher: Launcher
     """The configuration with `precision: auto` decided where that takes a measurement, and the reason."""
     run = made.run
     if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.native_bfloat16():
+        return made
+    if isinstance(compute_path.choose(run, objects), str):
         return made
     density = probe.in_worker(measure, run, objects, launcher)[0]["density"]
     if density is None:

@@ -94,7 +94,8 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
     """What the derived configuration depends on; `relabels`: the environment has a `compute_reward`."""
     d = played.description
     boxes = [leaf for leaf in leaves(d.action_space) if isinstance(leaf, spaces.Box)]
-    grid = d.images and d.single_box and bool((np.abs([d.observation_space.low, d.observation_space.high]) <= 1).all())
+    space = d.observation_space
+    grid = d.images and isinstance(space, spaces.Box) and bool(space.low.min() >= -1 and space.high.max() <= 1)
     hidden = history.hidden_state(played.transitions) if played.transitions is not None else ""
     problems = [played.raised, played.not_finite, unsaved_statistics(played), *(f.outside() for f in played.features)]
     offset, scale = _affine(played) if not d.goals else ((), ())
@@ -136,8 +137,9 @@ def unsaved_statistics(played: RandomPlay) -> str:
     names = {kind.__name__ for wrapper in played.wrappers for kind in wrapper.__mro__}
     if "NormalizeObservation" in names:
         return (
-            "the statistics of the wrapper NormalizeObservation are not saved with the policy, so evaluation and export "
-            "give it other inputs than training did; leave the wrapper out, as Slipstream normalizes observations itself"
+            "the statistics of the wrapper NormalizeObservation are not saved with the policy, so evaluation and "
+            "export give it other inputs than training did; leave the wrapper out, as Slipstream normalizes "
+            "observations itself"
         )
     if "NormalizeReward" in names:
         return (

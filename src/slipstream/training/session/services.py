@@ -16,6 +16,7 @@ from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
 from slipstream.watch.random_play import StillRandom
+from slipstream.watch.wrong_behaviour import EndsEarly
 
 
 def make_pool(run: Run, directory: Path, launcher: Launcher | None) -> ProcessPool | ThreadPool:
@@ -31,6 +32,7 @@ def make_services(run: Run) -> list[Service]:
         ClusterTraffic: run.cluster,
         OpponentPool: run.self_play != "mirror",
         NoProgressAlarm: True,
+        EarlyEndAlarm: True,
         PeriodicEvaluation: run.evaluate_every,
         PeriodicVideo: run.watch.video_every,
     }
@@ -96,3 +98,24 @@ class NoProgressAlarm(Service):
         episodes = self.context.meter.episodes
         if warning := self.check.poll(self.context.steps, episodes.returns, episodes.count):
             self.context.log("warning", warning, alarm="no progress")
+
+
+class EarlyEndAlarm(Service):
+    """Warns when the policy seems to end episodes in order to avoid negative rewards."""
+
+    def start(self, context: Context) -> None:
+        """See `Service.start`."""
+        self.context, self.seen = context, 0
+        self.check: EndsEarly = EndsEarly(context.run.total_steps)
+        if context.previous is not None and not context.environment_changed:
+            self.check = next(s.check for s in context.previous.services if isinstance(s, EarlyEndAlarm))
+        self.check.over |= _is_game(context.parts["environment"])
+
+    def poll(self) -> None:
+        """See `Service.poll`."""
+        episodes = self.context.meter.episodes
+        if episodes.count == self.seen or episodes.success_rate:  # an environment that reports success has a goal
+            return
+        self.seen = episodes.count
+        if warning := self.check.poll(self.context.steps, episodes.returns, episodes.lengths):
+            self.context.log("warning", warning, alarm="episodes end early")

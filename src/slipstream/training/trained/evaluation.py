@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, replace
 from numbers import Integral
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 import numpy as np
 
@@ -19,6 +21,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.envs.core import instances
+from slipstream.envs.description import Description
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.demonstrations import Episodes
@@ -30,6 +33,7 @@ from slipstream.training.trained.loading import load as load
 from slipstream.training.trained.policy import Policy as Policy
 from slipstream.training.trained.policy import opened
 from slipstream.watch.iqm import bootstrap, iqm
+from slipstream.watch.wrong_behaviour import below_sampled
 
 
 @dataclass(frozen=True)
@@ -42,6 +46,8 @@ class Evaluation:
         cut: episodes truncated at the step limit, which count with their return so far.
         success_rate: the fraction of episodes with `is_success` in `info`; None if the environment has no such key.
         baselines: traffic, if asked for: delay, speed, collisions and so on of the policy and of each baseline.
+        loops: episodes that did not terminate, and in which most observations repeated earlier ones.
+        warning: says so if the deterministic policy is far below the sampled one of training; else empty.
     """
 
     run: str
@@ -62,6 +68,8 @@ class Evaluation:
     agents: dict[str, float]
     success_rate: float | None = None
     baselines: dict[str, dict[str, float]] = field(default_factory=dict)
+    loops: int = 0
+    warning: str = ""
 
     def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
@@ -115,7 +123,7 @@ def evaluate(
     episodes = int(episodes or registry.family_of(objects.env or options.env).episodes)
     options = options if seed is None else run_from_dict({"seed": seed}, options)
     with one_thread(needs_torch=not policy.compiled):
-        return measure(
+        found = measure(
             policy,
             options,
             episodes,
@@ -128,6 +136,21 @@ def evaluate(
             baselines=baselines,
             outputs=None if policy.file else checkpoint.home(place) / "outputs" / "evaluation",
         )
+    if (
+        env is None
+        and not env_kwargs
+        and (warning := against_training(found, policy.run, policy.description, policy.training_returns))
+    ):
+        print(f"warning: {warning}", file=sys.stderr)
+        return replace(found, warning=warning)
+    return found
+
+
+def against_training(found: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
+    """The warning of a deterministic evaluation that is far below the `returns` of training, if they are comparable."""
+    if not found.deterministic or run.time_limit or env.turns or env.two_players or found.cut > found.loops:
+        return None
+    return below_sampled(found.returns, returns, found.loops)
 
 
 def measure(
@@ -151,9 +174,9 @@ def measure(
     with closing(rows):
         kept = None if save is None else _episodes(rows, options.env, Path(save))
         if isinstance(rows, Agents):
-            returns, lengths, cut, agents, succeeded = _together(policy, rows, *how[2:], note)
+            returns, lengths, cut, agents, succeeded, loops = _together(policy, rows, *how[2:], note)
         else:
-            returns, lengths, cut, agents, succeeded = _play(*how, kept)
+            returns, lengths, cut, agents, succeeded, loops = _play(*how, kept)
     if kept is not None and save is not None:
         kept.restore_units(policy.description.encoder)
         kept.save(Path(save))
@@ -177,6 +200,7 @@ def measure(
         returns=[float(r) for r in returns],
         agents=agents,
         success_rate=succeeded,
+        loops=loops,
         baselines=traffic_baselines.compare(policy, options, objects, simulated, deterministic) if baselines else {},
     )
 
@@ -201,8 +225,8 @@ def keep(run: str | os.PathLike[str], found: Evaluation) -> None:
         checkpoint.write_file(file, json.dumps(found.to_dict(), indent=1).encode())
 
 
-# returns, lengths, episodes cut, the mean of each agent, the share that succeeded
-Played = tuple[Array, Array, int, dict[str, float], float | None]
+# returns, lengths, episodes cut, the mean of each agent, the fraction that succeeded, loops
+Played = tuple[Array, Array, int, dict[str, float], float | None, int]
 
 
 def _quota(episodes: int, copies: int) -> Array:
@@ -219,12 +243,14 @@ def _play(
     totals, lengths = np.zeros(env.copies), np.zeros(env.copies, int)
     done: list[tuple[float, int]] = []
     succeeded: list[float] = []
-    cut = 0
+    cut, loops, seen = 0, 0, [set[int]() for _ in range(env.copies)]  # checksums of each episode's observations
     policy.reset()
     obs, mask = env.reset()
     while quota.any():
         side = 1 - 2 * env.player if hasattr(env, "player") else 1  # of a game, the return is player 0's
         action = policy.choose(obs, deterministic, mask)
+        for row in np.flatnonzero(quota).tolist() if deterministic else ():
+            seen[row].add(crc32(obs[row].tobytes()))
         step = env.step(action)
         totals += side * step.reward * step.valid
         lengths += step.valid
@@ -240,15 +266,16 @@ def _play(
                 done.append((float(totals[b]), int(lengths[b])))
                 quota[b] -= 1
                 cut += bool(over[b])
+                loops += bool(not step.terminated[b] and 0 < len(seen[b]) < lengths[b] / 2)
                 if step.success is not None and step.success[b] == step.success[b]:
                     succeeded.append(float(step.success[b]))
             if over[b]:
                 env.replace(int(b))
-            totals[b], lengths[b] = 0.0, 0
+            totals[b], lengths[b], seen[b] = 0.0, 0, set()
         for b in np.flatnonzero(step.starts):
             policy.reset(int(b))
     returns, steps = zip(*done, strict=True)
-    return np.array(returns), np.array(steps), cut, {}, float(np.mean(succeeded)) if succeeded else None
+    return np.array(returns), np.array(steps), cut, {}, float(np.mean(succeeded)) if succeeded else None, loops
 
 
 def _together(
@@ -282,4 +309,4 @@ def _together(
             policy.reset(int(b))
     returns, steps = zip(*done, strict=True)
     means = {n: float(np.mean(r)) for n, r in each.items() if r}
-    return np.array(returns), np.array(steps), cut, means, float(np.mean(succeeded)) if succeeded else None
+    return np.array(returns), np.array(steps), cut, means, float(np.mean(succeeded)) if succeeded else None, 0

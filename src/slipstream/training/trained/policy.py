@@ -42,6 +42,7 @@ class Policy:
         self.run, self.objects, self.checkpoint = run, objects, loaded.path
         self.file: PolicyFile | None = None  # what it was loaded from, if that was a policy file
         self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
+        self.training_returns: list[float] = loaded.state.get("returns", [])  # the last ones, of a checkpoint
         # a run of an older format has not stored it
         self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, objects)
         self.env: Any = self.description if self.description.team is None else self.description.stand_in()

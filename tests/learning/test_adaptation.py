@@ -1,0 +1,207 @@
+"""What a run measures and adapts to: the KL divergence, hidden state, sparse rewards and the cost of a step."""
+
+from __future__ import annotations
+
+import json
+import time
+from pathlib import Path
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+import pytest
+
+import slipstream as ss
+from slipstream.config.files import run_from_dict
+from slipstream.config.run import Run, UserObjects
+from slipstream.experience.normalizer import Normalizer
+from slipstream.exploration.counts import Counts
+from slipstream.store import checkpoint
+from slipstream.training.session import probe
+from slipstream.training.session.configure import configure
+
+pytestmark = pytest.mark.usefixtures("desk")
+
+
+@pytest.fixture
+def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+class Recall(gym.Env):
+    """Repeat the symbol of `lag` steps ago."""
+
+    observation_space = action_space = gym.spaces.Discrete(3)
+
+    def __init__(self, lag: int = 0, pause: float = 0.0) -> None:
+        self.lag, self.pause = lag, pause
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.seen = self.np_random.integers(3, size=1).tolist()
+        return self.seen[-1], {}
+
+    def step(self, action: int) -> Any:
+        if self.pause:
+            time.sleep(self.pause)
+        reward = float(len(self.seen) > self.lag and action == self.seen[-1 - self.lag])
+        self.seen.append(int(self.np_random.integers(3)))
+        return self.seen[-1], reward, len(self.seen) > 40, False, {}
+
+
+class Valve(gym.Env):
+    """The right opening is 6; every action is appended to the file `log`."""
+
+    observation_space = gym.spaces.Box(-1.0, 1.0, (1,), np.float32)
+    action_space = gym.spaces.Box(-8, 8, (1,), np.int16)
+
+    def __init__(self, log: str = "") -> None:
+        self.log = log
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.time = 0
+        return np.zeros(1, np.float32), {}
+
+    def step(self, action: Any) -> Any:
+        assert self.action_space.contains(action)
+        if self.log:
+            with open(self.log, "a") as file:
+                print(action[0], file=file)
+        self.time += 1
+        return np.float32([self.time / 10]), -abs(float(action[0]) - 6), self.time == 10, False, {}
+
+
+def facts(env: Any, **options: Any) -> Any:
+    objects = UserObjects(env)
+    run, opened = probe.opened(run_from_dict({"algorithm": "ppo", "total_steps": 40_000, **options}).as_new(), objects)
+    return probe.facts_of(run, probe.play(run, objects, opened), relabels=False)
+
+
+def configured(env: Any, **options: Any) -> Run:
+    found = facts(env, **options)
+    return configure("mine", UserObjects(env), options, examine=lambda *_: found).run
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_an_lstm_is_chosen_where_history_predicts_more(seed: int) -> None:
+    assert "reward" in facts(lambda: Recall(3), seed=seed).hidden
+    assert "next observation" in facts(lambda: gym.make("slipstream/CartPoleHidden-v1"), seed=seed).hidden
+    for markov in (Recall, lambda: gym.make("CartPole-v1"), lambda: gym.make("Pendulum-v1")):
+        assert not facts(markov, seed=seed).hidden
+    assert [configured(lambda: Recall(3), **o).net.core for o in ({}, {"net": {"core": "none"}})] == ["lstm", "none"]
+
+
+def test_only_the_class_of_a_steps_cost_is_taken_from_the_clock() -> None:
+    quick, slower, slow = (facts(lambda p=p: Recall(2, p), total_steps=6_000) for p in (0, 3e-4, 0.02))
+    assert (quick.hidden, quick.returns, quick.expensive) == (slower.hidden, slower.returns, False)
+    assert slow.expensive
+    assert not slow.returns
+    assert configured(Valve, total_steps=5_000, step_cost="expensive").algorithm == "xqc"
+    assert configured(Valve, total_steps=5_000).step_cost == "cheap"
+
+
+def test_equal_returns_bring_a_bonus_that_fades_with_better_episodes() -> None:
+    run = configured(lambda: gym.make("MountainCar-v0"))
+    assert run.explore == "counts"
+    assert run.explore_until == pytest.approx(-200, abs=0.1)
+    assert configured(lambda: gym.make("CartPole-v1")).explore == "none"
+    encoder = probe.opened(run, UserObjects(lambda: gym.make("MountainCar-v0")))[1].encoder
+    counts = Counts(encoder, 2, bonus=1.0, until=-200)
+    counts.use(np.append(np.zeros(counts.size - 1), 40))
+    assert counts.bonus == pytest.approx(np.exp(-2))
+
+
+@pytest.mark.slow
+def test_mountain_car_is_solved() -> None:
+    assert ss.evaluate(ss.train("MountainCar-v0", total_steps=120_000, show="none"), 20).mean > -140
+
+
+@pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
+def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: dict[str, Any]) -> None:
+    run = ss.train(Recall, total_steps=4_000, algo={"desired_kl": 1e-4}, show="none", **options)
+    assert checkpoint.newest(run.directory).arrays["optimizer.rate_factor"][0] < 0.2
+    assert ss.replay(run.directory, env=Recall).identical
+    if options == {"workers": 1}:  # it can be turned off and on again
+        for steps, kl in ((5_000, 0.0), (6_000, 10.0)):
+            ss.resume(run.directory, env=Recall, total_steps=steps, algo={"desired_kl": kl}, show="none")
+        assert checkpoint.newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
+
+
+def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_actions() -> None:
+    source = ss.train(Valve, total_steps=15_000, workers=1, show="none")
+    action = ss.load(source).act(np.float32([0.5]))
+    assert (action.tolist(), action.dtype) == ([6], np.int16)
+    for kind in ("numpy", "torchscript", "c"):
+        ss.export(source, kind, env=Valve)  # it verifies the actions
+    log = str(Path("actions.txt").absolute())
+    ss.train(Valve, env_kwargs={"log": log}, init=source.directory, total_steps=1_000, workers=1, show="none")
+    assert np.loadtxt(log).min() > -3
+
+
+def test_normalization_keeps_a_final_reward_and_ignores_a_terminal_placeholder() -> None:
+    by = Normalizer((1,), True, True, 0.99, invariant=True, whole=True)
+    raw, reward = np.random.default_rng(0).uniform(999, 1001, (401, 2, 1)), np.zeros((400, 2), np.float32)
+    valid, ended = np.ones((400, 2), bool), np.zeros((400, 2), bool)
+    reward[398], ended[398], valid[399], raw[399] = (100, 150), True, False, 0
+    by.use(by.gather(raw, reward, valid, ended, np.zeros(2)))
+    by.rewards(reward)
+    assert reward[398, 1] / reward[398, 0] == pytest.approx(1.5)
+    assert reward[398, 0] > 10
+    assert by.scale[0] == pytest.approx(3**0.5, rel=0.1)
+
+
+def test_a_grid_of_booleans_is_an_image_everywhere() -> None:
+    grid = gym.spaces.Box(0, 1, (8, 8, 3), bool)
+    run = configured(lambda: gym.wrappers.TransformObservation(Recall(), lambda _: np.zeros(grid.shape, bool), grid))
+    assert (run.algo.epochs, run.net.hidden, run.normalize_observations) == (4, Run().net.hidden, False)
+
+
+def test_a_wrapper_with_statistics_of_its_own_is_named() -> None:
+    def make() -> gym.Env:
+        return gym.wrappers.NormalizeObservation(Valve())
+
+    assert any("NormalizeObservation" in text for text in facts(make).warnings)
+    assert "leave the wrapper out" in str(ss.check_env(make))
+
+
+class Quits(gym.Env):
+    """Each step costs 1. Action 0 ends the episode at a cost of 2, and the other 29 do nothing."""
+
+    observation_space, action_space = gym.spaces.Discrete(1), gym.spaces.Discrete(30)
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return 0, {}
+
+    def step(self, action: int) -> Any:
+        return 0, -1.0 - (action == 0), bool(action == 0), False, {}
+
+
+def test_a_policy_that_ends_episodes_to_avoid_costs_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
+    run = ss.train(Quits, total_steps=20_000, workers=1, show="plain")
+    assert "episodes have shrunk" in (run.directory / "log.jsonl").read_text()
+    assert "  length " in capsys.readouterr().out
+
+
+class Alternate(gym.Env):
+    """An action that differs from the last one earns 1; the observation never changes."""
+
+    observation_space, action_space = gym.spaces.Discrete(1), gym.spaces.Discrete(2)
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        self.last, self.time = 0, 0
+        return 0, {}
+
+    def step(self, action: int) -> Any:
+        reward, self.last, self.time = float(action != self.last), action, self.time + 1
+        return 0, reward, False, self.time == 30, {}
+
+
+def test_a_deterministic_policy_in_a_loop_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
+    options = {"total_steps": 2_000, "workers": 1, "net.core": "none", "evaluate_every": 2_000}
+    run = ss.train(Alternate, show="none", **options)
+    logged = [json.loads(line)["message"] for line in (run.directory / "log.jsonl").read_text().splitlines()]
+    assert any("far below" in text for text in logged)
+    assert "stuck in a loop in 10 of 10" in ss.evaluate(run, 10).warning
+    assert "far below" in capsys.readouterr().err
+    assert not ss.evaluate(run, 10, deterministic=False).warning
