@@ -355,7 +355,7 @@ def check_run(run: Run) -> Run:
 
 def check_resumed(old: Run, new: Run) -> None:
     """Raise ConfigError if a resumed run changes options that its weights depend on."""
-    may_change = {name: getattr(new.replay, name) for name in ("place", "learners", "capacity", "save_mib")}
+    may_change = {name: getattr(new.replay, name) for name in ("place", "learners", "capacity", "save_mib", "throttle")}
     same = dataclasses.replace(old, replay=dataclasses.replace(old.replay, **may_change))
     for fixed in (
         "env", "algorithm", "net", "normalize_observations", "normalize_rewards", "reward_scale", "seed", "replay",

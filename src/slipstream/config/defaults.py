@@ -17,6 +17,7 @@ from slipstream.config.run import Run
 Options = dict[str, Any]
 Derived = tuple[Options, list[str]]  # and the reasons, as lines for the user
 TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc", "xqc")
+POLICY_GRADIENTS = ("a3c", "appo", "impala", "ppo")
 FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
 VERY_FEW_STEPS = 20_000
 DESIRED_KL = 0.03
@@ -125,18 +126,13 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     """The options that lie under `asked`. An algorithm of the user's keeps its own hyperparameters."""
     if asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
         return {}, ["a hierarchical agent has the algorithm's own defaults"]
-    steps = [_normalization(facts, asked, own_torso or "." in asked.get("net.torso", "")), _agents(facts, asked)]
+    steps = [_agents(facts, asked)]
+    if algorithm in POLICY_GRADIENTS:
+        steps += [_memory(facts, asked, own_torso), _exploration(facts, asked)]
+    chosen = {name: value for found, _ in steps for name, value in found.items()} | asked
+    steps.insert(0, _normalization(facts, chosen, own_torso or "." in asked.get("net.torso", "")))
     if algorithm in TUNED:
-        steps.append(_network(algorithm, facts, asked, own_torso))
-        if facts.mixed_strategies:
-            steps.append(
-                (
-                    {"algo.gamma": 1.0},
-                    [] if "algo.gamma" in asked else ["gamma 1.0: a discount would change the game's equilibria"],
-                )
-            )
-        if not find_algorithm(algorithm).REPLAY and algorithm != "nstep_q":
-            steps += [_memory(facts, asked, own_torso), _exploration(facts, asked)]
+        steps += [_discount(facts, asked), _network(algorithm, facts, asked, own_torso)]
         if find_algorithm(algorithm).REPLAY:
             steps.append(_off_policy(algorithm, facts, asked))
         elif algorithm in ("ppo", "appo"):
@@ -201,6 +197,14 @@ def _agents(facts: Facts, asked: Options) -> Derived:
         return {}, []
     how = "share one network" if facts.policies == "shared" else f"differ in their spaces: policies {facts.policies}"
     return {"policies": facts.policies}, [f"{facts.agents} agents {how}"]
+
+
+def _discount(facts: Facts, asked: Options) -> Derived:
+    """The episodes of random play say nothing of how far consequences reach, so they do not enter."""
+    gamma, why = 0.99, "rewards count for about 100 steps; raise it where consequences come later"
+    if facts.mixed_strategies:
+        gamma, why = 1.0, "a discount would change the game's equilibria"
+    return {"algo.gamma": gamma}, [] if "algo.gamma" in asked else [f"gamma {gamma}: {why}"]
 
 
 def _memory(facts: Facts, asked: Options, own_torso: bool) -> Derived:

@@ -85,6 +85,7 @@ def federate(
     name, objects = request_of(env, None, settings, options)
     if options is None and not (preset and objects.env is None and uses_preset(name, settings.get("algorithm"))):
         settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has
+        settings.setdefault("explore", "none")  # a derived bonus would be refused
     made = configure(name, objects, settings, preset=preset, base=options).run
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's default of 15 starves the devices on a busy machine
