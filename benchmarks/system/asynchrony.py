@@ -131,6 +131,7 @@ def ours(row: Simulators, seed: int) -> tuple[float, float, Curve]:
         run = ss.train(
             Waiting,
             env_kwargs={"kind": workaday.Thermostat, **row.kind},
+            algorithm="ppo",
             total_steps=row.steps,
             seed=seed,
             run=f"{place}/run",
@@ -222,7 +223,9 @@ def waits(seeds: int, only: list[str]) -> None:
 
     def train(kind: type, count: int, seed: int) -> float:
         arguments = {"kind": kind, "scale": min(1.0, count / 16)}
-        return trained(Waiting, 20_000, seed, partial(_score, kind), env_kwargs=arguments, workers=count)
+        return trained(
+            Waiting, 20_000, seed, partial(_score, kind), env_kwargs=arguments, algorithm="ppo", workers=count
+        )
 
     kinds = [workaday.Thermostat, workaday.Inventory, workaday.LoadBalancer]
     _table([kind for kind in kinds if not only or kind.__name__ in only], seeds, train, together=3)

@@ -13,7 +13,7 @@ import slipstream as ss
 from slipstream.algos import xqc
 from slipstream.config.run import Net
 from slipstream.experience.normalizer import Normalizer
-from slipstream.nets.categorical_critics import CategoricalActorCritic
+from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Batch
 
@@ -29,9 +29,9 @@ SMALL = {
 }
 
 
-def network() -> CategoricalActorCritic:
+def network() -> ActorCritic:
     torch.manual_seed(0)
-    return CategoricalActorCritic((3,), Head("squashed", (1, 1)), Net(activation="relu"), critics=xqc.critics(HYPER))
+    return ActorCritic((3,), Head("squashed", (1, 1)), Net(activation="relu"), critics=xqc.critics(HYPER))
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -48,11 +48,11 @@ def test_the_projection_keeps_the_probability_and_the_clipped_mean(seed: int) ->
 def test_fixed_statistics_give_the_values_of_batch_normalization() -> None:
     net, obs, action = network(), 3 * torch.randn(2000, 3) + 1, torch.rand(2000, 2)
     with torch.no_grad():
-        for p in (net.shift, *net.gains, *net.biases):
+        for p in (net.categorical.shift, *net.categorical.gains, *net.biases):
             p += 0.3 * torch.randn_like(p)
     logits, statistics = net.logits(obs, action, slice(None))
     folded = net.q_values(obs, action, statistics=statistics)[..., 0]
-    torch.testing.assert_close(folded, logits.softmax(-1) @ net.atoms, atol=0.01, rtol=0)
+    torch.testing.assert_close(folded, logits.softmax(-1) @ net.categorical.atoms, atol=0.01, rtol=0)
 
 
 def test_a_terminal_observation_does_not_change_the_loss() -> None:
@@ -76,7 +76,7 @@ def test_returns_are_scaled_into_the_support(rewards: list[float]) -> None:
 
 def test_it_learns_is_replayed_exported_and_fine_tuned(tmp_path: Path) -> None:
     """Random play returns about 0.2, and the best policy 3.5."""
-    options = {"replay.updates_per_step": 0.5, "replay.learners": 1, **SMALL}
+    options = {"replay.updates_per_step": 0.25, "replay.learners": 1, **SMALL}
     run = ss.train(Target, total_steps=1_200, run=tmp_path / "run", **options)
     assert ss.evaluate(run, 50).mean > 2
     for w in ss.load(run).network.weights:

@@ -117,7 +117,7 @@ def test_a_worker_without_a_saved_state_is_not_begun_with_a_checkpoint(
     kept = {"checkpoint_every": 0.1, "keep_checkpoints": 1000, "tensorboard": False}
     run = train(
         tmp_path / "r", wait, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)},
-        **{**SMALL, "watch": kept, "total_steps": 1_500},
+        **{**SMALL, "watch": kept, "total_steps": 1_500}, algorithm="a3c",
     )  # fmt: skip
     assert run.error is None
     there = checkpoint.found(run.directory)

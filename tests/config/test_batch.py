@@ -20,7 +20,7 @@ from slipstream.training.session import configure as configuring
 from slipstream.training.session.configure import Configuration, configure
 
 CORES = [*range(1, 13), 16, 24, 32, 48, 64, 128]
-SMALL = Facts("gaussian", features=4, horizon=100)
+SMALL = Facts("gaussian", features=4)
 
 
 @pytest.fixture(autouse=True)

@@ -298,7 +298,7 @@ def test_not_recorded(tmp_path: Path) -> None:
 def test_nan_on_the_way_is_replayed(tmp_path: Path) -> None:
     """A dropped gradient is part of the record."""
     kwargs = {"fault": "nan reward", "at": 13}
-    settings = {**SMALL, "total_steps": 1500, "limits": {"max_nonfinite": 10**6}}
+    settings = {**SMALL, "algorithm": "a3c", "total_steps": 1500, "limits": {"max_nonfinite": 10**6}}
     run = train(tmp_path / "r", env="bad_envs:Bad-v0", env_kwargs=kwargs, **settings, workers=2, backend="thread")
     assert run.error is None
     assert run.summary["nonfinite_gradients"] > 5

@@ -207,7 +207,7 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
     run = train(
         directory, script=wait, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)}, backend="thread",
-        **{**SMALL, "total_steps": 10**9, "watch": {"checkpoint_every": 0.2}},
+        **{**SMALL, "total_steps": 10**9, "watch": {"checkpoint_every": 0.2}}, algorithm="a3c",
     )  # fmt: skip
     assert isinstance(run.error, ss.Interrupted)
     slow.unlink()

@@ -78,6 +78,7 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
     done = ss.train(
         Drift,
         run=tmp_path / "r",
+        algorithm="ppo",
         workers=4,
         waits=True,
         total_steps=1500,

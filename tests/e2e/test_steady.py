@@ -71,7 +71,7 @@ def test_threads_and_descriptors(tmp_path: Path) -> None:
 
     run = train(
         tmp_path / "r", script, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow), "fault": "report"},
-        launcher=launcher, workers=4, copies=2, total_steps=10**9, limits={"max_restarts": 10},
+        launcher=launcher, algorithm="a3c", workers=4, copies=2, total_steps=10**9, limits={"max_restarts": 10},
         **{"algo.rollout_steps": 5},
     )  # fmt: skip
     assert isinstance(run.error, ss.Interrupted)

@@ -194,7 +194,6 @@ def test_an_observation_space_that_is_not_supported_is_named(space, said):
 @pytest.mark.parametrize(
     ("space", "said"),
     [
-        (BOX(0, 9, (2,), np.int32), "MultiDiscrete"),
         (spaces.Text(3), "Text"),
         (spaces.Dict({"a": spaces.Discrete(2), "b": spaces.Text(3)}), "Text"),
     ],
@@ -280,3 +279,15 @@ def test_environments_without_masks_have_none():
         env = rows(kind, CounterEnv, 2)
         rollout, _ = next(collect(collector(env, 5)))
         assert rollout.mask is None
+
+
+@pytest.mark.parametrize(
+    "space", [BOX(-2, 1, (1,), np.int8), BOX(252, 255, (1,), np.uint8), BOX(0, 1, (1,), bool)], ids=str
+)
+def test_every_value_of_a_box_of_integers_has_the_same_width(space):
+    decoder = actions(space)
+    decoded = decoder.decode(np.linspace(-1, 1, 801, dtype=np.float32)[:, None])
+    values, counts = np.unique(decoded, return_counts=True)
+    assert (decoded.dtype, values.tolist()) == (space.dtype, list(range(int(space.low[0]), int(space.high[0]) + 1)))
+    assert np.ptp(counts) <= 2
+    assert (decoder.decode(decoder.encode(decoded)) == decoded).all()

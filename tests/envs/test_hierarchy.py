@@ -271,7 +271,10 @@ def test_a_run_learns_on_both_levels(tmp_path: Path) -> None:
     [
         ({"env": "CartPole-v1", "algorithm": "ppo"}, "subgoals are for goal-conditioned environments"),
         ({"env": "slipstream/BitFlipping-v0", "algorithm": "a3c"}, "both levels need continuous actions"),
-        ({"env": "CartPole-v1", "algorithm": "dqn"}, "is for a3c, appo, impala, ppo, sac, td3, tqc, not for 'dqn'"),
+        (
+            {"env": "CartPole-v1", "algorithm": "dqn"},
+            "is for a3c, appo, impala, ppo, sac, td3, tqc, xqc, not for 'dqn'",
+        ),
         ({"env": "CartPole-v1", "algorithm": "ppo", "agent_id": True}, "agent_id: True is incompatible with hierarchy"),
     ],
 )

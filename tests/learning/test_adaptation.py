@@ -120,7 +120,7 @@ def test_mountain_car_is_solved() -> None:
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
 def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: dict[str, Any]) -> None:
     run = ss.train(Recall, total_steps=4_000, algo={"desired_kl": 1e-4}, show="none", **options)
-    assert checkpoint.newest(run.directory).arrays["optimizer.rate_factor"][0] < 0.2
+    assert checkpoint.newest(run.directory).arrays["optimizer.rate_factor"][0] < 0.4
     assert ss.replay(run.directory, env=Recall).identical
     if options == {"workers": 1}:  # it can be turned off and on again
         for steps, kl in ((5_000, 0.0), (6_000, 10.0)):

@@ -25,7 +25,7 @@ class Drift(gym.Env):
         return self.seen(), {}
 
     def seen(self) -> np.ndarray:
-        return np.float32([self.x, np.sin(self.t + self.index)])
+        return np.float32([self.x, np.sin(3 * self.x + self.index)])
 
     def step(self, action: Any) -> Any:
         if self.wait:

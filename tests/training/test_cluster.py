@@ -297,7 +297,7 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
 
     done = ss.train(
         lambda: Calm(gym.make("CartPole-v1")), update="gossip", workers=2, copies=2, algo={"rollout_steps": 16},
-        cluster=nodes.address, total_steps=10**9, target_return=None,
+        algorithm="a3c", cluster=nodes.address, total_steps=10**9, target_return=None,
         run=tmp_path / "r", show="none", limits={"max_seconds": 100}, on_episode=count,
     )  # fmt: skip
     assert min(episodes) >= 5

@@ -22,7 +22,7 @@ from slipstream.schedule import Shape
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from slipstream.nets.categorical_critics import CategoricalActorCritic
+    from slipstream.nets.actor_critic import ActorCritic
 
 __all__ = ["PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss", "target_update"]
 SPLIT = True  # separate actors and a learner
@@ -127,11 +127,11 @@ def critics(hyper: Hyperparameters) -> Critics:
 
 def loss(
     hyper: Hyperparameters,
-    policy: CategoricalActorCritic,
+    policy: ActorCritic,
     batch: Batch,
     steps: int,
     horizon: int,
-    target: CategoricalActorCritic,
+    target: ActorCritic,
 ) -> tuple[Tensor, dict[str, float]]:
     """The loss of one batch and its metrics; stores the TD errors in the batch.
 
@@ -143,7 +143,12 @@ def loss(
     from slipstream.nets.actor_critic import draw
 
     assert policy.log_temperature is not None
-    n, atoms, alpha = batch.samples, policy.atoms, hyper.initial_temperature * policy.log_temperature.exp().item()
+    assert policy.categorical is not None
+    n, atoms, alpha = (
+        batch.samples,
+        policy.categorical.atoms,
+        hyper.initial_temperature * policy.log_temperature.exp().item(),
+    )
     later, now = normal(batch.rng, (2, *batch.action.shape))
     # A terminal observation may be a placeholder, which must not enter the batch statistics.
     ended = (batch.discount == 0).reshape(n, *[1] * (batch.obs.ndim - 1))
@@ -168,7 +173,12 @@ def loss(
         actor_loss = (alpha * log_prob - policy.q_values(both[:n], action, True, statistics)[..., 0].amin(0)).mean()
         entropy = -log_prob.detach().mean()
         goal = -action.shape[-1] / 2 if hyper.target_entropy is None else hyper.target_entropy
-        total = total + actor_loss + policy.log_temperature * (entropy - goal) + policy.tracking_loss(statistics)
+        total = (
+            total
+            + actor_loss
+            + policy.log_temperature * (entropy - goal)
+            + policy.categorical.tracking_loss(statistics)
+        )
         terms |= {"policy_loss": actor_loss.item(), "entropy": entropy.item(), "temperature": alpha}
     return total, terms
 

@@ -1,8 +1,9 @@
-"""An actor with Q-networks, for off-policy algorithms with continuous actions (SAC, TD3, TQC)."""
+"""An actor with Q-networks, for off-policy algorithms with continuous actions (SAC, TD3, TQC, XQC)."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from itertools import pairwise
@@ -16,6 +17,7 @@ from slipstream.config.contracts import Critics
 from slipstream.config.run import Net
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
+from slipstream.nets.categorical_critics import CategoricalCritics, Layers, Statistics
 from slipstream.nets.distributions import LOG_STD, Head
 from slipstream.nets.images import Parts
 from slipstream.nets.policy import Policy, make_torso, pieces
@@ -53,6 +55,8 @@ class ActorCritic(Policy):
             bound = 1 / math.sqrt(before)  # as nn.Linear begins
             self.weights.append(torch.empty(critics.count, before, after).uniform_(-bound, bound))
             self.biases.append(torch.empty(critics.count, 1, after).uniform_(-bound, bound))
+        activation = IN_TORCH[net.activation]
+        self.categorical = CategoricalCritics(self._layers, critics.support, activation) if critics.support else None
         self.log_temperature = nn.Parameter(torch.zeros(())) if head.kind == "squashed" else None
         self.novelty = self._novelty(explore, parts)
 
@@ -63,8 +67,8 @@ class ActorCritic(Policy):
 
     @property
     def resting(self) -> tuple[tuple[int, int], ...]:
-        """See `Layout`: the actor's weights."""
-        return ((0, self.own_weights),)
+        """See `Layout`: the actor's weights. XQC's actor keeps moving with Adam's momentum between its updates."""
+        return ((0, self.own_weights),) if self.categorical is None else ()
 
     @property
     def own_weights(self) -> int:
@@ -88,10 +92,17 @@ class ActorCritic(Policy):
         params: Tensor = self.pi(x.float())
         return params if self.noise is None else torch.cat([params, self.noise.expand_as(params)], -1)
 
-    def q_values(self, obs: Tensor, action: Tensor, frozen: bool = False) -> Tensor:
-        """Q-values `[critics, N, quantiles]` of actions `[N, components]`; `frozen`: as constants."""
+    def q_values(
+        self, obs: Tensor, action: Tensor, frozen: bool = False, statistics: Sequence[Statistics] | None = None
+    ) -> Tensor:
+        """Q-values `[critics, N, quantiles]` of actions `[N, components]`; `frozen`: the critics are constants.
+
+        Categorical critics give their mean, under these `statistics` or the running ones.
+        """
+        layers = [(w.detach(), b.detach()) if frozen else (w, b) for w, b in self.critic_layers(statistics)]
         with self._half(obs):
-            return self._judged(obs, action, frozen).float()
+            x = self._judged(layers, self._inputs(obs, action, frozen)).float()
+        return x if self.categorical is None else x.softmax(-1) @ self.categorical.atoms[:, None]
 
     judge = q_values  # for algorithms that were copied from an earlier sac.py
 
@@ -100,9 +111,19 @@ class ActorCritic(Policy):
         half = self.precision == "bfloat16" and torch.is_grad_enabled()
         return torch.autocast(obs.device.type, torch.bfloat16) if half else nullcontext()
 
-    def critic_layers(self) -> list[tuple[Tensor, Tensor]]:
-        """The weights `[critics, inputs, outputs]` and biases of the critics' layers."""
+    @property
+    def _layers(self) -> Layers:
         return list(zip(self.weights, self.biases, strict=True))
+
+    def critic_layers(self, statistics: Sequence[Statistics] | None = None) -> Layers:
+        """The critics as plain linear layers; `statistics` are as in `q_values`."""
+        return self._layers if self.categorical is None else self.categorical.folded(self._layers, statistics)
+
+    def logits(self, obs: Tensor, action: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
+        """See `CategoricalCritics.logits`."""
+        assert self.categorical is not None
+        with torch.autocast("cpu", torch.bfloat16, enabled=self.precision == "bfloat16"):
+            return self.categorical.logits(self._layers, self._inputs(obs, action, frozen=False), rows)
 
     def _inputs(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
         if self.encoder is None:
@@ -112,11 +133,11 @@ class ActorCritic(Policy):
                 x = self.encoder(obs)
         return torch.cat([x, action], -1)
 
-    def _judged(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
-        x = self._inputs(obs, action, frozen).expand(self.critics.count, -1, -1)
-        activation, last = IN_TORCH[self.net.activation], len(self.weights) - 1
-        for i, (w, b) in enumerate(zip(self.weights, self.biases, strict=True)):
-            x = torch.baddbmm(b.detach(), x, w.detach()) if frozen else torch.baddbmm(b, x, w)
+    def _judged(self, layers: Layers, inputs: Tensor) -> Tensor:
+        x = inputs.expand(self.critics.count, -1, -1)
+        activation, last = IN_TORCH[self.net.activation], len(layers) - 1
+        for i, (w, b) in enumerate(layers):
+            x = torch.baddbmm(b, x, w)
             if i == last:
                 break
             if self.critics.layer_norm:

@@ -1,21 +1,19 @@
-"""An actor with XQC's critics: batch normalization, weights of unit length, and a categorical distribution of returns.
+"""XQC's critics: batch normalization, weights of unit length, and a categorical distribution of returns.
 
 The optimizer rescales each unit's incoming weights after every step; see `Layout.unit_columns`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from slipstream.nets.activations import IN_TORCH
-from slipstream.nets.actor_critic import ActorCritic
-
 EPSILON = 1e-3  # of batch normalization
+Layers = list[tuple[Tensor, Tensor]]  # weights `[critics, inputs, outputs]` and biases
 
 
 class Statistics(NamedTuple):
@@ -25,70 +23,57 @@ class Statistics(NamedTuple):
     variance: Tensor
 
 
-class CategoricalActorCritic(ActorCritic):
-    """Each critic is BN, then (linear, BN, activation) for each hidden layer, then linear.
+class CategoricalCritics(nn.Module):
+    """What XQC adds to the linear layers of an `ActorCritic`: BN, then (linear, BN, activation)*, then linear.
 
-    The shifts of the hidden normalizations are the layers' `biases`. The running statistics are parameters that follow
+    The shifts of the hidden normalizations are the layers' biases. The running statistics are parameters that follow
     the batches' by `tracking_loss`, so that they are shared, stored and replayed as all weights are.
     """
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        shapes = [(self.critics.count, 1, w.shape[1]) for w in self.weights]
+    def __init__(self, layers: Layers, support: float, activation: Callable[[Tensor], Tensor]) -> None:
+        """It initializes the layers."""
+        super().__init__()
+        shapes = [(len(w), 1, w.shape[1]) for w, _ in layers]
         self.shift = nn.Parameter(torch.zeros(shapes[0]))
         self.gains = nn.ParameterList(torch.ones(shape) for shape in shapes)
         self.means = nn.ParameterList(torch.zeros(shape) for shape in shapes)
         self.log_deviations = nn.ParameterList(torch.zeros(shape) for shape in shapes)
-        self.atoms = torch.linspace(-self.critics.support, self.critics.support, self.critics.quantiles)
+        self.atoms, self.activation = torch.linspace(-support, support, layers[-1][0].shape[-1]), activation
         with torch.no_grad():
-            for w, b in zip(self.weights, self.biases, strict=True):
+            for w, b in layers:
                 for matrix in w:
                     nn.init.orthogonal_(matrix)
                 w.div_(w.norm(dim=1, keepdim=True))
                 b.zero_()
 
-    def logits(self, obs: Tensor, action: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
+    def logits(self, layers: Layers, inputs: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
         """The logits `[critics, rows, atoms]` under the statistics of the whole batch, and those statistics."""
-        found = [Statistics(*torch.zeros(2, *gain.shape)) for gain in self.gains]
-        layers = [[p.unbind() for p in layer] for layer in zip(self.gains, self._shifts, self.weights, strict=True)]
-        activation, each = IN_TORCH[self.net.activation], []
-        with torch.autocast("cpu", torch.bfloat16, enabled=self.precision == "bfloat16"):
-            inputs = self._inputs(obs, action, frozen=False)
-            for c in range(self.critics.count):
-                x = inputs
-                for i, ((gain, shift, w), (mean, variance)) in enumerate(zip(layers, found, strict=True)):
-                    x = F.batch_norm(x, mean[c, 0], variance[c, 0], gain[c][0], shift[c][0], True, 1.0, EPSILON)
-                    x = activation(x) if i else x
-                    x = (x if i < len(layers) - 1 else x[rows]) @ w[c]
-                each.append(x)
-        return torch.stack(each).float() + self.biases[-1], found
+        found, (weights, biases) = (
+            [Statistics(*torch.zeros(2, *g.shape)) for g in self.gains],
+            zip(*layers, strict=True),
+        )
+        apart = [[p.unbind() for p in own] for own in zip(self.gains, (self.shift, *biases), weights, strict=False)]
+        each = []
+        for c in range(len(self.shift)):
+            x = inputs
+            for i, ((gain, shift, w), (mean, variance)) in enumerate(zip(apart, found, strict=True)):
+                x = F.batch_norm(x, mean[c, 0], variance[c, 0], gain[c][0], shift[c][0], True, 1.0, EPSILON)
+                x = self.activation(x) if i else x
+                x = (x if i < len(apart) - 1 else x[rows]) @ w[c]
+            each.append(x)
+        return torch.stack(each).float() + biases[-1], found
 
-    @property
-    def _shifts(self) -> list[Tensor]:
-        return [self.shift, *list(self.biases)[:-1]]
-
-    def critic_layers(self, statistics: Sequence[Statistics] | None = None) -> list[tuple[Tensor, Tensor]]:
+    def folded(self, layers: Layers, statistics: Sequence[Statistics] | None) -> Layers:
         """Plain linear layers that include the normalizations by these statistics, or by the running ones."""
         if statistics is None:
             statistics = [Statistics(m, (2 * s).exp()) for m, s in zip(self.means, self.log_deviations, strict=True)]
         scales = [gain * (s.variance + EPSILON).rsqrt() for gain, s in zip(self.gains, statistics, strict=True)]
-        shifts = [shift - s.mean * scale for shift, s, scale in zip(self._shifts, statistics, scales, strict=True)]
-        weights = [w * scale for w, scale in zip(self.weights, scales[1:], strict=False)] + [self.weights[-1]]
-        biases = [*shifts[1:], self.biases[-1]]
-        biases[0], weights[0] = biases[0] + shifts[0] @ weights[0], scales[0].transpose(1, 2) * weights[0]
-        return list(zip(weights, biases, strict=True))
-
-    def q_values(
-        self, obs: Tensor, action: Tensor, frozen: bool = False, statistics: Sequence[Statistics] | None = None
-    ) -> Tensor:
-        """The expected returns `[critics, N, 1]` under fixed statistics; `frozen`: the critics are constants."""
-        with torch.set_grad_enabled(torch.is_grad_enabled() and not frozen):
-            layers = [(w.detach(), b.detach()) if frozen else (w, b) for w, b in self.critic_layers(statistics)]
-        with self._half(obs):
-            x = self._inputs(obs, action, frozen).expand(self.critics.count, -1, -1)
-            for i, (w, b) in enumerate(layers):
-                x = torch.baddbmm(b, IN_TORCH[self.net.activation](x) if i else x, w)
-        return x.float().softmax(-1) @ self.atoms[:, None]
+        hidden = zip(layers[:-1], statistics[1:], scales[1:], strict=True)
+        (first, bias), *rest = [*((w * scale, b - s.mean * scale) for (w, b), s, scale in hidden), layers[-1]]
+        return [
+            (scales[0].transpose(1, 2) * first, bias + (self.shift - statistics[0].mean * scales[0]) @ first),
+            *rest,
+        ]
 
     def tracking_loss(self, statistics: Sequence[Statistics]) -> Tensor:
         """The squared distance of the running statistics from a batch's."""

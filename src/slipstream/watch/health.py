@@ -214,8 +214,8 @@ class Health:
         self.alarms: dict[str, Alarm] = {
             "memory grows": memory, "slower": speed, "entropy collapsed": partial(entropy, actions=actions),
             "gradients explode": gradient, "stale gradients": staleness, "slow environment": environment,
-            "returns beyond the support": support,
-            "learning is over": learning_over, "losses differ": partial(apart, name="worker_losses", what="loss"),
+            "learning is over": learning_over, "returns beyond the support": support,
+            "losses differ": partial(apart, name="worker_losses", what="loss"),
         }  # fmt: skip
         if not find_algorithm(run.algorithm).by_value:  # there each actor explores to its own degree
             self.alarms["returns differ"] = partial(apart, name="worker_returns", what="return")

@@ -27,7 +27,6 @@ from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.categorical_critics import CategoricalActorCritic
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array
@@ -232,8 +231,8 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
         made["layer_norm"] = net.critics.layer_norm
         for i, (w, b) in enumerate(net.critic_layers()):
             made[f"critics.{i}.weight"], made[f"critics.{i}.bias"] = w.numpy(), b.numpy()
-        if isinstance(net, CategoricalActorCritic):
-            made["atoms"] = net.atoms.numpy()
+        if net.categorical is not None:
+            made["atoms"] = net.categorical.atoms.numpy()
     elif not standalone.by_value and standalone.has_value:
         made |= _layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
     if integers(standalone.action_space):

@@ -8,7 +8,6 @@ import torch
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import describe
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.categorical_critics import CategoricalActorCritic
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.torsos import MLP, remember_background
@@ -41,7 +40,7 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
                 explore=run.explore,
             )
         else:
-            each[part.name] = (CategoricalActorCritic if critics.support else ActorCritic)(
+            each[part.name] = ActorCritic(
                 part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds, explore=run.explore
             )
     torch.random.set_rng_state(state)

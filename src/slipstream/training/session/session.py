@@ -175,7 +175,8 @@ class Session:
         for service in context.services:
             service.start(context)
             cleanup.callback(service.close)
-        if run.update_rule.meets or run.server_waits or run.split.schedule:  # the first round or batch waits for all
+        # the first round or batch waits for all
+        if run.update_rule.meets or run.server_waits or run.joint_batch or run.split.schedule:
             context.store.rows[:, Counter.ACTIVE] = 1
         used = context.loaded.state["incarnations"] if context.loaded is not None else {}
         context.supervisor.start({i: int(used.get(str(i), -1)) + 1 for i in range(context.store.layout.workers)})
