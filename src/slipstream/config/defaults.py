@@ -20,7 +20,7 @@ TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc", 
 POLICY_GRADIENTS = ("a3c", "appo", "impala", "ppo")
 FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
 VERY_FEW_STEPS = 20_000
-DESIRED_KL = 0.03
+DESIRED_KL = 0.02
 ENVIRONMENTS = 8  # of all workers together
 
 
