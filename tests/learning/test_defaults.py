@@ -65,6 +65,8 @@ def derived(facts: Facts, **settings: Any) -> Run:
         (Facts("gaussian", expensive=True), {"total_steps": 100_000}, "xqc"),
         (Facts("gaussian", expensive=True), {"total_steps": 200_000}, "ppo"),
         (Facts("gaussian", expensive=True, bounded=False), {"total_steps": 5_000}, "ppo"),
+        (Facts("gaussian", expensive=True), {"total_steps": 5_000, "net": {"core": "lstm"}}, "ppo"),
+        (Facts("gaussian", expensive=True), {"total_steps": 5_000, "update": "sync"}, "ppo"),
         (Facts("categorical", expensive=True), {"total_steps": 5_000}, "ppo"),
         (Facts("categorical", goals=True), {}, "dqn"),
         (Facts("categorical", bytes=True, images=True), {"net": {"core": "lstm"}}, "ppo"),

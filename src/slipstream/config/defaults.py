@@ -105,18 +105,15 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
     if named is not None:
         return [(named, why)]
     found = []
+    # Q-networks for continuous actions are feed-forward and separate
+    on_policy = asked.get("net.core", "none") != "none" or asked.get("net.critic") in ("shared", "central")
+    squashed = facts.actions == "gaussian" and facts.bounded and not (facts.images or on_policy)
+    if squashed and facts.expensive and _budget(asked) <= FEW_STEPS and facts.agents == 1 and not facts.game:
+        found.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}"))
+    if squashed and facts.goals:
+        found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
     if facts.goals and not facts.images and facts.actions == "categorical":
         found.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions"))
-    if facts.goals and not facts.images and facts.actions == "gaussian" and facts.bounded:
-        found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
-    if (
-        facts.expensive
-        and _budget(asked) <= FEW_STEPS
-        and facts.actions == "gaussian"
-        and facts.bounded
-        and not (facts.images or facts.game or facts.agents > 1)
-    ):
-        found.insert(0, ("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}"))
     if asked.get("exclusive"):
         found.append(("appo", "so that the only environment is not blocked by learning"))
     return [*(pair for pair in found if not _lacking(pair[0], asked)), ("ppo", "the default")]
