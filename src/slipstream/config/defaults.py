@@ -21,6 +21,7 @@ POLICY_GRADIENTS = ("a3c", "appo", "impala", "ppo")
 FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
 VERY_FEW_STEPS = 20_000
 DESIRED_KL = 0.02
+GRID = 1_000  # features below which an image's CNN is small enough for an MLP's learning rate
 ENVIRONMENTS = 8  # of all workers together
 
 
@@ -269,7 +270,7 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows * meet // 30)),
         "algo.epochs": 4 if facts.images else 10,
-        "algo.learning_rate": 5e-4 if facts.images else 3e-3,
+        "algo.learning_rate": 5e-4 if facts.images and facts.features >= GRID else 3e-3,
         "algo.desired_kl": DESIRED_KL,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
