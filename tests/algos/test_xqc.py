@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
-from own_envs import Target
+from own_envs import Reach, Target
 
 import slipstream as ss
 from slipstream.algos import xqc
@@ -88,6 +88,15 @@ def test_it_learns_is_replayed_exported_and_fine_tuned(tmp_path: Path) -> None:
     tuned = ss.train(Target, env_kwargs=KWARGS, init=file, total_steps=64, run=tmp_path / "tuned", show="none")
     assert tuned.summary["algorithm"] == "xqc"
     assert ss.evaluate(tuned, 50).mean > 1.5
+
+
+def test_it_takes_her_and_demonstrations(tmp_path: Path) -> None:
+    options = SMALL | {"env_kwargs": {}, "total_steps": 200, "replay.updates_per_step": 0.2, "replay.learners": 1}
+    first = ss.train(Reach, run=tmp_path / "her", **options)
+    ss.evaluate(first, 5, save=tmp_path / "d.npz")
+    shown = ss.train(Reach, run=tmp_path / "shown", **options, **{"replay.demonstrations": str(tmp_path / "d.npz")})
+    assert ss.load(shown).run.replay.hindsight == "auto"
+    assert ss.replay(shown).updates > 20
 
 
 def test_without_the_throttle_actors_do_not_wait_for_the_learner(tmp_path: Path) -> None:

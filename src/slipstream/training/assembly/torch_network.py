@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import threading
+
 import numpy as np
 import torch
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.envs.description import describe
+from slipstream.envs.description import Description, describe
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
@@ -15,11 +17,16 @@ from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import architecture, by_value, relative_goals, weights_seed
 from slipstream.training.assembly.environment import Described, critics_of
 
+GENERATOR = threading.RLock()  # torch has one for all threads
+
 
 def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
     """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
-    env = describe(source)
-    state = torch.random.get_rng_state()  # a torso of the user's draws from torch's own generator
+    with GENERATOR, torch.random.fork_rng(devices=[]):  # a torso of the user's draws from it
+        return _seeded(run, objects, describe(source))
+
+
+def _seeded(run: Run, objects: UserObjects, env: Description) -> Network:
     seed, net = weights_seed(run), architecture(run, env)
     torch.manual_seed(seed)
     parts = env.groups
@@ -43,7 +50,6 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
             each[part.name] = ActorCritic(
                 part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds, explore=run.explore
             )
-    torch.random.set_rng_state(state)
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
         one.learning(False)

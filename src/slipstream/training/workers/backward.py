@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
@@ -20,8 +19,7 @@ from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.precision import configure
 from slipstream.rollout import Array
-
-GENERATOR = threading.Lock()  # torch has one for all threads
+from slipstream.training.assembly.torch_network import GENERATOR
 
 
 class Backward:
