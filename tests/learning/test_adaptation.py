@@ -135,7 +135,8 @@ def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_act
     for kind in ("numpy", "torchscript", "c"):
         ss.export(source, kind, env=Valve)  # it verifies the actions
     log = str(Path("actions.txt").absolute())
-    ss.train(Valve, env_kwargs={"log": log}, init=source.directory, total_steps=1_000, workers=1, show="none")
+    tuned = ss.train(Valve, env_kwargs={"log": log}, init=source.directory, total_steps=1_000, workers=1, show="none")
+    assert ss.load(tuned).run.algo.learning_rate == 3e-4
     assert np.loadtxt(log).min() > -3
 
 

@@ -270,7 +270,7 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows * meet // 30)),
         "algo.epochs": 4 if facts.images else 10,
-        "algo.learning_rate": 5e-4 if facts.images and facts.features >= GRID else 3e-3,
+        "algo.learning_rate": 3e-4 if asked.get("init") else 5e-4 if facts.images and facts.features >= GRID else 3e-3,
         "algo.desired_kl": DESIRED_KL,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }

@@ -212,7 +212,9 @@ class Collector:
             earned = np.clip(earned, -1, 1)
             r.reward[:] = earned
         # The reward scale is estimated from the clipped rewards.
-        statistics = self.normalizer.gather(self.raw, earned, r.valid, ended, self.discounted)
+        # Values bootstrap past a time limit, so the returns that a support must hold continue there too.
+        over = r.terminated if self.normalizer.support else ended
+        statistics = self.normalizer.gather(self.raw, earned, r.valid, over, self.discounted)
         if self.normalizer.invariant and not self.as_given:
             self._include(r, statistics)
         if self.as_given:

@@ -165,7 +165,7 @@ class Normalizers:
             Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant, whole=whole, support=support)
             for _ in range(count)
         ]
-        self.invariant = invariant
+        self.invariant, self.support = invariant, support
         self.obs, self.reward, self.gamma, self.last_frozen = obs, reward, gamma, last_frozen
         self.obs_size = count * self.each[0].obs_size
         self.size = count * self.each[0].size

@@ -6,12 +6,10 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
-
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Slot
 
-STATE = "rate_factor"  # its name in the optimizer's state; 0 stands for the initial factor
+STATE = "rate_factor"  # its name in the optimizer's state; 0 stands for the initial factor, 1
 LOWEST = 0.01
 SLOWER, FASTER = 0.5, 1.5  # the largest changes after one batch
 
@@ -21,11 +19,10 @@ class StepSize:
     """A factor in [0.01, 1] of the scheduled learning rate; after each batch it is multiplied by sqrt(desired / KL)."""
 
     desired: float
-    initial: float = 1.0
 
     def factor(self, slot: Slot) -> float:
         """The factor of a slot's next update."""
-        return float((slot.source or slot).optimizer[STATE][0]) or float(np.float32(self.initial))
+        return float((slot.source or slot).optimizer[STATE][0]) or 1.0
 
     def after(self, factor: float, contributions: Sequence[Contribution]) -> float:
         """The factor after these contributions; the last of a batch has its samples and their summed KL as `sums`."""

@@ -45,9 +45,9 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
 
 
 def step_size_of(run: Run) -> StepSize | None:
-    """The control of the learning rate by KL divergence, if any. A trained policy starts with small steps."""
+    """The control of the learning rate by KL divergence, if any."""
     desired = vars(run.algo).get("desired_kl") if find_algorithm(run.algorithm).prepare else 0
-    return StepSize(desired, 0.1 if run.init else 1.0) if desired else None
+    return StepSize(desired) if desired else None
 
 
 def rate_factor(run: Run, store: Store) -> float:
