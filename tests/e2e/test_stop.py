@@ -17,7 +17,7 @@ import slipstream as ss
 
 ENDLESS = 10**9
 CODE = {signal.SIGINT: 130, signal.SIGTERM: 143}
-BAD = ("bad_envs:Bad-v0", "--copies", 2, "--algo.rollout-steps", 5)
+BAD = ("bad_envs:Bad-v0", "--algo", "a3c", "--copies", 2, "--algo.rollout-steps", 5)
 LIMIT = 10.0  # seconds a stop may take
 
 

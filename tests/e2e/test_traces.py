@@ -61,7 +61,7 @@ def test_traces_the_log_and_the_summary_agree(tmp_path: Path) -> None:
         return True
 
     run = train(
-        tmp_path / "r", script, **{**BAD, "workers": 3}, algorithm="a3c", total_steps=10**9, trace=True,
+        tmp_path / "r", script, **{**BAD, "workers": 3}, total_steps=10**9, trace=True,
         env_kwargs={"fault": "raise", "at": 19}, limits={"max_env_failures": 10**9},
     )  # fmt: skip
     assert isinstance(run.error, ss.Interrupted)
