@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import difflib
 import errno
+import reprlib
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+LONGEST_LINE = 1_500  # characters of a line of a ConfigError
 
 
 class SlipstreamError(Exception):
@@ -18,6 +22,9 @@ class ConfigError(SlipstreamError):
     """The request cannot be carried out as given. Exit code 2, nothing was started."""
 
     exit_code = 2
+
+    def __str__(self) -> str:
+        return "\n".join(_elided(line, LONGEST_LINE) for line in super().__str__().split("\n"))
 
 
 class ArgumentError(ConfigError, ValueError):
@@ -54,6 +61,37 @@ def limit_of(error: BaseException) -> str | None:
     return None if number not in LIMITS else f"the run needs {LIMITS[number]}; use fewer --workers, or raise it"
 
 
+def _elided(text: str, most: int) -> str:
+    return text if len(text) <= most else f"{text[: most * 2 // 3]} ... {text[-most // 3 :]}"
+
+
+def one_line(thing: object, most: int = 300) -> str:
+    """The text of an error, a space or any other object for a message: one line, without its middle if it is long."""
+    return _elided(" ".join(str(thing).split()), most)
+
+
+def brief(value: object) -> str:
+    """A value for a message: its `repr` in one short line."""
+    short = reprlib.Repr()
+    short.maxstring = short.maxother = 120
+    return one_line(short.repr(value), 160)
+
+
+@contextmanager
+def reading(problem: str) -> Iterator[None]:
+    """Turn any failure to read a file into one line that begins with `problem`.
+
+    The libraries that parse damaged files raise errors of more kinds than they document.
+    """
+    try:
+        yield
+    except ConfigError as e:
+        raise type(e)(one_line(e, LONGEST_LINE)) from None
+    except Exception as e:
+        kind = "" if type(e) is ValueError else f"{type(e).__name__}: "
+        raise ConfigError(f"{problem} ({kind}{one_line(e)})") from None
+
+
 def shell_word(text: object) -> str:
     """A path or other text as one word of a command that is to be copied into a shell."""
     return shlex.quote(str(text))
@@ -62,7 +100,7 @@ def shell_word(text: object) -> str:
 def nearest(name: str, valid: Iterable[str], count: int = 3, cutoff: float = 0.5) -> list[str]:
     """The valid names closest to `name`, nearest first; case is ignored. `cutoff` 0 always finds some."""
     by_lower = {v.lower(): v for v in valid}
-    close = difflib.get_close_matches(name.lower(), by_lower, n=count, cutoff=cutoff)
+    close = difflib.get_close_matches(name[:200].lower(), by_lower, n=count, cutoff=cutoff)
     return [by_lower[c] for c in close]
 
 
@@ -73,4 +111,4 @@ def unknown(what: str, name: str, valid: Iterable[str]) -> ConfigError:
     hint = f" Did you mean {' or '.join(map(repr, near))}?" if near else ""
     shown = ", ".join(names) if len(names) <= 12 else ""
     allowed = f" Valid: {shown}." if shown else ""
-    return ConfigError(f"{what}: no such value {name!r}.{hint}{allowed}")
+    return ConfigError(f"{what}: no such value {brief(name)}.{hint}{allowed}")

@@ -48,6 +48,8 @@ class Step(NamedTuple):
         info: numeric entries of `info`, each with its sum and count.
         kept_info: float32 `[B, width]`, the entries of each environment's `info` that `compute_reward` may read.
         uneventful: a promise that all rows are valid, no other flag is set and all optional fields are absent.
+        last_infos: the `info` of each episode that ended, by its environment's index. With `over`, of all or of none.
+        late_reward: float32 `[B]`, rewards of agents that have left the episode before this step.
     """
 
     obs: Array
@@ -66,6 +68,8 @@ class Step(NamedTuple):
     info: dict[str, tuple[float, float]] | None = None
     kept_info: Array | None = None
     uneventful: bool = False
+    last_infos: dict[int, dict[str, Any]] | None = None
+    late_reward: Array | None = None
 
 
 class Environment(Protocol):
@@ -130,6 +134,7 @@ class Rollout:
     episodes: list[tuple[int, float, int, int, float]] = field(
         default_factory=list
     )  # (t, return, length, who, success)
+    last_infos: dict[int, dict[str, Any]] = field(default_factory=dict, kw_only=True)  # by index into `episodes`
     moments: Array = field(default_factory=lambda: np.zeros(0))
     failures: list[str] = field(default_factory=list)
     source: Source | None = None  # an actor's: what the record says of it

@@ -156,3 +156,13 @@ def test_a_team_gives_a_file_for_each_network(
     assert sorted(map(Path, made.files)) == sorted((tmp_path / "r/exports").iterdir())
     assert len(made.files) == files
     assert sorted(agent for agents in made.files.values() for agent in agents) == sorted(ss.load(run).env.names)
+
+
+def test_onnx_has_the_opset_that_is_asked_for(tmp_path: Path) -> None:
+    onnx = pytest.importorskip("onnx")
+    run = run_of(tmp_path / "run", "CartPole-v1", net={"core": "lstm"})
+    for opset in (13, 19):
+        assert onnx.load(ss.export(run, opset=opset).file).opset_import[0].version == opset
+    for kind, opset in (("onnx", 9), ("onnx", 99), ("numpy", 15)):
+        with pytest.raises(ss.ConfigError, match="opset"):
+            ss.export(run, kind, opset=opset)

@@ -76,3 +76,13 @@ def test_what_cannot_be_written_or_verified_is_refused(tmp_path: Path, monkeypat
     with pytest.raises(ss.ConfigError, match="there is no no-such-compiler; set CC"):
         ss.export(run_of(tmp_path / "mlp", "CartPole-v1"), "c")
     assert not list(tmp_path.glob("*/exports/*"))
+
+
+def test_the_header_names_every_entry_with_its_indices(tmp_path: Path) -> None:
+    from test_space_changes import Arm as Sensors
+
+    def make() -> Sensors:
+        return Sensors([f"sensor{i:02}" for i in range(30)])
+
+    header = Path(ss.export(run_of(tmp_path / "run", "Sensors", make), "c", env=make).file).read_text()
+    assert all(f"observation[{2 * i}..{2 * i + 1}]: sensor{i:02} Box" in header for i in range(30))

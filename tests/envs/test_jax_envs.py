@@ -102,3 +102,30 @@ def test_a_battle_is_recorded_resumed_replayed_and_watched(tmp_path: Path) -> No
     assert ss.replay(tmp_path / "r").identical
     assert ss.evaluate(tmp_path / "r", 4).success_rate is not None
     assert ss.record_video(tmp_path / "r", 1, out=tmp_path / "battle.gif").frames > 5
+
+
+@needs_jax
+def test_hanabi_masks_illegal_moves() -> None:
+    _, mask = rows("jaxmarl:hanabi", 1).reset()
+    mover, waiting = sorted(mask, key=sum, reverse=True)
+    assert (waiting.sum(), waiting[-1], mover[-1]) == (1, True, False)
+
+
+@needs_jax
+@pytest.mark.parametrize(
+    ("name", "kwargs", "truncated"),
+    [
+        ("coin_game", {"num_inner_steps": 2, "num_outer_steps": 2}, True),
+        ("overcooked", {"max_steps": 5}, True),
+        ("switch_riddle", {}, False),
+        ("hanabi", {}, False),
+    ],
+)
+def test_a_time_limit_truncates_and_a_rule_terminates(name: str, kwargs: dict[str, Any], truncated: bool) -> None:
+    env, rng, ends = rows(f"jaxmarl:{name}", 4, **kwargs), np.random.default_rng(0), set()
+    _, mask = env.reset()
+    for _ in range(100):
+        step = env.step(random_actions(env.head, 4 * env.agents, rng, mask))
+        mask = step.mask
+        ends |= set(step.truncated[step.terminated | step.truncated].tolist())
+    assert ends == {truncated}

@@ -20,7 +20,7 @@ def plan(text: str, crossings: tuple[int, ...] = (), yellow: float | None = None
         ("grG:30 Grr:12 yrr:3 rGr:30 ryr:3", (2,), ["grG", "rGr"]),  # a long pedestrian clearance
         ("Gr:30 yr:3 rr:1 rG:9 rr:8 ur:1", (1,), ["Gr", "rG"]),  # pedestrians alone
         ("Grr:9 yrr:3 rGr:9 ryr:3 Grr:9 yrr:3 rrG:9 rry:3", (), ["Grr", "rGr", "rrG"]),  # a stage twice
-        ("G:9 y:2 r:9", (), ["G"]),
+        ("G:9 y:2 r:9", (), ["G", "r"]),
     ],
 )
 def test_stages(text: str, crossings: tuple[int, ...], stages: list[str]) -> None:

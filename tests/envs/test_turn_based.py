@@ -170,3 +170,24 @@ def test_every_sequential_game_of_openspiel_is_played() -> None:
     with pytest.raises(ConfigError, match=r"simultaneous moves; in turns it is (openspiel:\S+)") as e:
         rows("openspiel:goofspiel")
     assert isinstance(rows(str(e.value).split()[-1]), Turns)
+
+
+def test_the_seed_decides_every_kind_of_chance() -> None:
+    pyspiel = pytest.importorskip("pyspiel")
+    from slipstream.envs.turn_based import spiel
+
+    def opening(game: spiel.SpielGame, seed: int) -> str:
+        game.begin(seed)
+        for _ in range(4):
+            if game.mover >= 0:
+                game.move(game.state.legal_actions()[-1])
+        return str(game.state)
+
+    sampled = ["bridge_uncontested_bidding", "negotiation", "tarok", "misere(game=negotiation())"]
+    playable, certain = spiel.names(), pyspiel.GameType.ChanceMode.DETERMINISTIC
+    kinds = [kind for kind in pyspiel.registered_games() if f"openspiel:{kind.short_name}" in playable]
+    for name in {kind.short_name for kind in kinds if kind.chance_mode != certain} | {*sampled}:
+        game = spiel.SpielGame(f"openspiel:{name}")
+        first, other, again = (opening(game, seed) for seed in (1, 2, 1))
+        assert first == again == opening(spiel.SpielGame(f"openspiel:{name}"), 1), name
+        assert first != other or name not in sampled, name

@@ -107,7 +107,7 @@ def test_what_is_rejected(tmp_path: Path) -> None:
     text = tmp_path / "t.npz"
     text.write_text("a,b\n")
     for source, words in (
-        (tmp_path / "none.npz", "no file"), (tmp_path, "slipstream eval"), (text, "not written by"),
+        (tmp_path / "none.npz", "no file"), (tmp_path, "slipstream eval"), (text, "is not an .npz archive"),
         (written(tmp_path / "d.npz"), r"float32 \(1,\), those of the run float32 \(3,\)"),
     ):  # fmt: skip
         with pytest.raises(ss.ConfigError, match=words):

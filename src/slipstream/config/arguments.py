@@ -10,6 +10,7 @@ import datetime
 import hashlib
 import io
 import json
+import re
 import sys
 import zipfile
 from contextlib import suppress
@@ -19,14 +20,16 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.archives import open_zip, read_arrays
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief, reading
 from slipstream.rollout import Array
 
 TYPE = "$type"
 FOLDER = "arguments"  # in a run's directory
 INLINE = 2_000  # characters of JSON up to which an argument stays in the configuration
 INLINE_ELEMENTS = 200
+MOST_BYTES = 16 * 2**20  # that decoding may allocate for arrays, beyond those that are stored
 COLLECTIONS: dict[str, type] = {"tuple": tuple, "set": set, "frozenset": frozenset}
 TIMES: Json = {"date": datetime.date, "datetime": datetime.datetime, "time": datetime.time}
 Arrays = dict[str, Array]
@@ -151,22 +154,52 @@ def decode(data: object, arrays: Arrays | None = None) -> Any:
     Raises:
         ConfigError: a `$type` that is unknown or incomplete, or a table where pandas is not installed.
     """
+    with reading("env_kwargs: cannot be read"):
+        if _array_bytes(data, arrays or {}) > MOST_BYTES + sum(array.nbytes for array in (arrays or {}).values()):
+            raise ValueError(f"its arrays expand by more than the limit of {MOST_BYTES >> 20} MiB")
+        return _decode(data, arrays)
+
+
+def _array_bytes(data: object, arrays: Arrays) -> int:
+    """The memory that the arrays in encoded data take: a dtype can state any width, and a name can be repeated."""
     if type(data) is list:
-        return [decode(v, arrays) for v in data]
+        return sum(_array_bytes(item, arrays) for item in data)
+    if type(data) is not dict:
+        return 0
+    if data.get(TYPE) not in ("array", "scalar"):
+        return _array_bytes(list(data.values()), arrays)
+    if "name" in data:
+        return arrays[data["name"]].nbytes
+    items, dtype = data["items"], np.dtype(data["dtype"])
+    if type(items) is not list or any(type(item) in (list, dict) for item in items) or not dtype.itemsize:
+        raise ValueError("an array needs a dtype with a size, and a flat list of items")
+    return int(len(items) * dtype.itemsize)
+
+
+def _listed(data: object, arrays: Arrays | None = None) -> list[Any]:
+    """A decoded list; a range in its place could be of any length."""
+    if type(data) is not list:
+        raise ValueError(f"{brief(data)} is not a list")
+    return [_decode(item, arrays) for item in data]
+
+
+def _decode(data: object, arrays: Arrays | None = None) -> Any:
+    if type(data) is list:
+        return [_decode(v, arrays) for v in data]
     if type(data) is not dict:
         return data
     if TYPE not in data:
-        return {k: decode(v, arrays) for k, v in data.items()}
-    try:
+        return {k: _decode(v, arrays) for k, v in data.items()}
+    with reading(f"env_kwargs: cannot read a value of {TYPE} {brief(data[TYPE])}"):
         return _typed(data[TYPE], data, arrays)
-    except (LookupError, TypeError, ValueError) as e:
-        raise ConfigError(f"env_kwargs: cannot read a value of {TYPE} {data[TYPE]!r} ({e!r})") from None
 
 
 def _typed(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
-    items = decode(data.get("items"), arrays)
-    if kind in COLLECTIONS or kind == "dict":
-        return COLLECTIONS.get(kind, dict)(items)
+    items: Any = _listed(data["items"], arrays) if "items" in data else None
+    if kind in COLLECTIONS:
+        return COLLECTIONS[kind](items)
+    if kind == "dict":
+        return {key: value for key, value in items}  # noqa: C416  (dict() would list a range in the place of a pair)
     if kind in ("range", "slice"):
         return range(*items) if kind == "range" else slice(*items)
     if kind in TIMES:
@@ -179,7 +212,7 @@ def _typed(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
     if kind in ("frame", "series", "timestamp"):
         return _from_table(kind, data, arrays)
     if kind == "external":
-        return External(data["kind"], data["key"], data["stored"])
+        return External(str(data["kind"]), str(data["key"]), bool(data["stored"]))
     return Path(data["path"]) if kind == "path" else bytes.fromhex(data["hex"])
 
 
@@ -190,7 +223,9 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
         raise ConfigError("env_kwargs: a table needs pandas: pip install 'slipstream-rl[notebook]'") from None
 
     def column(c: Json) -> Any:
-        values = decode(c["values"], arrays)
+        values = _decode(c["values"], arrays)
+        if type(values) is not np.ndarray or values.ndim != 1 or re.match(r"\W*([SUVa]?\d)", str(c.get("dtype"))):
+            raise ValueError("a column is not an array of its dtype")
         if "categories" in c:
             return pandas.Series(pandas.Categorical.from_codes(values, index(c["categories"]), c["ordered"]))
         if "zone" in c:
@@ -205,13 +240,13 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
         else:
             made = pandas.Index(level := column(i["levels"][0]), dtype=level.dtype)
             made = type(made)(made, freq=i["freq"]) if i["freq"] else made
-        return made.set_names(decode(i["names"]))
+        return made.set_names(_listed(i["names"]))
 
     if kind == "timestamp":
         return column(data["column"]).iloc[0]
     rows, columns = index(data["index"]), [column(c) for c in data["columns"]]
     if kind == "series":
-        return columns[0].set_axis(rows).rename(decode(data["names"]))
+        return columns[0].set_axis(rows).rename(_decode(data["names"]))
     return pandas.concat(columns, axis=1).set_axis(rows).set_axis(index(data["names"]), axis=1)
 
 
@@ -284,10 +319,7 @@ def read(directory: Path, kwargs: dict[str, Any]) -> Json:
     found = {}
     for value in kwargs.values():
         if isinstance(value, External) and (file := directory / FOLDER / f"{value.key}.npz").is_file():
-            try:
-                with np.load(file, allow_pickle=False) as archive:
-                    arrays = dict(archive)
+            with reading(f"{file}: damaged"), open_zip(file, ratio=1) as archive:
+                arrays = read_arrays(archive)
                 found[value.key] = decode(json.loads(arrays["value"].tobytes()), arrays)
-            except (OSError, ValueError, KeyError, EOFError, zipfile.BadZipFile) as e:
-                raise ConfigError(f"{file}: damaged ({e})") from None
     return found

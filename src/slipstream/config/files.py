@@ -16,7 +16,7 @@ from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, Json, coerce, flat, overlay, without_aliases
 from slipstream.config.yaml_files import read_yaml, to_yaml
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief
 from slipstream.schedule import sampled
 
 SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_schedule", "entropy": "entropy_schedule"}
@@ -129,7 +129,7 @@ def check_format(number: object, where: str | Path) -> None:
     """
     if not isinstance(number, int) or not 1 <= number <= FORMAT:
         raise ConfigError(
-            f"{where}: is of format {number!r}, this version reads up to {FORMAT}; a newer one of Slipstream opens it"
+            f"{where}: is of format {brief(number)}, this version reads up to {FORMAT}; a newer Slipstream opens it"
         )
 
 

@@ -117,6 +117,9 @@ class Run:
     """Synchronous workers normalize, standardize and clip over their joint batch, not each over its own part."""
     whole_signal: bool | None = on_in_new_runs()
     """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped."""
+    revised_adapters: bool | None = on_in_new_runs()
+    """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
+    sampled games, and SUMO's NEMA controllers and ramp meters."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False

@@ -13,7 +13,7 @@ from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import flat, nested
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief
 
 if TYPE_CHECKING:
     import optuna
@@ -163,7 +163,7 @@ def parsed(name: str, value: object) -> Range | Choice:
         try:
             value = tuple(number(end) for end in ends.groups())
         except ValueError:
-            raise ConfigError(f"ranges: {name}: {value!r} is not {FORM}") from None
+            raise ConfigError(f"ranges: {name}: {brief(value)} is not {FORM}") from None
     if isinstance(value, tuple) and len(value) == 2:
         low, high = value
         if not low < high:
@@ -171,7 +171,7 @@ def parsed(name: str, value: object) -> Range | Choice:
         return Range(low, high)
     if isinstance(value, list) and value:
         return Choice(tuple(value))
-    raise ConfigError(f"ranges: {name}: {value!r} is not {FORM}")
+    raise ConfigError(f"ranges: {name}: {brief(value)} is not {FORM}")
 
 
 def number(text: str) -> int | float:

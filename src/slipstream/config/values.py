@@ -9,7 +9,7 @@ import typing
 from pathlib import Path
 from typing import Any, Literal
 
-from slipstream.errors import ConfigError, unknown
+from slipstream.errors import ConfigError, brief, unknown
 
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 KWARGS = ("env_kwargs", "evaluate_env_kwargs")  # mappings of the user's, not groups of options
@@ -66,7 +66,7 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
         current = getattr(base, key)
         if dataclasses.is_dataclass(current):
             if not isinstance(value, dict):
-                raise ConfigError(f"{where}{key}: needs a mapping of options, got {value!r}")
+                raise ConfigError(f"{where}{key}: needs a mapping of options, got {brief(value)}")
             changes[key] = overlay(current, value, f"{where}{key}.")
         else:
             changes[key] = coerce(value, hints[key], f"{where}{key}")
@@ -128,7 +128,7 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
         return str(value)
     if hint is str and isinstance(value, str):
         return value
-    raise ConfigError(f"{where}: {value!r} is not {getattr(hint, '__name__', hint)}")
+    raise ConfigError(f"{where}: {brief(value)} is not {getattr(hint, '__name__', hint)}")
 
 
 def nested(flat: dict[str, Any]) -> dict[str, Any]:

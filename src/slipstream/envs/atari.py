@@ -22,7 +22,7 @@ from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.spaces import observations
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import find
-from slipstream.errors import ConfigError, nearest
+from slipstream.errors import ConfigError, brief, nearest
 from slipstream.rollout import Array, Step
 
 IDS = re.compile(r"(ale_py:)?(ALE/\w+-v5|\w+NoFrameskip-v4)")
@@ -86,7 +86,7 @@ def options(env_id: str, kwargs: dict[str, Any], sticky: float) -> Options:
             raise ConfigError(f"env_kwargs: {env_id} has no option {name!r}. {hint}")
         kind: Any = (int, float) if kinds[name] is float else kinds[name]
         if not isinstance(value, kind) or (isinstance(value, bool) and kind is not bool):
-            raise ConfigError(f"env_kwargs.{name}: must be {WORDS[kinds[name]]}, not {value!r}")
+            raise ConfigError(f"env_kwargs.{name}: must be {WORDS[kinds[name]]}, not {brief(value)}")
         low, high = BOUNDS.get(name, (-1, 2**31 - 1))
         if kind is not str and not low <= value <= high:
             raise ConfigError(f"env_kwargs.{name}: {value} is not between {low} and {high}")

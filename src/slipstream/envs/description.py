@@ -17,6 +17,7 @@ from slipstream.envs.core.spaces import Actions, Observations, Space, actions, i
 from slipstream.envs.multi_agent.policy_mapping import Part
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.envs.wrappers.hierarchy import Levels, TwoLevels
+from slipstream.errors import one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import image_like, usual
 
@@ -138,7 +139,7 @@ class Description:
 
     def __str__(self) -> str:
         agents = f" for each of {self.agents} agents" if self.team is not None and not self.team.levels else ""
-        return f"observations {self.observation_space} and actions {self.action_space}{agents}"
+        return f"observations {one_line(self.observation_space)} and actions {one_line(self.action_space)}{agents}"
 
     def stand_in(self) -> Agents:
         """Rows of one copy of a `team` that has nothing but spaces: enough to encode observations and actions."""

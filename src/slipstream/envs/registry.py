@@ -49,7 +49,7 @@ class Request:
         time_limit: steps after which episodes are truncated; 0: none but its own.
         levels: `hierarchy.every` and `hierarchy.reach`, for a hierarchical agent.
         discrete: the algorithm needs discrete actions, which traffic can offer.
-        revised_traffic: see `Run.revised_traffic`.
+        revised_traffic, revised_adapters: see `Run`.
         outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
 
@@ -67,6 +67,7 @@ class Request:
     discrete: bool = False
     revised_traffic: bool = True
     outputs: Path | None = None
+    revised_adapters: bool = True
 
     @property
     def name(self) -> str:
@@ -135,7 +136,10 @@ def make(request: Request) -> Environment:
     family = family_of(request.env)
     if request.time_limit and not family.wraps:
         raise _no_time_limit(request)
-    return make_single(request) if request.levels else family.make(request)
+    made = make_single(request) if request.levels else family.make(request)
+    if isinstance(made, agents.Agents):
+        made.counts_late = request.revised_adapters and not request.levels
+    return made
 
 
 def render(request: Request, mode: str) -> Rendered:
@@ -268,7 +272,7 @@ def _plain(make: Callable[..., Any]) -> Callable[[Request], Environment]:
 
 def _traffic(r: Request) -> Environment:
     kwargs = {"choices": r.discrete} | r.kwargs
-    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.revised_traffic, r.outputs)
+    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.revised_traffic, r.outputs, r.revised_adapters)
 
 
 def _pettingzoo(r: Request) -> Environment:
@@ -301,7 +305,7 @@ def _render_board(r: Request, mode: str) -> Rendered:
 
 def _spiel(r: Request) -> Environment:
     boards.reject_arguments(r.name, r.kwargs)
-    return Turns(lambda: spiel.SpielGame(r.name), r.copies, r.seeds, r.failures, r.seen)
+    return Turns(lambda: spiel.SpielGame(r.name, r.revised_adapters), r.copies, r.seeds, r.failures, r.seen)
 
 
 def _jax(r: Request) -> Environment:
@@ -310,7 +314,7 @@ def _jax(r: Request) -> Environment:
     jax_envs.check(r.name)
     if r.name.startswith("gymnax:"):
         return gymnax_envs.Gymnax(r.name, r.copies, r.seeds, r.kwargs, r.failures)
-    return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
+    return jaxmarl_envs.JaxAgents(r.name, r.copies, r.seeds, r.kwargs, r.failures, r.seen, r.revised_adapters)
 
 
 def _render_jax(r: Request, mode: str) -> Rendered:

@@ -45,6 +45,7 @@ class Collector:
         spans: Spans | None = None,
         numbers: NamedNumbers | None = None,
         log_prob: Callable[[Array, Array, Array | None], Array] | None = None,
+        warn: Callable[[str], None] = lambda text: None,
     ) -> None:
         """`behaviour`: keep the actions' log-probabilities, for off-policy correction, by `log_prob` or in NumPy.
 
@@ -54,7 +55,10 @@ class Collector:
         self.reward_scale, self.reward_clip = reward_scale, described.reward_clip
         self.env, self.act, self.value, self.selector, self.rng = env, act, value, selector, rng
         self.normalizer, self.counters, self.spans = normalizer, row, spans or Spans(row)
-        self.numbers = numbers or NamedNumbers()
+        self.numbers, self.warn = numbers or NamedNumbers(), warn
+        self.agent_ids = described.team.ids if described.team is not None else ()
+        self.has_lost_reward = False
+        self.last_infos: dict[tuple[int, int], Json] = {}  # by timestep and environment
         T, B, shape = steps, env.copies * env.agents, env.shape
         self.raw = np.zeros((T + 1, B, *shape), env.dtype) if normalizer.obs else None
         self.stack = stack_of(described, normalizer.obs)
@@ -100,6 +104,7 @@ class Collector:
         env: Any = self.env  # `send` and `recv` exist only on asynchronous environments
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
+        r.last_infos, self.last_infos = {}, {}
         r.has_bootstrap[:] = False
         r.state[:] = self.state
         self._open(obs_out)
@@ -160,8 +165,34 @@ class Collector:
             self._value_final(t, step, state)
         if step.failures:
             r.failures += step.failures
+        if step.late_reward is not None:
+            self._credit(t, step.late_reward)
         if step.over:
-            r.episodes += [(t, total, n, who, well) for total, n, who, well in step.over if np.isfinite(total)]
+            infos = iter((step.last_infos or {}).values())
+            for total, length, who, success in step.over:
+                info = next(infos, None) if who <= 0 else None
+                if np.isfinite(total):
+                    self._add_episode((t, total, length, who, success), info)
+        elif step.last_infos:
+            self.last_infos |= {(t, b): info for b, info in step.last_infos.items()}
+
+    def _add_episode(self, episode: tuple[int, float, int, int, float], info: Json | None) -> None:
+        if info:
+            self.rollout.last_infos[len(self.rollout.episodes)] = info
+        self.rollout.episodes.append(episode)
+
+    def _credit(self, t: int, late_reward: Array) -> None:
+        """Add the rewards of agents that have left to those of their last actions."""
+        for b in np.flatnonzero(late_reward).tolist():
+            if len(acted := np.flatnonzero(self.rollout.valid[:t, b])):
+                self.raw_reward[acted[-1], b] += late_reward[b]
+            elif not self.has_lost_reward:
+                self.has_lost_reward = True
+                self.warn(
+                    f"agent {self.agent_ids[b % len(self.agent_ids)]!r} got a reward after it had left the episode. "
+                    "Such a reward counts for the agent's last action only if that is in the same rollout, and this "
+                    "one was not. Raise algo.rollout_steps, or keep the agent until the episode ends"
+                )
 
     def _frames(self, obs: Array) -> Array:
         """Observations `[B, stack * channels, ...]` as `[B, stack, channels, ...]`."""
@@ -246,7 +277,8 @@ class Collector:
             # an episode lost to a failure, or to NaN, is not counted
             if (r.terminated[t, b] or r.truncated[t, b]) and math.isfinite(total):
                 length = int(self.lengths[b]) + np.count_nonzero(r.valid[span, b])
-                r.episodes.append((t, float(total), int(length), int(self.opponent[t, b]), float(self.success[t, b])))
+                episode = t, float(total), int(length), int(self.opponent[t, b]), float(self.success[t, b])
+                self._add_episode(episode, self.last_infos.get((t, b)))
             self.returns[b], self.lengths[b] = 0.0, 0
         still_open = np.arange(len(ended))[:, None] >= begun
         self.returns += np.where(still_open, reward, 0).sum(0, np.float64)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from slipstream.errors import ArgumentError
+from slipstream.errors import ArgumentError, brief
 
 OPTIONS = "options= passes options of slipstream.train"
 BUFFER = "Slipstream's buffers lie in shared memory; options={'replay': {'kind': ...}} selects a sampler"
@@ -37,7 +37,7 @@ NEAREST = {
 
 def refuse(name: str, value: object) -> ArgumentError:
     """The error for an argument without an equivalent."""
-    return ArgumentError(f"{name}: {value!r} has no equivalent in Slipstream; {NEAREST.get(name, OPTIONS)}")
+    return ArgumentError(f"{name}: {brief(value)} has no equivalent in Slipstream; {NEAREST.get(name, OPTIONS)}")
 
 
 def refuse_any(**arguments: object) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,13 +16,12 @@ from hashlib import blake2b
 from pathlib import Path
 
 import numpy as np
-from safetensors import SafetensorError
 from safetensors.numpy import load, save
 
-from slipstream.config.files import FORMAT, check_format, run_from_dict
+from slipstream.config.files import FORMAT, check_format, read_config, run_from_dict
 from slipstream.config.files import write_file as write_file
-from slipstream.config.values import Json
-from slipstream.errors import ConfigError, shell_word
+from slipstream.config.values import Json, flat
+from slipstream.errors import ConfigError, reading, shell_word
 from slipstream.rollout import Array
 from slipstream.store import step_size
 from slipstream.store.layout import Header, Slot, Word, checksum
@@ -30,6 +30,8 @@ from slipstream.store.parameters import Store
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
+KEPT_POLICY = re.compile(r"checkpoints/(best(-until-\d+)?|filmed\.safetensors)|pool/\d+\.safetensors")
+NAMING_CODE = ("env", "algorithm", "net.torso", "update", "compress", "replay.kind")  # options that may be imported
 WISH = ".save"  # this file's presence requests a checkpoint
 
 
@@ -46,13 +48,11 @@ def read_part(path: Path) -> tuple[Json, Arrays]:
     Raises:
         ConfigError: missing, cut off, or not such a file.
     """
-    try:
+    with reading(f"{path}: cannot be read"):
         raw = path.read_bytes()
         arrays = load(raw)
         size = int.from_bytes(raw[:8], "little")
         values = json.loads(json.loads(raw[8 : 8 + size])["__metadata__"]["json"])
-    except (OSError, SafetensorError, ValueError, KeyError, TypeError) as e:
-        raise ConfigError(f"{path}: cannot be read ({e})") from None
     arrays.pop("_", None)
     return values, dict(arrays)
 
@@ -255,9 +255,14 @@ def each_its_own(source: Array, target: Array, size: int) -> Array:
 
 
 def is_policy(path: Path) -> bool:
-    """Whether a path is a file with a policy alone: a past version in a run's pool, or the best one it has had."""
-    named = path.name.partition("-until-")[0] == BEST or path.suffix == ".safetensors"
-    return path.is_file() and named and path.resolve().parent.name in ("pool", "checkpoints")
+    """Whether a path names a run's directory, and in it a policy that the run keeps: its best, or a pool member.
+
+    Naming a run trusts it to import what it was trained with. Any other file is only data, wherever it lies.
+    """
+    path = Path(os.path.abspath(path))
+    if not (path.is_file() and KEPT_POLICY.fullmatch("/".join(path.parts[-2:]))):
+        return False
+    return (path.parents[1] / "config.yaml").is_file()
 
 
 @dataclass
@@ -280,10 +285,24 @@ def read_policy(path: Path) -> SavedPolicy:
         ConfigError: it is damaged, or of a newer format.
     """
     state, arrays = read_part(path)
-    if "config" not in state:
-        return SavedPolicy(path, newest(home(path)).state | state, arrays)
-    check_format(state["format"], path)
+    with reading(f"{path}: damaged"):
+        if "config" not in state:
+            return SavedPolicy(path, newest(home(path)).state | state, arrays)
+        check_format(state["format"], path)
+        if is_policy(path) and not _is_of_run(state["config"], home(path)):
+            raise ConfigError(f"{path} is of another run than {home(path)}, as it names other code; move it elsewhere")
     return SavedPolicy(path, state, arrays)
+
+
+def _is_of_run(config: Json, directory: Path) -> bool:
+    """Whether a configuration names the same code as one that the run has had."""
+
+    def code(options: Json) -> list[tuple[str, object]]:
+        return [(name, value) for name, value in sorted(flat(options).items()) if name.lower() in NAMING_CODE]
+
+    if code(config) == code(read_config(directory / "config.yaml")):
+        return True
+    return any(code(config) == code(part["config"]) for part in json.loads((directory / "parts.json").read_bytes()))
 
 
 def policy_of(path: Path) -> Loaded | SavedPolicy:

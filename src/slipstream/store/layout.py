@@ -22,8 +22,11 @@ PREFACE = 16384  # bytes for magic, length and the layout as JSON; a multiple wh
 
 LINE = 64  # bytes: everything begins on a cache line
 MESSAGE_HEAD = 2 * LINE  # room for the numbers of a contribution on its way to others
-NAMES, NAME_BYTES = 128, 64  # the most dynamically named metrics, and the length of a name
-EPISODE = 6  # numbers of a finished episode: return, length, steps of the run, time, opponent, success (NaN: not said)
+NAMES, NAME_BYTES = 1024, 64  # the most dynamically named metrics, and the length of a name
+# numbers of a finished episode: return, length, steps of the run, time, opponent, success (NaN: not said), and the
+# start and size of its last info
+EPISODE = 8
+INFO_BYTES = 2**17  # of each worker's ring buffer of last infos
 
 
 class Header(IntEnum):
@@ -151,6 +154,7 @@ class Layout:
             "control": LINE * 8,
             "rows": 8 * ROW * self.workers,
             "rings": 8 * EPISODE * RING * self.workers,
+            "infos": INFO_BYTES * self.workers,
             "names": NAME_BYTES * NAMES,
             "named": 16 * NAMES * self.workers,
             "gradients": 4 * self.weights * ((self.workers if self.offers else 0) + 1),

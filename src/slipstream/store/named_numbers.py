@@ -5,20 +5,26 @@ Each worker adds to its own sums in shared memory; a name gets its index on firs
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from zlib import crc32
+
 from slipstream.store.layout import NAME_BYTES, NAMES, Word
 from slipstream.store.parameters import Store
+
+INFO = "info/"  # the prefix of metrics from `info`; all others are loss terms
+FOR_INFO = NAMES - 64  # the rest is kept for loss terms
 
 
 class NamedNumbers:
     """One worker's sums and counts."""
 
-    def __init__(self, store: Store | None = None) -> None:
+    def __init__(self, store: Store | None = None, warn: Callable[[str], None] = lambda text: None) -> None:
         """Without a store nothing is kept, as where a run is executed again."""
-        self.store = store
+        self.store, self.warn, self.full = store, warn, False
         self.places: dict[str, int] = {}
 
     def add(self, name: str, value: float, count: float = 1.0) -> None:
-        """Add a number, or the sum of `count` of them. Of more than NAMES names the last are not kept."""
+        """Add a number, or the sum of `count` of them."""
         if self.store is None:
             return
         place = self.place(name)
@@ -30,20 +36,27 @@ class NamedNumbers:
     def place(self, name: str) -> int:
         """Where the numbers of a name are; -1 where there is no room."""
         if name not in self.places:
+            if self.full and len(self.places) > 4 * NAMES and name.startswith(INFO):  # names may be new at every step
+                return -1
             self.places[name] = self._place(name)
+            if self.places[name] < 0 and not self.full:
+                self.full = True
+                self.warn(f"a run has room for {FOR_INFO} metrics; {name!r} and further names are left out")
         return self.places[name]
 
     def _place(self, name: str) -> int:
         store = self.store
         assert store is not None
-        text = name.encode()[:NAME_BYTES].decode(errors="ignore")
+        text = name
+        if len(whole := name.encode()) > NAME_BYTES:  # a checksum keeps names with the same beginning apart
+            text = f"{whole[: NAME_BYTES - 9].decode(errors='ignore')}-{crc32(whole):08x}"
         store.lock.acquire()
         try:
             there = names(store)
             if text in there:
                 return there.index(text)
             place = len(there)
-            if place == NAMES:
+            if place >= (FOR_INFO if name.startswith(INFO) else NAMES):
                 return -1
             at = store.names + place * NAME_BYTES
             store.memory[at : at + NAME_BYTES] = text.encode().ljust(NAME_BYTES, b"\0")

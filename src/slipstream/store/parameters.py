@@ -35,6 +35,7 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import RING, ROW, Counter, Phase
 from slipstream.store.layout import (
     EPISODE,
+    INFO_BYTES,
     LINE,
     MESSAGE_HEAD,
     NAMES,
@@ -189,6 +190,7 @@ class Store:
         self.rows = np.frombuffer(memory, np.float64, ROW * layout.workers, at["rows"]).reshape(-1, ROW)
         self.rings = np.frombuffer(memory, np.float64, EPISODE * RING * layout.workers, at["rings"])
         self.rings = self.rings.reshape(-1, RING, EPISODE)
+        self.infos = np.frombuffer(memory, np.uint8, INFO_BYTES * layout.workers, at["infos"]).reshape(-1, INFO_BYTES)
         self.names = at["names"]
         named = np.frombuffer(memory, np.float64, 2 * NAMES * layout.workers, at["named"])
         self.all_named = named.reshape(layout.workers, NAMES, 2)  # sum and count of each, of every worker

@@ -15,18 +15,20 @@ import numpy as np
 
 from slipstream.config.registry import names
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief, reading
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Arrays
+from slipstream.store.policy_limits import check_sizes
 
 FORMAT = 1
 MARKER = "slipstream_policy"  # the key of the format's number
 SUFFIX = ".safetensors"
 PREFIX = "network."  # of the weights' names
+FLAT = ""  # the name of the whole flat vector, in a policy that was copied out of a run's directory
 OPTIONS = (
     "algorithm", "algo", "net", "policies", "agent_id", "hierarchy", "explore", "kernels", "seed", "copies",
     "exclusive", "normalize_observations", "normalize_rewards", "normalize_epsilon", "unit_invariant", "reward_scale",
-    "observation_offset", "observation_scale", "revised_traffic",
+    "observation_offset", "observation_scale", "revised_traffic", "revised_adapters",
 )  # fmt: skip
 
 
@@ -103,29 +105,47 @@ def read(path: Path) -> PolicyFile:
     Raises:
         ConfigError: it is no policy file, is damaged or cut off, or is of a newer format.
     """
-    if not is_marked(path):
+    with reading(f"{path}: not a valid policy file"):
+        file = _read_marked(path) if is_marked(path) else _read_detached(path)
+        if problem := _unsafe(file.options):
+            raise ValueError(problem)
+        net = file.options.get("net", {}) | ({"torso": None} if file.custom_torso else {})
+        check_sizes(file.options | {"net": net}, file.description, file.weights)
+        file.steps, file.version, file.notes = int(file.steps), int(file.version), file.notes or {}
+    return file
+
+
+def _read_detached(path: Path) -> PolicyFile:
+    """A run's best policy away from its run. It is trusted no more than a policy file."""
+    try:
+        state, arrays = checkpoint.read_part(path)
+        config, weights = state["config"], {FLAT: arrays["weights"]}
+    except (ConfigError, LookupError, TypeError):
         zipped = path.suffix == ".zip"
         hint = "; a Stable-Baselines3 model is imported by `train --init` or `slipstream.sb3`" if zipped else ""
-        raise ConfigError(f"{path}: not a Slipstream policy file{hint}")
+        raise ConfigError(f"{path}: not a Slipstream policy file{hint}") from None
+    options = {name: config[name] for name in OPTIONS if name in config}
+    description = state.get("parts", {}).get("environment")
+    if problem := _unsafe(options) or ("" if description else "it has no spaces"):
+        raise ConfigError(f"{path} is a part of a run, and {problem}; load it from that run's directory")
+    file = PolicyFile(options, weights, arrays["moments"], description, config["env"], config["env_kwargs"])
+    file.steps, file.version = state["steps"], state["version"]
+    return file
+
+
+def _read_marked(path: Path) -> PolicyFile:
     try:
         values, arrays = checkpoint.read_part(path)
         number, stated = values[MARKER], values.pop("checksum", None)
     except (ConfigError, LookupError, TypeError, AttributeError):
         raise ConfigError(f"{path}: the policy file is cut off or damaged") from None
     if number != FORMAT:
-        raise ConfigError(f"{path}: policy format {number!r}, but this version reads {FORMAT}; upgrade Slipstream")
+        raise ConfigError(f"{path}: policy format {brief(number)}, but this version reads {FORMAT}; upgrade Slipstream")
     if stated != _checksum(values, arrays):
         raise ConfigError(f"{path}: the policy file is damaged (its checksum differs)")
-    try:
-        del values[MARKER]
-        weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
-        found = PolicyFile(weights=weights, moments=arrays["moments"], **values)
-        problem = _unsafe(found.options)
-    except (LookupError, TypeError, AttributeError) as e:
-        problem = f"{type(e).__name__}: {e}"
-    if problem:
-        raise ConfigError(f"{path}: not a valid policy file ({problem})")
-    return found
+    del values[MARKER]
+    weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
+    return PolicyFile(weights=weights, moments=arrays["moments"], **values)
 
 
 def _unsafe(options: Json) -> str:
@@ -134,10 +154,11 @@ def _unsafe(options: Json) -> str:
         return f"it sets {others[0]!r}"
     if options["algorithm"] not in names("algorithm"):
         return f"the algorithm {options['algorithm']!r} is not built in"
+    for group in ("net", "algo", "hierarchy"):  # other spellings are accepted for a name
+        if not all(key.islower() and key.isidentifier() for key in options.get(group, {})):
+            return f"an option of {group} is misspelled"
     for group, name, plain in (("net", "torso", str.isalnum), ("hierarchy", "lower", "".__eq__)):
         values = options.get(group, {})
-        if not all(key.islower() and key.isidentifier() for key in values):  # other spellings are accepted for a name
-            return f"an option of {group} is misspelled"
         if name in values and plain(values[name]) is not True:
             return f"{group}.{name} is {values[name]!r}"
     return ""

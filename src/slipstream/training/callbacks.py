@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.values import Json, nested
-from slipstream.errors import ConfigError, nearest
+from slipstream.errors import ConfigError, brief, nearest
 from slipstream.training.assembly.environment import indices
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 
@@ -31,6 +31,7 @@ class Episode:
         steps: environment steps of the whole run when it ended.
         worker: the worker that played it.
         success: what the environment's `info` reports; None if it reports nothing.
+        info: of its last step, as JSON holds it; multi-agent: by agent.
     """
 
     total_reward: float
@@ -38,6 +39,7 @@ class Episode:
     steps: int
     worker: int
     success: bool | None = None
+    info: Json = field(default_factory=dict, compare=False)
 
 
 class Progress:
@@ -136,12 +138,12 @@ class Callbacks(Service):
             if not methods:
                 near = [n for n in dir(thing) if not n.startswith("_") and nearest(n, EVENTS, 1, 0.7)]
                 hint = f"; is {near[0]!r} meant to be {nearest(near[0], EVENTS, 1)[0]!r}?" if near else ""
-                raise ConfigError(f"callbacks: {thing!r} has none of the methods {', '.join(EVENTS)}{hint}")
+                raise ConfigError(f"callbacks: {brief(thing)} has none of the methods {', '.join(EVENTS)}{hint}")
             for name, method in methods.items():
                 self.of[name].append(method)
         for name, function in functions.items():
             if function is not None and not callable(function):
-                raise ConfigError(f"{name}: {function!r} is not callable")
+                raise ConfigError(f"{name}: {brief(function)} is not callable")
             if function is not None:
                 self.of[name].append(function)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections import deque
 from dataclasses import dataclass, field
@@ -11,9 +12,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.values import Json
+from slipstream.store import episode_ring
 from slipstream.store.counters import RING, STALENESS_BINS, Counter
 from slipstream.store.layout import Header
-from slipstream.store.named_numbers import names
+from slipstream.store.named_numbers import INFO, names
 from slipstream.store.parameters import Store
 from slipstream.watch.budget import times
 
@@ -23,7 +25,6 @@ MEANS = {
     "gradient_norm_clipped": Counter.GRADIENT_NORM_CLIPPED,
     "clipped_share": Counter.CLIPPED,
 }
-INFO = "info/"  # the prefix of metrics from `info`; all others are loss terms
 SHARES = {
     "collect_share": Counter.T_COLLECT,
     "gradient_share": Counter.T_GRADIENT,
@@ -68,7 +69,7 @@ class Episodes:
     agents: list[str] = field(default_factory=list)  # where there are many: returns are those of all together
     each: dict[str, deque[float]] = field(default_factory=dict)  # and these of each agent
     told: bool = False  # whether a callback receives each episode
-    ended: list[tuple[Any, ...]] = field(default_factory=list)  # then: return, length, steps, worker, success
+    ended: list[tuple[Any, ...]] = field(default_factory=list)  # then: return, length, steps, worker, success, info
 
     def poll(self, store: Store, target: float | None) -> None:
         """Take over what has ended since the last poll; note where the target was first reached."""
@@ -80,9 +81,9 @@ class Episodes:
             first = max(int(self.heads[w]), head - RING + 16)  # rows about to be overwritten are left out
             self.lost += first - int(self.heads[w])
             ring = store.rings[w]
-            fresh += [(*ring[i % RING], w) for i in range(first, head)]
+            fresh += [(*ring[i % RING, : episode_ring.NUMBERS], w, i) for i in range(first, head)]
             self.heads[w] = head
-        for total, length, steps, when, opponent, success, worker in sorted(fresh, key=lambda e: e[3]):
+        for total, length, steps, when, opponent, success, worker, index in sorted(fresh, key=lambda e: e[3]):
             if self.agents and opponent > 0:
                 self.each.setdefault(self.agents[int(opponent) - 1], deque(maxlen=self.window)).append(total)
                 continue
@@ -92,7 +93,8 @@ class Episodes:
                     continue
                 self.against.append((abs(int(opponent)), total))
             if self.told:
-                self.ended.append((float(total), int(length), int(steps), int(worker), _known(success)))
+                info = json.loads(episode_ring.read_info(store, int(worker), int(index)) or "{}")
+                self.ended.append((float(total), int(length), int(steps), int(worker), _known(success), info))
             self.returns.append(total)
             self.lengths.append(int(length))
             self.new_returns.append(total)
@@ -207,7 +209,7 @@ class Meter:
         sums, self.named = (now - self.named).sum(0), now
         means = {n: float(s / count) for n, (s, count) in zip(names(store), sums.tolist(), strict=False) if count}
         terms = [name for name in means if not name.startswith(INFO)]
-        return {name.replace(INFO, "info_"): mean for name, mean in means.items()} | {"terms": terms}
+        return {name.replace(INFO, "info_", 1): mean for name, mean in means.items()} | {"terms": terms}
 
     def totals(self) -> Json:
         """Figures of the whole run so far, for its summary."""

@@ -9,6 +9,7 @@ import re
 import shlex
 import subprocess
 import tempfile
+import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from string import Template
@@ -19,7 +20,7 @@ from gymnasium import spaces
 
 from slipstream.commands.export.standalone import Standalone, affines, dueling_layer
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import integers, is_image, leaves, width
+from slipstream.envs.core.spaces import integers, is_image, leaves, paths, width
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
@@ -136,13 +137,20 @@ def _act(s: Standalone, source: Source) -> None:
         source.statements.append(f"action[{n}] = $_argmax(parameters + {sum(s.head.sizes[:n])}, {size}) + {start};")
 
 
-def _comment(about: Json) -> Iterator[str]:
-    for name in ("env", "algorithm", "steps", "agents", "observation_space", "action_space"):
-        if name in about:  # the user's text must not end the comment, or continue its line
-            yield (
-                f" * {name}: "
-                + re.sub(r"[^\w ,.:'()\[\]=+-]+", " ", " ".join(str(about[name]).split()), flags=re.A)[:400]
-            )
+def _comment(s: Standalone, about: Json) -> Iterator[str]:
+    lines = [f"{name}: {about[name]}" for name in ("env", "algorithm", "steps", "agents") if name in about]
+    start = 0
+    for path, leaf in paths(s.space):
+        size = math.prod(leaf.shape or ())
+        place = f"{start}..{start + size - 1}" if size > 1 else start
+        lines.append(f"observation[{place}]: {'.'.join(map(str, path))} {leaf}")
+        start += size
+    for line in [*lines, f"action: {s.action_space}"]:
+        # the user's text must not end the comment, or continue its line
+        plain = re.sub(
+            r"[^\w ,.:'()\[\]=+-]", lambda c: " " if c[0].isascii() else f"U+{ord(c[0]):04X}", line, flags=re.A
+        )
+        yield from textwrap.wrap(" ".join(plain.split()), 120, initial_indent=" * ", subsequent_indent=" *     ")
 
 
 def _wide(s: Standalone) -> bool:
@@ -167,7 +175,7 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     observations, widest = _encode(s, source), _network(s, source)
     _act(s, source)
     text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
-        about="\n".join(_comment(about)),
+        about="\n".join(_comment(s, about)),
         observations=observations,
         actions=len(s.head.sizes),
         parameters=s.head.parameters,

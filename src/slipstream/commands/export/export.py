@@ -21,12 +21,12 @@ from slipstream.version import __version__
 
 if TYPE_CHECKING:
     from slipstream.commands.export.standalone import Standalone
-    from slipstream.config.run import UserObjects
     from slipstream.training.trained.policy import Policy
 
 KINDS = ("onnx", "torchscript", "torch.export", "numpy", "c", "policy")
 OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
+LOWEST_OPSET = 13
 
 
 @dataclass(frozen=True)
@@ -64,7 +64,7 @@ class Export:
 def export(
     run: str | os.PathLike[str], format: str = "onnx", *, out: str | os.PathLike[str] | None = None,
     tolerance: float = TOLERANCE, env: object = None, torso: Callable[..., Any] | None = None,
-    env_kwargs: dict[str, Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None, opset: int | None = None,
 ) -> Export:  # fmt: skip
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
@@ -79,6 +79,7 @@ def export(
         env: the environment's factory, for a run trained with a callable.
         torso: the torso's factory, for a run trained with a callable.
         env_kwargs: arguments that override the run's, for the environment that the file is verified with.
+        opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
 
     Raises:
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
@@ -88,6 +89,10 @@ def export(
         raise unknown("format", format, KINDS)
     if not tolerance >= 0:
         raise ConfigError(f"tolerance: {tolerance} is negative")
+    if opset is not None and format != "onnx":
+        raise ConfigError(f"opset: {opset} is for the format onnx, not for {format}")
+    if opset is not None and not (isinstance(opset, int) and opset >= LOWEST_OPSET):
+        raise ConfigError(f"opset: {opset!r} is not a whole number of at least {LOWEST_OPSET}")
     from slipstream.training.trained.loading import load
     from slipstream.training.trained.policy import beside
 
@@ -109,7 +114,7 @@ def export(
         file.parent.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
-    return _proved(run, format, policy, policy.objects, file, tolerance)
+    return _proved(run, format, policy, file, tolerance, opset)
 
 
 def _saved(run: Any, policy: Policy, file: Path) -> Export:
@@ -122,13 +127,13 @@ def _saved(run: Any, policy: Policy, file: Path) -> Export:
 
 
 @one_thread()
-def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: Path, tolerance: float) -> Export:
+def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.commands.export import formats, verify
     from slipstream.commands.export.standalone import Standalone
     from slipstream.commands.export.subjects import subjects
 
-    kind, played = formats.FORMATS[format], verify.experience(policy, objects, OBSERVATIONS)
+    kind, played = formats.FORMATS[format], verify.experience(policy, policy.objects, OBSERVATIONS)
     made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
     found: dict[str, float] = {}
     try:
@@ -144,6 +149,7 @@ def _proved(run: Any, format: str, policy: Policy, objects: UserObjects, file: P
             about = (
                 describe(policy, standalone)
                 | {"name": own.stem}
+                | ({"opset": opset} if opset else {})
                 | ({"agents": subject.agents} if subject.agents else {})
             )
             formats.write(kind, format, standalone, temporary, about)
@@ -216,6 +222,8 @@ class Options:
     """Largest difference from the original on 1,000 observations, relative to numbers above 1."""
     env: str | None = None
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
+    opset: int | None = None
+    """The ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter."""
     json: bool = False
     """Print one JSON object."""
 
@@ -223,7 +231,7 @@ class Options:
 def command(arguments: list[str]) -> int:
     """`slipstream export RUN`; returns the exit code."""
     a = tyro.cli(Options, args=arguments, prog="slipstream export")
-    e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env)
+    e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset)
     if a.json:
         put(e.to_dict())
         return 0

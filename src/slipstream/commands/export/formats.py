@@ -23,7 +23,7 @@ from slipstream.commands.export.standalone import Standalone, dueling_layer
 from slipstream.config import telemetry
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import integers
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, reading
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
@@ -33,6 +33,7 @@ from slipstream.rollout import Array
 
 Arrays = Sequence[Array]
 EXPORTER = "2.9"  # the first torch whose ONNX exporter is by default the one based on torch.export
+EXPORTER_OPSET = 18  # the lowest that it writes
 
 
 @dataclass(frozen=True)
@@ -119,13 +120,22 @@ def _quiet() -> Iterator[None]:
 def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
     metadata = {key: value if isinstance(value, str) else json.dumps(value) for key, value in about.items()}
     names = [i.name for i in standalone.inputs]
+    opset = about.get("opset")
     with _quiet():
-        if _old_torch():
-            _trace_onnx(standalone, path, names, metadata)
+        if _old_torch() or (opset and opset < EXPORTER_OPSET):
+            _trace_onnx(standalone, path, names, metadata, opset or EXPORTER_OPSET - 1)
             return
         made: Any = torch.onnx.export(
-            _program(standalone), (), dynamo=True, verbose=False, input_names=names, output_names=standalone.outputs
+            _program(standalone),
+            (),
+            dynamo=True,
+            verbose=False,
+            input_names=names,
+            output_names=standalone.outputs,
+            opset_version=opset,
         )
+        if opset and made.model.opset_imports[""] != opset:  # the exporter only logs a failed conversion
+            raise ConfigError(f"opset: torch {torch.__version__} cannot write this network with opset {opset}")
         made.model.metadata_props.update(metadata)
         made.save(path, external_data=False)
 
@@ -134,14 +144,14 @@ def _old_torch() -> bool:
     return bool(TorchVersion(torch.__version__) < EXPORTER)
 
 
-def _trace_onnx(standalone: Standalone, path: Path, names: list[str], metadata: dict[str, str]) -> None:
+def _trace_onnx(standalone: Standalone, path: Path, names: list[str], metadata: dict[str, str], opset: int) -> None:
     """By the TorchScript-based exporter."""
     import onnx
 
     batch = {name: {0: "batch"} for name in [*names, *standalone.outputs]}
     torch.onnx.export(
         standalone, _example(standalone), str(path), input_names=names, output_names=standalone.outputs,
-        dynamic_axes=batch, opset_version=17,
+        dynamic_axes=batch, opset_version=opset, **({} if _old_torch() else {"dynamo": False}),
     )  # fmt: skip
     model = onnx.load(path)
     onnx.helper.set_model_props(model, metadata)
@@ -153,7 +163,8 @@ def _read_onnx(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]
 
     options: Any = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1  # see `one_thread`
-    session = onnxruntime.InferenceSession(str(path), options, providers=["CPUExecutionProvider"])
+    with reading(f"opset: onnxruntime {onnxruntime.__version__} cannot run the file to verify it"):
+        session = onnxruntime.InferenceSession(str(path), options, providers=["CPUExecutionProvider"])
     names = [i.name for i in session.get_inputs()]
     return lambda arrays: session.run(None, dict(zip(names, arrays, strict=True)))
 

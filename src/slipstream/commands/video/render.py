@@ -12,7 +12,7 @@ from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 from slipstream.training.assembly.environment import fit, request
-from slipstream.training.trained.policy import Policy
+from slipstream.training.trained.policy import Policy, check_spaces
 
 
 def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.Rendered:
@@ -26,6 +26,7 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     if not policy.description.fits(describe(rows)):
         rows.close()
         raise ConfigError(f"env: {policy.run.env} as it renders has other observations or actions than in training")
+    check_spaces(policy, rows)
     return rows, fps
 
 

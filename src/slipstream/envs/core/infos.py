@@ -11,7 +11,7 @@ from gymnasium import spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import Space, leaves, width
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
 
@@ -19,7 +19,9 @@ Sums = dict[str, tuple[float, float]]
 NUMBERS = (int, float, np.number, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
 MASK = "action_mask"
-LEFT_OUT = ("TimeLimit.truncated", MASK)
+LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "terminal_observation")
+DEEPEST = 8  # levels of nested dictionaries that are read
+LONGEST = 256  # elements of an array, or characters of a text, in an episode's last `info`
 
 
 class Infos:
@@ -29,29 +31,54 @@ class Infos:
         self.copies = copies
         self.sums: dict[str, list[float]] = {}
         self.success: Array | None = None
+        self.last: dict[int, Json] = {}
 
-    def add(self, copy: int, info: dict[str, Any]) -> None:
-        """Add one environment's `info`."""
+    def add(self, copy: int, info: dict[str, Any], prefix: str = "") -> None:
+        """Add one environment's `info`; the keys of a nested number are joined by slashes."""
         for name, value in info.items():
             if isinstance(value, np.ndarray) and value.size == 1:
                 value = value.item()
             if isinstance(value, NUMBERS):
-                self._add(name, float(value), 1.0)
-                if name in SUCCESS:
+                self._add(f"{prefix}{name}", float(value), 1.0)
+                if name in SUCCESS and not prefix:
                     self._succeeded(np.array([copy]), np.float32(value))
+            elif isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < DEEPEST:
+                self.add(copy, value, f"{prefix}{name}/")
 
-    def add_batch(self, info: dict[str, Any], rows: Array) -> None:
+    def add_batch(self, info: dict[str, Any], rows: Array, prefix: str = "") -> None:
         """Add a vectorized environment's `info`, for the environments in `rows`."""
         for name, value in info.items():
+            if isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < DEEPEST:
+                self.add_batch(value, rows, f"{prefix}{name}/")
             if not isinstance(value, np.ndarray) or value.shape != (self.copies,) or value.dtype.kind not in "biuf":
                 continue
-            if name.startswith("_"):  # Gymnasium's mask of the environments that have a key
+            if str(name).startswith("_"):  # Gymnasium's mask of the environments that have a key
                 continue
             there = np.flatnonzero(rows & info.get(f"_{name}", True))
             if len(there):
-                self._add(name, float(value[there].sum()), len(there))
-                if name in SUCCESS:
+                self._add(f"{prefix}{name}", float(value[there].sum()), len(there))
+                if name in SUCCESS and not prefix:
                     self._succeeded(there, value[there])
+
+    def end(self, copy: int, info: dict[Any, Any]) -> None:
+        """Keep the `info` with which an environment's episode has ended."""
+        self.last[copy] = plain(info)
+
+    def end_batch(self, info: dict[str, Any], ended: Array) -> None:
+        """The same from a vectorized environment's `info`."""
+        for copy in np.flatnonzero(ended).tolist() if info else ():
+            self.end(copy, self._of_one(info, copy))
+
+    def _of_one(self, info: dict[str, Any], copy: int) -> Json:
+        own = {}
+        for name, value in info.items():
+            if str(name).startswith("_") or (f"_{name}" in info and not info[f"_{name}"][copy]):
+                continue
+            if isinstance(value, dict):
+                own[name] = self._of_one(value, copy)
+            elif isinstance(value, np.ndarray) and value.shape[:1] == (self.copies,):
+                own[name] = value[copy]
+        return own
 
     def _add(self, name: str, value: float, count: float) -> None:
         if math.isfinite(value) and name not in LEFT_OUT:
@@ -65,13 +92,32 @@ class Infos:
         self.success[rows] = value
 
     def take(self) -> Json:
-        """`info` and `success` of the step, as `Step` has them; nothing is left for the next."""
-        if not self.sums:
+        """`info`, `success` and `last_infos` of the step, as `Step` has them; nothing is left for the next."""
+        if not (self.sums or self.last):
             return {}
         sums: Sums = {name: (total, count) for name, (total, count) in self.sums.items()}
-        found = {"info": sums, "success": self.success}
-        self.sums, self.success = {}, None
-        return found
+        fields = {"info": sums or None, "success": self.success, "last_infos": self.last}
+        self.sums, self.success, self.last = {}, None, {}
+        return fields
+
+    def take_of_agents(self) -> Json:
+        """The same for a multi-agent step, whose episodes carry their success themselves."""
+        return self.take() | {"success": None}
+
+
+def plain(value: object, depth: int = 0) -> Any:
+    """A copy of a value as JSON holds it; the name of its type stands for a long array or any other object."""
+    if isinstance(value, np.ndarray | np.generic) and value.size <= LONGEST:
+        value = value.tolist()
+    if value is None or isinstance(value, int | float):
+        return value
+    if isinstance(value, str):
+        return value if len(value) <= LONGEST else f"{value[:LONGEST]} ..."
+    if isinstance(value, dict) and depth <= DEEPEST:
+        return {str(key): plain(item, depth + 1) for key, item in value.items() if key not in LEFT_OUT}
+    if isinstance(value, list | tuple) and len(value) <= LONGEST and depth <= DEEPEST:
+        return [plain(item, depth + 1) for item in value]
+    return f"<{type(value).__name__}>"
 
 
 def numeric(value: object) -> bool:
@@ -115,7 +161,7 @@ def as_reward(reward: object) -> float:
     if isinstance(reward, float):
         return reward
     if not numeric(reward):
-        raise ConfigError(f"env: a reward is one number, this one is {reward!r}")
+        raise ConfigError(f"env: a reward is one number, this one is {brief(reward)}")
     value = np.asarray(reward, np.float64)
     if value.size != 1:
         raise ConfigError(

@@ -64,6 +64,7 @@ class Native:
         if info:
             self.infos.add_batch(info, valid & ~ended if same else valid)
             self.infos.add_batch(info.get("final_info", {}), ended)
+            self.infos.end_batch(info.get("final_info", {}) if same else info, ended)
         if self.mode == AutoresetMode.NEXT_STEP:
             starts, self.ended = self.ended, ended
         else:

@@ -13,7 +13,7 @@ from zlib import crc32
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, image_like, small_layout
 from slipstream.nets.kernels import library
@@ -72,7 +72,8 @@ class Observations:
             for key in path:
                 space = space[key]
             why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
-            raise ConfigError(f"env: observation{''.join(f'[{k!r}]' for k in path)} is not in {space}: {why}") from None
+            keys = "".join(f"[{key!r}]" for key in path)
+            raise ConfigError(f"env: observation{keys} is not in {one_line(space)}: {one_line(why)}") from None
         return made
 
     @cached_property

@@ -25,10 +25,19 @@ OLD_API = (
     "`shimmy.GymV21CompatibilityV0` or return (obs, info) from reset and "
     "(obs, reward, terminated, truncated, info) from step"
 )
+WITH_COST = (
+    "env: step returned more than 5 values, as a safe-RL environment does with its cost. No algorithm here takes a "
+    "constraint: in a wrapper, subtract a multiple of the cost from the reward, put it into info['cost'] to get it as "
+    "a metric, and return (obs, reward, terminated, truncated, info)"
+)
 
 
 def old_api(error: Exception) -> ConfigError | None:
-    """The error message for an environment with the old Gym API."""
+    """The error message for an environment with the old Gym API, or whose `step` also returns a cost."""
+    frames = traceback.extract_tb(error.__traceback__)
+    unpacked = "too many values to unpack (expected 5" in str(error) and frames and "step(" in (frames[-1].line or "")
+    if unpacked or "number of elements returned: 6" in str(error):  # by a wrapper, or by Gymnasium's checker
+        return ConfigError(WITH_COST)
     reasons = {
         "unexpected keyword argument 'seed'": "reset takes no seed",
         "(expected 5, got 4)": "step returned 4 values",
@@ -255,6 +264,8 @@ class Copies:
             history.append(action)
         result = self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
         if not isinstance(result, (tuple, list)) or len(result) != 5:
+            if isinstance(result, tuple | list) and len(result) == 6:
+                raise ConfigError(WITH_COST)
             returned = f"{len(result)} values" if isinstance(result, tuple | list) else type(result).__name__
             raise ConfigError(f"env: {OLD_API.format(f'step returned {returned}')}")
         obs, reward, terminated, truncated, info = result
@@ -271,6 +282,8 @@ class Copies:
             self.kept_info.put(b, info)
         if info:
             self.infos.add(b, info)
+            if terminated or truncated:
+                self.infos.end(b, info)
         return earned, terminated, truncated
 
     def close(self) -> None:
@@ -293,3 +306,4 @@ class Copies:
             ValueError: the environment did not come back to the same observation.
         """
         reopen(self, values, arrays)
+        self.infos.take()

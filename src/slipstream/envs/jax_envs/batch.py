@@ -73,8 +73,9 @@ def space_of(space: Any) -> Space:
 
 
 def scalars(info: dict[str, Any]) -> dict[str, Any]:
-    """The entries of one copy's `info` that are single numbers."""
-    return {key: value for key, value in info.items() if getattr(value, "shape", None) == ()}
+    """The entries of one copy's `info` that are single numbers, at any depth."""
+    nested = {key: scalars(value) for key, value in info.items() if isinstance(value, dict)}
+    return nested | {key: value for key, value in info.items() if getattr(value, "shape", None) == ()}
 
 
 class Batch:

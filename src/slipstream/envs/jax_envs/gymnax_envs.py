@@ -74,6 +74,7 @@ class Gymnax:
         terminated, truncated = (flag.reshape(n).astype(bool) & valid for flag in (found.terminated, found.truncated))
         self.ended = terminated | truncated
         self.infos.add_batch(found.info, valid)
+        self.infos.end_batch(found.info, self.ended)
         obs, reward = np.array(self.encoder.encode(found.seen, (n,))), np.where(valid, found.reward.reshape(n), 0)
         return Step(obs, reward.astype(np.float32), terminated, truncated, valid, starts, **self.infos.take())
 

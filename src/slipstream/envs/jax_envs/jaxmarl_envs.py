@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, ClassVar
 
 import numpy as np
@@ -12,23 +13,50 @@ from slipstream.envs.core.spaces import Space
 from slipstream.envs.jax_envs import smax
 from slipstream.envs.jax_envs.batch import Batch, Outcome, library, scalars, space_of
 from slipstream.envs.multi_agent.rows import Agents, Seen
-from slipstream.errors import ConfigError, nearest
+from slipstream.errors import ConfigError, brief, nearest, one_line
 from slipstream.rollout import Array, Saved, Step
 
 STATE = "world_state"  # JaxMARL's key of the global state among the observations
+BRAX = ("ant_4x2", "halfcheetah_6x1", "hopper_3x1", "humanoid_9|8", "walker2d_2x3")
 
 
-def _made(env: str, kwargs: dict[str, Any]) -> Any:
+def _made(env: str, kwargs: dict[str, Any], revised: bool) -> Any:
     jaxmarl, name = library("jaxmarl"), env.partition(":")[2]
     known = [*jaxmarl.registered_envs, *smax.names()]
     if name not in known:
         near = ", ".join(f"jaxmarl:{n}" for n in nearest(name, known, cutoff=0.0))
         raise ConfigError(f"env: no environment {env!r}. Did you mean {near}?")
+    if name.startswith("storm"):
+        raise ConfigError(f"env: {env} does not follow JaxMARL's interface of observations and rewards by agent")
     name, arguments = smax.request(name, kwargs)
+    if revised and name in BRAX:  # else the final observation is the next episode's first
+        arguments = {"auto_reset": False} | arguments
     try:
         return jaxmarl.make(name, **arguments)
     except TypeError as e:
-        raise ConfigError(f"env_kwargs: {kwargs} do not fit {env}: {e}") from None
+        raise ConfigError(f"env_kwargs: {brief(kwargs)} do not fit {env}: {e}") from None
+    except (ImportError, NameError, ValueError) as e:  # JaxMARL registers environments whose packages are missing
+        raise ConfigError(f"env: JaxMARL cannot make {name}: {one_line(e)}") from None
+
+
+def _legal_actions(made: Any, revised: bool) -> Callable[[Any], dict[str, Any]] | None:
+    """The function from a state to each agent's action mask, where the environment has one."""
+    if revised and hasattr(made, "get_legal_moves"):
+        return made.get_legal_moves  # type: ignore[no-any-return]
+    own = type(made).get_avail_actions is not library("jaxmarl.environments").MultiAgentEnv.get_avail_actions
+    placeholder = revised and type(made).__name__ == "JaxNav"  # always two ones, whatever its actions are
+    return made.get_avail_actions if own and not placeholder else None
+
+
+def _timed_out(made: Any, state: Any, info: dict[str, Any], revised: bool) -> Any:
+    """Whether an episode that is over has reached a time limit; JaxMARL has one flag for both kinds of end."""
+    if revised and "truncation" in info:  # Brax
+        return info["truncation"] > 0
+    if revised and hasattr(state, "outer_t"):  # the coin game ends by its clock alone
+        return True
+    if revised and type(made).__name__ == "SwitchRiddle":  # its deadline is a rule of the game
+        return False
+    return getattr(state, "step", -1) >= getattr(made, "max_steps", np.inf)
 
 
 class Form:
@@ -67,20 +95,26 @@ class JaxAgents(Agents):
     """Rows of all copies, stepped by one compiled call. A centralized critic sees the global state, if any."""
 
     def __init__(
-        self, env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int, seen: Seen
+        self,
+        env: str,
+        copies: int,
+        seeds: np.random.SeedSequence,
+        kwargs: dict[str, Any],
+        failures: int,
+        seen: Seen,
+        revised: bool = True,
     ) -> None:
-        """Raises ConfigError where there is no such environment or argument."""
-        self.made = made = _made(env, kwargs)
+        """`revised`: see `Run.revised_adapters`. Raises ConfigError where there is no such environment or argument."""
+        self.made = made = _made(env, kwargs, revised)
         form, jnp = Form(made), library("jax.numpy")
         super().__init__(lambda: form, copies, seeds, failures, seen, made=1)
         form.rows, self.battle = self, smax.is_battle(made)
-        offers = type(made).get_avail_actions is not library("jaxmarl.environments").MultiAgentEnv.get_avail_actions
-        self.has_masks = offers and self.head.kind == "categorical"
-        self.masked = self.masked or self.has_masks
+        legal = _legal_actions(made, revised) if self.head.kind == "categorical" else None
+        self.masked = self.masked or legal is not None
 
         def observed(obs: dict[str, Any], state: Any) -> dict[str, Any]:
             found = {"obs": [obs[agent] for agent in self.ids], STATE: obs.get(STATE)}
-            return found | ({"masks": [*map(made.get_avail_actions(state).get, self.ids)]} if self.has_masks else {})
+            return found | ({"masks": [*map(legal(state).get, self.ids)]} if legal else {})
 
         def reset(key: Any) -> tuple[Any, Any]:
             obs, state = made.reset(key)
@@ -93,7 +127,7 @@ class JaxAgents(Agents):
                 decided, info["is_success"] = smax.result(made, state)
                 late = ~decided
             else:
-                late = getattr(state, "step", -1) >= getattr(made, "max_steps", np.inf)
+                late = _timed_out(made, state, info, revised)
             reward = jnp.stack([jnp.reshape(rewards[agent], ()) for agent in self.ids])
             return state, Outcome(observed(obs, state), reward, over & jnp.logical_not(late), over & late, info)
 
@@ -137,6 +171,7 @@ class JaxAgents(Agents):
         if self.battle:
             self.success[:] = found.info.pop("is_success")
         self.infos.add_batch(found.info, ~again)
+        self.infos.end_batch(found.info, self.ended)
         self._look(found.seen)
         obs, mask = self._rows()
         starts = np.repeat(again, self.agents)
@@ -150,7 +185,7 @@ class JaxAgents(Agents):
             mask=mask,
             lost=np.ones(len(starts), bool),
             over=tuple(one for c in np.flatnonzero(self.ended).tolist() for one in self.standing(c)),
-            info=self.infos.take().get("info"),
+            **self.infos.take_of_agents(),
         )
 
     def save(self) -> Saved:

@@ -20,7 +20,7 @@ from slipstream.envs.core.spaces import Space, actions, observations
 from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, mend, opened, reopen
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
-from slipstream.errors import ConfigError, RunFailed
+from slipstream.errors import ConfigError, RunFailed, brief
 from slipstream.rollout import Array, Saved, Step
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
@@ -55,7 +55,7 @@ def make(
         return Agents(maker_of(maker, kwargs, name), copies, seeds, failures, seen)
     except TypeError as e:
         if kwargs and "unexpected keyword" in str(e):
-            raise ConfigError(f"env_kwargs: {kwargs} do not fit {name}: {e}") from None
+            raise ConfigError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
         raise
 
 
@@ -127,7 +127,13 @@ class Agents:
         ages: int `[copies, agents]`, steps each has taken in it.
         turns, mixed_strategies: see `TurnGame`.
         success: `[copies]`, what the environment has said last of the episode; NaN if nothing.
+        late: `[copies, agents]`, this step's rewards of agents that had left before it.
+        counts_late: see `Run.revised_adapters`.
+        warnings: what the adapter leaves out of the environment.
     """
+
+    counts_late = True
+    warnings: tuple[str, ...] = ()
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, seen: Seen,
@@ -162,7 +168,7 @@ class Agents:
         self.present, self.waits = np.zeros((2, copies, self.agents), bool)
         self.totals, self.ages = np.zeros((copies, self.agents)), np.zeros((copies, self.agents), np.int64)
         self.ended, self.success = np.zeros(copies, bool), np.full(copies, np.nan, np.float32)
-        self.infos = infos.Infos(copies)
+        self.infos, self.late = infos.Infos(copies), np.zeros((copies, self.agents), np.float32)
         self.failures: list[str] = []  # not yet reported
 
     def _check(self, seen: Seen) -> None:
@@ -250,6 +256,7 @@ class Agents:
         """One step of a copy with raw actions `[agents, ...]`: (reward, terminated, truncated), each `[agents]`."""
         if len(self.histories[c]) < HISTORY:
             self.histories[c].append(raw.copy())
+        self.late[c] = 0
         env, acted, n = self.envs[c], self.present[c].copy(), self.agents
         chosen = {agent: self._act(i, raw[i]) for i, agent in enumerate(self.ids) if acted[i]}
         there_before = acted | self.waits[c]
@@ -265,6 +272,8 @@ class Agents:
             self._row(agent)
         for i, agent in enumerate(self.ids):
             gone, late = bool(terminated.get(agent, False)), bool(truncated.get(agent, False))
+            if not there_before[i] and agent in got and self.counts_late and self.ages[c, i]:
+                self.late[c, i] = infos.as_reward(got[agent])
             if there_before[i]:
                 reward[i], cut[i] = infos.as_reward(got.get(agent, 0.0)), late
                 over[i] = gone or (agent not in there and not late)  # an agent that is no longer listed has terminated
@@ -278,9 +287,17 @@ class Agents:
                 self._see(c, i, obs[agent], info.get(agent, {}))
             else:
                 self._leave(c, i)
-        self.totals[c] += reward
+        self.totals[c] += reward + self.late[c]
         self.ages[c] += acted
+        if self._over(c):
+            self.infos.end(c, {agent: own for agent, own in info.items() if own})
         return reward, over, cut
+
+    def _take_late_rewards(self) -> Array | None:
+        if not self.late.any():
+            return None
+        late, self.late = self.late, np.zeros_like(self.late)
+        return late.reshape(-1)
 
     def _over(self, c: int) -> bool:
         """Whether the episode of a copy has ended."""
@@ -379,7 +396,8 @@ class Agents:
             failures=failures,
             lost=np.ones(len(starts), bool),
             over=tuple(over),
-            info=self.infos.take().get("info"),
+            late_reward=self._take_late_rewards(),
+            **self.infos.take_of_agents(),
         )
 
     def replace(self, row: int) -> None:
@@ -397,6 +415,8 @@ class Agents:
             ValueError: the environment did not come back to the same observation.
         """
         reopen(self, values, arrays)
+        self.infos.take()
+        self.late[:] = 0
 
     def close(self) -> None:
         """Release what the environments hold."""

@@ -20,8 +20,11 @@ def make(
     seen: Seen,
     revised: bool = True,
     outputs: Path | None = None,
+    all_controllers: bool = True,
 ) -> Agents:
     """The rows of a scenario. `revised`: see `Run.revised_traffic`; `outputs`: see `Simulation`.
+
+    `all_controllers`: see `Run.revised_adapters`.
 
     Raises:
         ConfigError: SUMO or a file is missing or damaged, or there is no such option.
@@ -37,12 +40,12 @@ def make(
     scene, rest = scenes.load(env, kwargs, revised)
     chosen = options(scene, rest, scenes.own_options(env), revised)
     if Simulation.taken():
-        return Elsewhere(env, seeds, kwargs, failures, seen, revised, outputs)
+        return Elsewhere(env, seeds, kwargs, failures, seen, revised, outputs, all_controllers)
     simulation = Simulation(scene, chosen, outputs)
     try:
         kind: Kind
         if chosen.agents == "signals":
-            kind = Signals(simulation) if revised else SignalsByLane(simulation)
+            kind = Signals(simulation, all_controllers) if revised else SignalsByLane(simulation)
         else:
             kind = Leaders(simulation) if chosen.agents == "leaders" else Vehicles(simulation, seen, revised)
         return Traffic(kind, simulation, seeds, failures, seen)

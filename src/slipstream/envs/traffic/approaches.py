@@ -12,6 +12,7 @@ from slipstream.envs.traffic.simulation import STANDING, Simulation
 from slipstream.rollout import Array
 
 RANGE = 200.0  # metres before its stop lines in which a signal observes vehicles
+RAMP_ROADS = 5  # roads after a ramp meter within which its merge is looked for
 
 
 @dataclass(frozen=True)
@@ -42,9 +43,10 @@ class Approaches:
         crossings: for each signal, its links for pedestrians.
     """
 
-    def __init__(self, simulation: Simulation, lights: Sequence[str]) -> None:
+    def __init__(self, simulation: Simulation, lights: Sequence[str], meters: Sequence[str] = ()) -> None:
+        """`meters`: the ramp meters among the signals. Their last link stands for the main line that they protect."""
         self.simulation, sumo = simulation, simulation.sumo
-        self.width = max(len(sumo.trafficlight.getRedYellowGreenState(light)) for light in lights)
+        self.width = max(len(sumo.trafficlight.getRedYellowGreenState(light)) for light in lights) + bool(meters)
         self.first = {light: i * self.width for i, light in enumerate(lights)}
         self.movements: dict[tuple[str, str], int] = {}  # a link from one road to another
         self.exits: dict[int, str] = {}  # the lane that a link leads to
@@ -59,21 +61,53 @@ class Approaches:
                     else:
                         self.movements.setdefault(roads, k)
                         self.exits[k] = after
+        self.main_lines: dict[str, tuple[int, float]] = {}  # by lane: a meter's last link, and the merge's position
+        for light in meters:
+            lanes = self._at_merge(sumo.trafficlight.getControlledLinks(light)[0][0][1])
+            self.main_lines |= {lane: (self.first[light] + self.width - 1, at) for lane, at in lanes.items()}
+
+    def _at_merge(self, ramp: str) -> dict[str, float]:
+        """The lanes at the first junction after a ramp's lane that other roads enter, and its position on each."""
+        sumo = self.simulation.sumo
+        road = sumo.lane.getEdgeID(ramp)
+        for _ in range(RAMP_ROADS):
+            junction = sumo.edge.getToJunction(road)
+            before, after = (
+                [name for name in roads(junction) if not name.startswith(":")]
+                for roads in (sumo.junction.getIncomingEdges, sumo.junction.getOutgoingEdges)
+            )
+            if len(before) > 1 or not after:
+                break
+            road = after[0]
+        lanes = {f"{name}_{i}": name for name in before + after for i in range(sumo.edge.getLaneNumber(name))}
+        return {lane: sumo.lane.getLength(lane) if name in before else 0.0 for lane, name in lanes.items()}
+
+    def _next_link(self, name: str) -> tuple[int, float] | None:
+        """The link for which a vehicle counts, and its distance from there."""
+        vehicle = self.simulation.sumo.vehicle
+        coming = vehicle.getNextTLS(name)
+        own = (self.first[coming[0][0]] + coming[0][1], coming[0][2]) if coming and coming[0][0] in self.first else None
+        if (
+            self.main_lines
+            and (own is None or own[1] > RANGE)
+            and (main := self.main_lines.get(vehicle.getLaneID(name)))
+        ):
+            return main[0], abs(main[1] - vehicle.getLanePosition(name))
+        return own
 
     def read(self) -> Users:
         """The road users now. Vehicles beyond `RANGE` count only while they stand, and none at a scheduled stop."""
-        sumo, first, stops = self.simulation.sumo, self.first, self.simulation.scene.users
+        sumo, stops = self.simulation.sumo, self.simulation.scene.users
         vehicle, names = sumo.vehicle, []
         found: list[tuple[float, ...]] = []
         for name in vehicle.getIDList():
-            coming = vehicle.getNextTLS(name)
-            if not coming or coming[0][0] not in first:
+            if (ahead := self._next_link(name)) is None:
                 continue
-            (light, index, distance, _), speed = coming[0], vehicle.getSpeed(name)
+            (index, distance), speed = ahead, vehicle.getSpeed(name)
             if speed >= STANDING and distance <= RANGE:
-                found.append((first[light] + index, distance, 0, speed / max(vehicle.getAllowedSpeed(name), 0.1), 0))
+                found.append((index, distance, 0, speed / max(vehicle.getAllowedSpeed(name), 0.1), 0))
             elif speed < STANDING and not (stops and vehicle.isStopped(name)):
-                found.append((first[light] + index, distance, 1, 0, vehicle.getWaitingTime(name)))
+                found.append((index, distance, 1, 0, vehicle.getWaitingTime(name)))
             else:
                 continue
             names.append(name)
@@ -91,7 +125,8 @@ class Approaches:
 
     def _first_link(self, name: str) -> int:
         route = self.simulation.sumo.vehicle.getRoute(name)
-        return next((self.movements[pair] for pair in pairwise(route) if pair in self.movements), -1)
+        link = next((self.movements[pair] for pair in pairwise(route) if pair in self.movements), -1)
+        return link if link >= 0 else self.main_lines.get(f"{route[0]}_0", (-1, 0.0))[0]
 
     def blocked(self) -> Array:
         """Standing vehicles on the lane that each link leads to, `[lights * width]`."""

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.errors import ConfigError, unknown
+from slipstream.errors import ConfigError, brief, unknown
 
 Ranges = dict[str, tuple[float, float]]
 USUAL: Ranges = {"demand": (0.85, 1.1), "speed": (0.85, 1.15), "headway": (1.0, 1.3), "imperfection": (0.2, 0.7)}
@@ -23,7 +23,9 @@ def ranges(value: object) -> Ranges:
     if isinstance(value, bool):
         return dict(USUAL) if value else {}
     if not isinstance(value, dict):
-        raise ConfigError(f"env_kwargs: diversity: {value!r} is not true, false or ranges, such as {{speed: [0.8, 1]}}")
+        raise ConfigError(
+            f"env_kwargs: diversity: {brief(value)} is not true, false or ranges, such as {{speed: [0.8, 1]}}"
+        )
     found = {}
     for name, given in value.items():
         if name not in LIMITS:
@@ -32,7 +34,8 @@ def ranges(value: object) -> Ranges:
         numbers = len(ends) == 2 and all(isinstance(x, int | float) and not isinstance(x, bool) for x in ends)
         if not (numbers and least <= ends[0] <= ends[1] <= most):
             raise ConfigError(
-                f"env_kwargs: diversity: {name}: {given!r} is not a number or [low, high] from {least:g} to {most:g}"
+                f"env_kwargs: diversity: {name}: {brief(given)} is not a number or [low, high] "
+                f"from {least:g} to {most:g}"
             )
         found[name] = float(ends[0]), float(ends[1])
     return found

@@ -23,7 +23,7 @@ CLOSING = 2.0  # seconds for the process to complete its outputs
 FORM = (
     *LIVE, "copies", "agents", "names", "ids", "place", "parts", "network", "shape", "dtype", "head", "view",
     "encoders", "decoders", "fixed", "masked", "mask", "obs", "max_restarts", "restarts", "seen",
-    "baselines", "turns", "mixed_strategies",
+    "baselines", "turns", "mixed_strategies", "warnings",
 )  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Callable
 from zlib import crc32
 
 import numpy as np
@@ -74,9 +75,9 @@ class Leaders:
         """The rows are there."""
         self.rows, rows.masked = rows, True
 
-    def play(self, baseline: str, seed: int) -> None:
+    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
         """An episode in which every vehicle takes its right of way."""
-        self.simulation.play(seed)
+        return [self.simulation.play]
 
     def begin(self, seed: int) -> None:
         """An episode begins."""

@@ -10,7 +10,7 @@ import numpy as np
 
 from slipstream.envs.traffic import diversity as diversities
 from slipstream.envs.traffic.scene import Scene
-from slipstream.errors import ConfigError, unknown
+from slipstream.errors import ConfigError, brief, unknown
 
 AGENTS = ("vehicles", "signals", "leaders")
 ACTIONS = ("acceleration", "speed")
@@ -106,7 +106,7 @@ def _valid(name: str, value: object) -> Any:
     if name in RANGES:
         return (int if name == "vehicles" else float)(number(name, value, *RANGES[name]))
     if isinstance(getattr(Options, name), bool) and not isinstance(value, bool):
-        raise ConfigError(f"env_kwargs: {name}: {value!r} is neither true nor false")
+        raise ConfigError(f"env_kwargs: {name}: {brief(value)} is neither true nor false")
     if (allowed := {"agents": AGENTS, "action": ACTIONS}.get(name)) and value not in allowed:
         raise unknown(f"env_kwargs: {name}", str(value), list(allowed))
     return value
@@ -116,12 +116,14 @@ def _weights(value: object) -> dict[str, float]:
     """`speed`, or `{speed: 1, gentle: 0.1}`."""
     weights = {value: 1.0} if isinstance(value, str) else value
     if not isinstance(weights, dict) or not weights:
-        raise ConfigError(f"env_kwargs: reward: {value!r} is not a name or weights, such as {{speed: 1, gentle: 0.1}}")
+        raise ConfigError(
+            f"env_kwargs: reward: {brief(value)} is not a name or weights, such as {{speed: 1, gentle: 0.1}}"
+        )
     for name, weight in weights.items():
         if name not in RATES:
             raise unknown("env_kwargs: reward", str(name), list(RATES))
         if isinstance(weight, bool) or not isinstance(weight, int | float) or not np.isfinite(weight):
-            raise ConfigError(f"env_kwargs: reward: the weight of {name} is {weight!r}, not a number")
+            raise ConfigError(f"env_kwargs: reward: the weight of {name} is {brief(weight)}, not a number")
     return {name: float(weight) for name, weight in weights.items()}
 
 
@@ -132,5 +134,5 @@ def number(name: str, value: object, least: float, most: float) -> float:
         ConfigError: it is not.
     """
     if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value <= most:
-        raise ConfigError(f"env_kwargs: {name}: {value!r} is not a number from {least:g} to {most:g}")
+        raise ConfigError(f"env_kwargs: {name}: {brief(value)} is not a number from {least:g} to {most:g}")
     return value

@@ -5,7 +5,7 @@ A state has one of SUMO's letters for each link: G (priority), g (yield), y, r, 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from xml.sax.saxutils import quoteattr
 
@@ -24,6 +24,7 @@ class Phase:
     seconds: float
     shortest: float
     longest: float
+    following: int | None = None  # the index of the next phase, where the program names one
 
 
 def _green(letter: str) -> bool:
@@ -40,12 +41,19 @@ class Plan:
     Attributes:
         stages: their phases' indices, in the plan's order; of equal ones the first.
         states: of the stages.
+        meter: it alternates between one green and red, as a ramp meter does; that red is its second stage.
     """
 
-    def __init__(self, phases: Sequence[Phase], crossings: frozenset[int], yellow: float | None = None) -> None:
-        """`crossings`: the links of pedestrians; `yellow`: seconds that replace the plan's."""
+    def __init__(
+        self, phases: Sequence[Phase], crossings: frozenset[int], yellow: float | None = None, meters: bool = True
+    ) -> None:
+        """`crossings`: the links of pedestrians; `yellow`: seconds that replace the plan's; `meters`: find those."""
         self.phases, self.crossings, self.yellow = list(phases), crossings, yellow
         self.all_stages = [i for i in range(len(phases)) if self._is_stage(i)]
+        reds = [i for i, phase in enumerate(phases) if set(phase.state) == {"r"}]
+        self.meter = meters and bool(reds) and len({phases[i].state for i in self.all_stages}) == 1
+        if self.meter:
+            self.all_stages.append(max(reds, key=lambda i: phases[i].seconds))
         self.states = list(dict.fromkeys(phases[i].state for i in self.all_stages))
         self.stages = [next(i for i in self.all_stages if phases[i].state == state) for state in self.states]
 
@@ -69,9 +77,14 @@ class Plan:
 
     def _following(self, i: int) -> tuple[list[Phase], str]:
         """The phases between the stage of phase `i` and the next, and the next stage's state."""
-        n = len(self.phases)
-        gap = next(k for k in range(1, n + 1) if (i + k) % n in self.all_stages)
-        return [self.phases[(i + k) % n] for k in range(1, gap)], self.phases[(i + gap) % n].state
+        between: list[Phase] = []
+        for _ in self.phases:
+            named = self.phases[i].following
+            i = (i + 1 if named is None else named) % len(self.phases)
+            if i in self.all_stages:
+                break
+            between.append(self.phases[i])
+        return between, self.phases[i].state
 
     def intergreen(self, old: int, new: int) -> list[Timed]:
         """What is shown between two stages: the plan's own phases where it has this change, else its times.
@@ -110,13 +123,25 @@ class Plan:
     def _any_yellow(self) -> float:
         return max((p.seconds for p in self.phases if "y" in p.state.lower()), default=YELLOW)
 
-    def actuated(self, light: str) -> str:
-        """The plan as a gap-based actuated program, in SUMO's XML."""
+    def actuated(self, light: str, shortest: float = 0.0, gap: float = 3.0) -> str:
+        """The plan as a gap-based actuated program, in SUMO's XML; no green is shorter than `shortest`."""
+
+        def times(p: Phase) -> str:
+            ranged = p.shortest < p.longest
+            low, high = (p.shortest, p.longest) if ranged else (ACTUATED[0], max(ACTUATED[1], p.seconds))
+            return f'duration="{p.seconds:g}" minDur="{max(low, shortest):g}" maxDur="{max(high, shortest):g}"'
+
+        return self._program(light, "actuated", times, f'<param key="max-gap" value="{gap:g}"/>')
+
+    def retimed(self, light: str, factor: float, shortest: float) -> str:
+        """The plan as a fixed-time program whose stages last `factor` times as long, in SUMO's XML."""
+        return self._program(light, "static", lambda p: f'duration="{max(shortest, round(factor * p.seconds), 1):g}"')
+
+    def _program(self, light: str, kind: str, times: Callable[[Phase], str], parameters: str = "") -> str:
         phases = ""
         for i, p in enumerate(self.phases):
-            low, high = (
-                (p.shortest, p.longest) if p.shortest < p.longest else (ACTUATED[0], max(ACTUATED[1], p.seconds))
-            )
-            limits = f' minDur="{low:g}" maxDur="{high:g}"' if i in self.all_stages else ""
-            phases += f'<phase duration="{p.seconds:g}" state="{p.state}"{limits}/>'
-        return f'<tlLogic id={quoteattr(light)} type="actuated" programID="slipstream" offset="0">{phases}</tlLogic>'
+            own = times(p) if i in self.all_stages else f'duration="{p.seconds:g}"'
+            following = "" if p.following is None else f' next="{p.following}"'
+            phases += f'<phase {own} state="{p.state}"{following}/>'
+        head = f'<tlLogic id={quoteattr(light)} type="{kind}" programID="slipstream" offset="0">'
+        return f"{head}{parameters}{phases}</tlLogic>"

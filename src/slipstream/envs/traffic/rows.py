@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import sys
+from collections.abc import Callable
 from typing import Protocol
 
 import numpy as np
@@ -25,8 +26,8 @@ class Kind(Protocol):
     def baselines(self) -> tuple[str, ...]:
         """The controllers that do not learn."""
 
-    def play(self, baseline: str, seed: int) -> None:
-        """Simulate a whole episode under one of the `baselines`."""
+    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
+        """For each setting of one of the `baselines`, a function that simulates the episode of a seed."""
 
     def join(self, rows: Traffic) -> None:
         """The rows are there."""
@@ -56,6 +57,7 @@ class Traffic(Agents):
         self.features = self.obs[0, : self.view.offsets[-1]].reshape(self.agents, -1)
         self.there = self.stepped = 0
         self.baselines = kind.baselines
+        self.tuned: dict[str, Callable[[int], None]] = {}
         self.figures: dict[str, float] = {}
         self.trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
         kind.join(self)
@@ -80,6 +82,7 @@ class Traffic(Agents):
             self.present[c] = False
             self.figures = self.simulation.figures()
             self.infos.add(c, {"delay_seconds": self.figures["delay"]})
+            self.infos.end(c, self.figures)
         self.totals[c] += reward
         self.ages[c] += acted
         return reward, gone, cut
@@ -102,10 +105,17 @@ class Traffic(Agents):
         return self._rows()
 
     def baseline(self, name: str, seed: int) -> dict[str, float]:
-        """`Simulation.figures` of an episode under one of the `baselines`. The next step begins a new episode."""
+        """`Simulation.figures` of an episode under one of the `baselines`. The next step begins a new episode.
+
+        A baseline's first episode is simulated with each of its settings, and it keeps the one with the least delay.
+        """
         self.simulation.outputs, self.ended[0] = None, True
-        self.kind.play(name, seed)
-        return self.simulation.figures()
+        tried = []
+        for play in [self.tuned[name]] if name in self.tuned else self.kind.candidates(name):
+            play(seed)
+            tried.append((self.simulation.figures(), play))
+        figures, self.tuned[name] = min(tried, key=lambda pair: pair[0]["delay"])
+        return figures
 
     def _over(self, c: int) -> bool:
         return self.simulation.over

@@ -6,17 +6,20 @@ Observations and actions are by stage, the current one first, so junctions of an
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.envs.traffic import nema
 from slipstream.envs.traffic.approaches import RANGE, Approaches, Users
 from slipstream.envs.traffic.plans import Phase, Plan, Timed
 from slipstream.envs.traffic.rows import Traffic
 from slipstream.envs.traffic.simulation import Simulation
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, one_line, reading
 from slipstream.rollout import Array
 
 FEWEST_STAGES = 4  # in the spaces, so that a policy fits most other networks
@@ -24,21 +27,32 @@ BANDS = (40.0, 100.0, RANGE)  # metres; moving vehicles are counted in each
 AT_LINE = 12.0  # metres
 OF_LINK = 8  # standing, standing at the line, three bands, minutes waited, backlog, standing beyond the junction
 OF_STAGE = 3 * OF_LINK + 1  # over its links with priority, those that yield, and those that are red now; it exists
+GREENS = (0.0, 10.0, 15.0, 20.0)  # the baselines' settings: seconds of minimum green, at least the scenario's
+GAPS = (2.0, 3.0)  # seconds between vehicles that end an actuated green
+FACTORS = (0.5, 0.75, 1.5)  # of the plan's green times
 ONLINE = "online"  # SUMO's name of the program whose states are set from outside
 
 
-def plans_in_force(sumo: Any, yellow: float | None) -> dict[str, Plan]:
-    """The plans of the signals that have stages to choose from."""
-    found = {}
+def plans_in_force(sumo: Any, yellow: float | None, all_controllers: bool = True) -> dict[str, Plan]:
+    """The plans of the signals that have stages to choose from; `all_controllers`: see `Run.revised_adapters`."""
+    plans, dual_rings = {}, None
     for light in sumo.trafficlight.getIDList():
         program = sumo.trafficlight.getProgram(light)
         logic = next((p for p in sumo.trafficlight.getAllProgramLogics(light) if p.programID == program), None)
-        phases = [Phase(p.state, p.duration, p.minDur, p.maxDur) for p in logic.phases] if logic else []
+        phases = [
+            Phase(p.state, p.duration, p.minDur, p.maxDur, p.next[0] if all_controllers and p.next else None)
+            for p in (logic.phases if logic else ())
+        ]
+        if all_controllers and logic and logic.type == sumo.TRAFFICLIGHT_TYPE_NEMA:
+            with reading(f"env: the NEMA controller of signal {light!r} cannot be read"):
+                files = ",".join(map(sumo.simulation.getOption, ("net-file", "additional-files"))).split(",")
+                dual_rings = dual_rings or nema.programs(filter(None, map(str.strip, files)))
+                phases = nema.cycle(dual_rings[light, program])
         links = enumerate(sumo.trafficlight.getControlledLinks(light))
-        plan = Plan(phases, frozenset(k for k, own in links if own and own[0][0].startswith(":")), yellow)
-        if len(plan.stages) > 1:
-            found[light] = plan
-    return found
+        crossings = frozenset(k for k, own in links if own and own[0][0].startswith(":"))
+        if len((plan := Plan(phases, crossings, yellow, all_controllers)).stages) > 1:
+            plans[light] = plan
+    return plans
 
 
 class Signals:
@@ -50,16 +64,17 @@ class Signals:
         pending: of each signal, the intergreen phases that are left, with the time at which each ends.
     """
 
-    baselines = ("fixed plan", "actuated", "max-pressure")
+    baselines = ("fixed plan", "retimed plan", "actuated", "max-pressure")
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Simulation, all_controllers: bool = True) -> None:
         simulation.begin(0)
         self.simulation, sumo = simulation, simulation.sumo
-        plans = plans_in_force(sumo, simulation.options.yellow)
+        plans = plans_in_force(sumo, simulation.options.yellow, all_controllers)
         if not plans:
             raise ConfigError("env: this network has no traffic light with phases to choose from")
         self.lights, self.plans = list(plans), list(plans.values())
-        self.approaches = Approaches(simulation, self.lights)
+        self.approaches = Approaches(simulation, self.lights, [name for name in plans if plans[name].meter])
+        self.left_out = [light for light in sumo.trafficlight.getIDList() if light not in plans]
         self.counts = np.array([len(plan.stages) for plan in self.plans])
         n, most = len(plans), max(FEWEST_STAGES, int(self.counts.max()))
         self.serves = np.zeros((n, most, 2, self.approaches.width))  # links with priority, and links that yield
@@ -68,6 +83,8 @@ class Signals:
             for k, state in enumerate(plan.states):
                 self.serves[i, k, :, : len(state)] = [[letter == kind for letter in state] for kind in "Gg"]
                 self.least[i, k] = max(self.least[i, k], plan.least_green(k))
+            if plan.meter:  # its red serves the main line
+                self.serves[i, 1, 0, -1] = 1
         self.exists = np.arange(most) < self.counts[:, None]
         # a timetable of programs would take these back
         self.switched = [i for i, name in enumerate(plans) if len(sumo.trafficlight.getAllProgramLogics(name)) > 1]
@@ -84,6 +101,9 @@ class Signals:
         """The rows are there; signals with fewer stages than others cannot choose the rest."""
         self.rows = rows
         rows.fixed[:], rows.masked = self.exists, True
+        if self.left_out:
+            names = one_line(", ".join(self.left_out))
+            rows.warnings = (f"signals with fewer than two stages are no agents, and keep their programs: {names}",)
 
     def begin(self, seed: int) -> None:
         """An episode begins, with the first stage of every signal."""
@@ -94,20 +114,31 @@ class Signals:
         self.rows.there = len(self.lights)
         self._look(self.approaches.read())
 
-    def play(self, baseline: str, seed: int) -> None:
-        """An episode under the programs in force, under their actuated versions, or by max-pressure."""
-        if baseline == "fixed plan":
-            self.simulation.play(seed)
-        elif baseline == "actuated":
-            with tempfile.TemporaryDirectory(prefix="slipstream-sumo-") as room:
-                programs = "".join(plan.actuated(name) for name, plan in zip(self.lights, self.plans, strict=True))
-                (file := Path(room) / "actuated.add.xml").write_text(f"<additional>{programs}</additional>", "utf-8")
-                self.simulation.play(seed, str(file))
-        else:
-            self.simulation.begin(seed)
-            self.begin(seed)
-            while not self.simulation.over:
-                self.step(np.where(self.rows.mask[0], self.pressure, -1).argmax(1))
+    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
+        """See `Kind.candidates`."""
+        least = self.simulation.options.least_green
+        greens = sorted({max(least, green) for green in GREENS})
+        if baseline == "max-pressure":
+            return [partial(self._play_max_pressure, green) for green in greens]
+        if baseline == "actuated":
+            programs = [partial(Plan.actuated, shortest=green, gap=gap) for green in greens[:2] for gap in GAPS]
+            return [partial(self._play_program, program) for program in programs]
+        factors = FACTORS if baseline == "retimed plan" else ()
+        programs = [partial(Plan.retimed, factor=factor, shortest=least) for factor in factors]
+        return [self.simulation.play, *(partial(self._play_program, program) for program in programs)]
+
+    def _play_program(self, program: Callable[[Plan, str], str], seed: int) -> None:
+        with tempfile.TemporaryDirectory(prefix="slipstream-sumo-") as room:
+            programs = "".join(map(program, self.plans, self.lights))
+            (file := Path(room) / "baseline.add.xml").write_text(f"<additional>{programs}</additional>", "utf-8")
+            self.simulation.play(seed, str(file))
+
+    def _play_max_pressure(self, least_green: float, seed: int) -> None:
+        self.simulation.begin(seed)
+        self.begin(seed)
+        while not self.simulation.over:
+            best = np.where(self.rows.mask[0], self.pressure, -1).argmax(1)
+            self.step(best * (self.green >= least_green - 1e-6))
 
     def _show(self, i: int) -> None:
         state = self.pending[i][0][0] if i in self.pending else self.plans[i].states[self.stage[i]]

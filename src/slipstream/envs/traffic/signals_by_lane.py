@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -76,9 +77,9 @@ class SignalsByLane:
         self.rows.there = len(self.lights)
         self._look()
 
-    def play(self, baseline: str, seed: int) -> None:
+    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
         """An episode under the signals' own programs."""
-        self.simulation.play(seed)
+        return [self.simulation.play]
 
     def _read(self) -> tuple[Array, Array, Array]:
         """Of all lanes: vehicles, how many stand, and how long those have stood together."""

@@ -6,7 +6,7 @@ Per-step values are read for all vehicles at once; the next signal and turn only
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 from gymnasium import spaces
@@ -107,9 +107,9 @@ class Vehicles:
         """The rows are there."""
         self.rows = rows
 
-    def play(self, baseline: str, seed: int) -> None:
+    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
         """An episode in which SUMO drives all vehicles."""
-        self.simulation.play(seed)
+        return [self.simulation.play]
 
     # -- roads -------------------------------------------------------------------------------------
 

@@ -154,7 +154,15 @@ class Turns(Agents):
                 guarded(self._step, c, chosen[c][game.mover])
         self._answer(guarded)
         self.ended[:] = [game.mover < 0 for game in self.envs]
-        over = [one for c in np.flatnonzero(self.ended).tolist() for one in self._finished(c)]
+        over: list[Episode] = []
+        for c in np.flatnonzero(self.ended).tolist():
+            over += self._finished(c)
+            self.infos.end(c, {agent: own for i, agent in enumerate(self.ids) if (own := self.envs[c].info(i))})
+        if self.counts_late and self.earned.any():
+            self.late[:] = self.earned * ~(valid | waited) * (self.ages > 0)
+            if self.rival is not None:  # the pool's seats are not learned from
+                seat = self.rival.seat[:, None]
+                self.late *= (seat < 0) | (seat == np.arange(self.agents))
         there, (obs, mask) = (valid | waited).reshape(-1), self._rows()
         failures, self.failures = tuple(self.failures), []
         return Step(
@@ -168,7 +176,8 @@ class Turns(Agents):
             failures=failures,
             lost=np.ones(len(there), bool),
             over=tuple(over),
-            info=self.infos.take().get("info"),
+            late_reward=self._take_late_rewards(),
+            **self.infos.take_of_agents(),
         )
 
     def _finished(self, c: int) -> tuple[Episode, ...]:

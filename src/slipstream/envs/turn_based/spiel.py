@@ -68,6 +68,19 @@ def load(env: str) -> Any:
     return game
 
 
+def _seeded(parameters: dict[str, Any], seed: int) -> dict[str, Any]:
+    """A game's `name` and parameters, with the seed of its own generator, or that of a game that it wraps."""
+    pyspiel = importlib.import_module("pyspiel")
+    inner = {key: _seeded(value, seed) for key, value in parameters.items() if isinstance(value, dict)}
+    return parameters | inner | ({"rng_seed": seed} if parameters["name"] in _self_sampling(pyspiel) else {})
+
+
+@functools.cache
+def _self_sampling(pyspiel: Any) -> set[str]:
+    """The games that sample chance events with a generator of their own, instead of listing the outcomes."""
+    return {kind.short_name for kind in pyspiel.registered_games() if "rng_seed" in kind.parameter_specification}
+
+
 def _hashed(text: str) -> list[int]:
     """The features of a text: one for the whole, and one for each token at its place in its line."""
     lines = enumerate(re.findall(r"\w+|\S", line) for line in text.splitlines())
@@ -86,8 +99,12 @@ class SpielGame:
     turns = True
     render_mode = "rgb_array"
 
-    def __init__(self, env: str) -> None:
+    def __init__(self, env: str, reseeds: bool = True) -> None:
+        """`reseeds`: see `Run.revised_adapters`."""
         self.game = game = load(env)
+        self.pyspiel = importlib.import_module("pyspiel")
+        self.parameters = self.pyspiel.game_parameters_from_string(env.partition(":")[2])
+        self.reseeds = reseeds and _seeded(self.parameters, 0) != _seeded(self.parameters, 1)
         kind, self.players = game.get_type(), game.num_players()
         self.hidden = kind.information != type(kind.information).PERFECT_INFORMATION
         self.mixed_strategies = self.hidden and self.players > 1 and kind.utility != type(kind.utility).IDENTICAL
@@ -122,6 +139,9 @@ class SpielGame:
 
     def begin(self, seed: int) -> None:
         """Begin a game; the seed determines chance."""
+        if self.reseeds:
+            parameters = _seeded(self.parameters, seed % 2**30)
+            self.game = self.pyspiel.load_game(parameters.pop("name"), parameters)
         self.state, self.totals, self.left = self.game.new_initial_state(), [0.0] * self.players, {}
         self.rng.seed(seed)
         self._find_mover()

@@ -12,10 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from gymnasium import spaces
 
 from slipstream.config import telemetry
-from slipstream.envs.core.spaces import Actions, Observations
-from slipstream.errors import ConfigError
+from slipstream.config.archives import DEFLATE, open_zip, read_arrays
+from slipstream.config.machine import free_memory
+from slipstream.envs.core.spaces import Actions, Observations, bounded
+from slipstream.errors import ConfigError, one_line, reading
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.rollout import Array, Batch, Step
 from slipstream.store.checkpoint import write_file
@@ -29,6 +32,8 @@ FIELDS = {
     "length": "steps of each episode",
 }
 FIELD = "replay.demonstrations"
+ROUNDING = 1e-3  # the fraction of its range by which a logged action may exceed its bounds
+LARGEST = float(np.finfo(np.float32).max)
 
 
 class Episodes:
@@ -95,42 +100,90 @@ def keep(source: str, directory: Path, encoder: Observations, decoder: Actions) 
         arrays = read(Path(source))
     else:
         arrays = from_minari(source, encoder)
-    if arrays["obs"].shape[1:] != encoder.shape or arrays["obs"].dtype != encoder.dtype:
-        raise ConfigError(
-            f"{FIELD}: observations in {source} are {arrays['obs'].dtype} {arrays['obs'].shape[1:]}, those of the run "
-            f"{encoder.dtype} {encoder.shape}"
-        )
-    taken = decoder.space.shape or ()
-    if arrays["action"].shape[1:] != taken:
-        raise ConfigError(
-            f"{FIELD}: actions in {source} have the shape {arrays['action'].shape[1:]}, those of the run {taken}"
-        )
+    arrays["obs"] = _observations(arrays["obs"], encoder, source)
+    arrays["action"] = _actions(arrays["action"], decoder, source)
     made = Episodes(0)
     made.done = {name: [arrays[name]] for name in FIELDS}
     made.save(file)
 
 
+def _same_axes(a: tuple[int, ...], b: tuple[int, ...]) -> bool:
+    return [n for n in a if n != 1] == [n for n in b if n != 1]
+
+
+def _observations(obs: Array, encoder: Observations, source: str) -> Array:
+    """Logged observations of any dtype, encoded already or as a discrete space has them, as the network's."""
+    space = encoder.space
+    try:
+        if _same_axes(obs.shape[1:], encoder.shape):
+            if obs.dtype == encoder.dtype or encoder.dtype == np.float32:
+                return obs.astype(encoder.dtype, copy=False).reshape(len(obs), *encoder.shape)
+            return encoder.encode(obs, (len(obs),))
+        if isinstance(space, spaces.Discrete | spaces.MultiDiscrete):
+            return encoder.encode(obs, (len(obs),))
+    except ConfigError as e:
+        raise ConfigError(f"{FIELD}: in {source}, an {str(e).removeprefix('env: ')}") from None
+    raise ConfigError(
+        f"{FIELD}: observations in {source} are {obs.dtype} {obs.shape[1:]}, those of the run "
+        f"{encoder.dtype} {encoder.shape}"
+    )
+
+
+def _actions(action: Array, decoder: Actions, source: str) -> Array:
+    """Logged actions with the shape of their space; raises ConfigError where one is outside it."""
+    space, shape = decoder.space, decoder.space.shape or ()
+    if not _same_axes(action.shape[1:], shape):
+        raise ConfigError(f"{FIELD}: actions in {source} have the shape {action.shape[1:]}, those of the run {shape}")
+    action = action.reshape(len(action), *shape)
+    if isinstance(space, spaces.Box):
+        low, high = space.low.astype(np.float64), space.high.astype(np.float64)
+        slack = np.where(bounded(space).reshape(shape), ROUNDING * (high - low), 0)
+        inside = (action >= low - slack) & (action <= high + slack)
+    else:
+        index = decoder.encode(action.astype(np.float64)).reshape(len(action), -1)
+        inside = (index >= 0) & (index < decoder.head.sizes) & (index % 1 == 0)
+    if len(outside := np.flatnonzero(~inside.reshape(len(action), -1).all(1))):
+        raise ConfigError(
+            f"{FIELD}: {len(outside):,} of {len(action):,} actions in {source} are not in {one_line(space)}, such as "
+            f"{one_line(action[outside[0]])} at step {outside[0]}; log them as the environment executes them"
+        )
+    return action if isinstance(space, spaces.Box) else action.astype(np.int64)
+
+
 def read(file: Path) -> dict[str, Array]:
-    """The arrays of a file that `Episodes` wrote.
+    """The arrays of a file that `Episodes` or the user wrote.
 
     Raises:
-        ConfigError: it is none, or holds nothing.
+        ConfigError: it is no such file, is damaged or too large, or holds nothing.
     """
-    try:
-        with np.load(file, allow_pickle=False) as opened:
-            arrays = {name: np.asarray(opened[name]) for name in FIELDS}
-    except FileNotFoundError:
-        raise ConfigError(f"{FIELD}: there is no file {file}") from None
-    except (OSError, ValueError, KeyError, EOFError, TypeError, AttributeError, zipfile.BadZipFile) as e:
-        raise ConfigError(f"{FIELD}: {file} was not written by `slipstream eval --save`: {e}") from None
-    steps = int(arrays["length"].sum())
+    if not file.exists():
+        raise ConfigError(f"{FIELD}: there is no file {file}")
+    how = f"`slipstream eval --save` or numpy.savez writes one, with the arrays {', '.join(FIELDS)}"
+    with reading(f"{FIELD}: {file} cannot be read"):
+        if not zipfile.is_zipfile(file):
+            raise ConfigError(f"{FIELD}: {file} is not an .npz archive, or is cut off; {how}")
+        with open_zip(file, DEFLATE, free_memory() * 2**20 / 2) as archive:
+            stored = read_arrays(archive)
+    arrays = {}
+    for name, meaning in FIELDS.items():
+        if name not in stored or stored[name].dtype.kind not in "biuf":
+            has = one_line(", ".join(key for key, array in stored.items() if array.dtype.kind in "biuf")) or "none"
+            raise ConfigError(f"{FIELD}: {file} has no array of numbers {name!r} ({meaning}); it has {has}")
+        arrays[name] = array = np.atleast_1d(stored[name]) if name in ("obs", "action") else stored[name].ravel()
+        if array.size and not -LARGEST < float(array.min()) <= float(array.max()) < LARGEST:
+            raise ConfigError(f"{FIELD}: {file} holds numbers that are not finite, in {name}")
+    length = arrays["length"].astype(np.float64)
+    steps = int(length.sum())
+    if (length < 0).any() or (length % 1).any():
+        raise ConfigError(f"{FIELD}: length in {file} must hold whole numbers of steps")
     if not steps:
         raise ConfigError(f"{FIELD}: {file} holds no steps")
-    found = len(arrays["reward"]), len(arrays["action"]), len(arrays["obs"])
-    if found != (steps, steps, steps + len(arrays["length"])):
-        raise ConfigError(f"{FIELD}: {file} is damaged: its arrays do not fit together")
-    if not (np.isfinite(arrays["obs"]).all() and np.isfinite(arrays["reward"]).all()):
-        raise ConfigError(f"{FIELD}: {file} holds numbers that are not finite")
+    for name, rows in {"obs": steps + len(length), "action": steps, "reward": steps, "terminated": len(length)}.items():
+        if len(arrays[name]) != rows:
+            raise ConfigError(
+                f"{FIELD}: the arrays of {file} do not fit together: {name} ({FIELDS[name]}) has {len(arrays[name]):,} "
+                f"rows, and {len(length):,} episodes of {steps:,} steps in all need {rows:,}"
+            )
     return arrays
 
 

@@ -52,6 +52,7 @@ def request(
         levels=(run.hierarchy.every, run.hierarchy.reach) if run.hierarchy.every else None,
         discrete=find_algorithm(run.algorithm).by_value,
         revised_traffic=bool(run.revised_traffic),
+        revised_adapters=bool(run.revised_adapters),
     )
 
 

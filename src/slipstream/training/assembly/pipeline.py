@@ -220,5 +220,6 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         raw=deferred or normalizes_late(run),
         spans=context.spans,
         numbers=context.numbers,
+        warn=lambda text: context.log("warning", text),
         log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
     )

@@ -29,10 +29,11 @@ from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.spaces import is_image, leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent import rows as agents
+from slipstream.envs.space_changes import space_changes
 from slipstream.envs.turn_based.alternating import Alternating
 from slipstream.envs.turn_based.rows import Turns, players_of
 from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, reading
 from slipstream.experience import inference_client
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.buffer import describe
@@ -72,10 +73,13 @@ def _layout(
     make_rollout_her(run, env)
     flat = flat_network(run, objects, env)
     policy, places, weights, traits = flat.network, flat.pieces, flat.weights, initialize(run, flat, env)
-    started = ""
+    started, warnings = "", list(env.warnings) if isinstance(env, agents.Agents) else []
     if run.init:
         trained = source.read(run.init, directory)
         started = transfer.put_weights(trained, run, description.describe(env), flat)
+        with reading(f"init: {run.init} has no valid spaces"):
+            before = description.stored({"environment": trained.description})
+        warnings += space_changes(before, description.describe(env)) if before is not None else []
         if directory is not None and not (directory / source.FILE).exists():
             trained.write(directory / source.FILE)
     if run.hierarchy.lower:
@@ -100,7 +104,7 @@ def _layout(
         "path": compute_path.described(path),
         "init": started,
         "said": [*scaled(run, described), *notes, *shortened(run)],
-        "ignored": unused(run, traits.mlp, env.head.deviations > 0, traits.images, goals),
+        "ignored": [*unused(run, traits.mlp, env.head.deviations > 0, traits.images, goals), *warnings],
     }
     if isinstance(env, agents.Agents):
         parts["agents"] = env.names

@@ -16,7 +16,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.core import instances, registrations
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief
 from slipstream.store import checkpoint
 
 EnvFactory = Callable[..., Any]
@@ -150,7 +150,7 @@ def stored_user_objects(
 def with_arguments(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
     """The run with `kwargs` over its `env_kwargs`; `objects` gets the values of those that are in `directory`."""
     if kwargs is not None and not isinstance(kwargs, dict):
-        raise ConfigError(f"env_kwargs: {kwargs!r} is not a dictionary")
+        raise ConfigError(f"env_kwargs: {brief(kwargs)} is not a dictionary")
     if kwargs and isinstance(objects.env, instances.Instance):
         objects.env(**kwargs)
     if kwargs:

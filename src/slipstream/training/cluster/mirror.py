@@ -17,6 +17,7 @@ import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.rollout import Array
+from slipstream.store import episode_ring
 from slipstream.store.counters import RING, Counter
 from slipstream.store.layout import Slot, Word
 from slipstream.store.named_numbers import NamedNumbers, names
@@ -67,13 +68,13 @@ class Up:
     Attributes:
         row: its counters.
         new: what it has sent since the last time, see `Channel`.
-        episodes: those that ended since.
+        episodes: the numbers and the last info of those that ended since.
         named: numbers that have names: name, sum, count.
     """
 
     row: Array
     new: Any
-    episodes: Array
+    episodes: list[tuple[list[float], bytes]]
     named: list[tuple[str, float, float]] = field(default_factory=list)
 
 
@@ -151,9 +152,10 @@ class Source:
         """Make what a worker has done known here."""
         store = self.store
         head = int(up.row[Counter.EPISODE_HEAD])
-        for number, episode in enumerate(up.episodes, head - len(up.episodes)):
-            store.rings[worker, number % RING] = episode
-            store.rings[worker, number % RING, 3] = perf_counter()  # the node has another clock
+        for number, (episode, info) in enumerate(up.episodes, head - len(up.episodes)):
+            episode[3] = perf_counter()  # the node has another clock
+            episode_ring.write(store, worker, number, episode, info)
+            store.rows[worker, Counter.EPISODE_HEAD] = number + 1
         store.fence()
         if up.new is not None:
             self.channels[worker].put(up.new)
@@ -221,7 +223,10 @@ class Copy:
         store.fence()
         new = self.channels[worker].new()
         last, first = int(row[Counter.EPISODE_HEAD]), self.episodes[worker]
-        episodes = store.rings[worker, np.arange(max(first, last - RING), last) % RING]
+        episodes = [
+            (store.rings[worker, i % RING, : episode_ring.NUMBERS].tolist(), episode_ring.read_info(store, worker, i))
+            for i in range(max(first, last - RING), last)
+        ]
         self.episodes[worker] = last
         numbers: list[tuple[str, float, float]] = []
         if named:

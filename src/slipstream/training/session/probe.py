@@ -23,6 +23,7 @@ from slipstream.envs.core.goals import outermost
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.description import describe
 from slipstream.envs.random_play import EVIDENT, RandomPlay
+from slipstream.envs.space_changes import space_changes
 from slipstream.envs.turn_based.game import MOST_MOVES
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Environment
@@ -78,6 +79,7 @@ def _timed_policy(run: Run, objects: UserObjects, env: Environment) -> RandomPla
     steps = 0 if run.exclusive else min(EVIDENT + 1, run.total_steps // 20)
     with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
         if steps and (policy := load(run.init, torso=objects.torso)).description.fits(describe(env)):
+            space_changes(policy.description, describe(env))
             return random_play.timed(env, lambda obs, mask: policy.choose(obs, True, mask), steps)
     return RandomPlay(describe(env), wrappers=random_play.wrappers_of(env))
 

@@ -10,6 +10,7 @@ from slipstream.config.files import differences, run_from_dict, run_to_dict, wri
 from slipstream.config.machine import this_machine
 from slipstream.envs import description
 from slipstream.envs.core import fingerprint
+from slipstream.envs.space_changes import space_changes
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.buffer import refill
 from slipstream.store import checkpoint, recording
@@ -29,6 +30,9 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
     was, now = description.stored(before), context.objects.description
     if was is not None and now is not None and not was.fits(now):
         raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
+    if was is not None and now is not None:
+        for warning in space_changes(was, now):
+            context.log("warning", warning)
     # `changes` are against config.yaml, which is ahead of the checkpoint if the last segment was killed early.
     since = differences(run_from_dict(loaded.state["config"]), context.run)
     options = {change.partition(":")[0] for change in (*changes, *since)}

@@ -23,7 +23,7 @@ from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.envs.description import Description
 from slipstream.envs.multi_agent.rows import Agents
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, brief
 from slipstream.experience.replay_buffer.demonstrations import Episodes
 from slipstream.rollout import Array
 from slipstream.store import checkpoint, policy_file
@@ -48,6 +48,7 @@ class Evaluation:
         baselines: traffic, if asked for: delay, speed, collisions and so on of the policy and of each baseline.
         loops: episodes that did not terminate, and in which most observations repeated earlier ones.
         warning: says so if the deterministic policy is far below the sampled one of training; else empty.
+        infos: the last `info` of each episode, as JSON holds it, in the order of `returns`; empty for one that was cut.
     """
 
     run: str
@@ -70,6 +71,7 @@ class Evaluation:
     baselines: dict[str, dict[str, float]] = field(default_factory=dict)
     loops: int = 0
     warning: str = ""
+    infos: list[Json] = field(default_factory=list, repr=False)
 
     def to_dict(self) -> Json:
         """As a JSON-compatible dict."""
@@ -108,7 +110,7 @@ def evaluate(
         env, episodes = episodes, None
     for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", copies)):
         if not isinstance(value, Integral):
-            raise ConfigError(f"{name}: {value!r} is not int")
+            raise ConfigError(f"{name}: {brief(value)} is not int")
         if int(value) < 1:
             raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
     if isinstance(run, Policy):
@@ -174,9 +176,9 @@ def measure(
     with closing(rows):
         kept = None if save is None else _episodes(rows, options.env, Path(save))
         if isinstance(rows, Agents):
-            returns, lengths, cut, agents, succeeded, loops = _together(policy, rows, *how[2:], note)
+            returns, lengths, cut, agents, succeeded, loops, infos = _together(policy, rows, *how[2:], note)
         else:
-            returns, lengths, cut, agents, succeeded, loops = _play(*how, kept)
+            returns, lengths, cut, agents, succeeded, loops, infos = _play(*how, kept)
     if kept is not None and save is not None:
         kept.restore_units(policy.description.encoder)
         kept.save(Path(save))
@@ -201,6 +203,7 @@ def measure(
         agents=agents,
         success_rate=succeeded,
         loops=loops,
+        infos=infos,
         baselines=traffic_baselines.compare(policy, options, objects, simulated, deterministic) if baselines else {},
     )
 
@@ -225,8 +228,8 @@ def keep(run: str | os.PathLike[str], found: Evaluation) -> None:
         checkpoint.write_file(file, json.dumps(found.to_dict(), indent=1).encode())
 
 
-# returns, lengths, episodes cut, the mean of each agent, the fraction that succeeded, loops
-Played = tuple[Array, Array, int, dict[str, float], float | None, int]
+# returns, lengths, episodes cut, the mean of each agent, the fraction that succeeded, loops, last infos
+Played = tuple[Array, Array, int, dict[str, float], float | None, int, list[Json]]
 
 
 def _quota(episodes: int, copies: int) -> Array:
@@ -243,6 +246,7 @@ def _play(
     totals, lengths = np.zeros(env.copies), np.zeros(env.copies, int)
     done: list[tuple[float, int]] = []
     succeeded: list[float] = []
+    infos: list[Json] = []
     cut, loops, seen = 0, 0, [set[int]() for _ in range(env.copies)]  # checksums of each episode's observations
     policy.reset()
     obs, mask = env.reset()
@@ -264,6 +268,7 @@ def _play(
         for b in np.flatnonzero(ended | over):
             if quota[b]:
                 done.append((float(totals[b]), int(lengths[b])))
+                infos.append((step.last_infos or {}).get(int(b), {}))
                 quota[b] -= 1
                 cut += bool(over[b])
                 loops += bool(not step.terminated[b] and 0 < len(seen[b]) < lengths[b] / 2)
@@ -275,7 +280,7 @@ def _play(
         for b in np.flatnonzero(step.starts):
             policy.reset(int(b))
     returns, steps = zip(*done, strict=True)
-    return np.array(returns), np.array(steps), cut, {}, float(np.mean(succeeded)) if succeeded else None, loops
+    return np.array(returns), np.array(steps), cut, {}, float(np.mean(succeeded)) if succeeded else None, loops, infos
 
 
 def _together(
@@ -284,6 +289,7 @@ def _together(
     """The same for multi-agent environments; `ended` is called after each whole episode."""
     quota, cut = _quota(episodes, env.copies), 0
     done: list[tuple[float, int]] = []
+    infos: list[Json] = []
     each: dict[str, list[float]] = {name: [] for name in env.names}
     succeeded: list[float] = []
     policy.reset()
@@ -300,6 +306,7 @@ def _together(
                     succeeded.append(whole[3])
                 for total, _, who, _ in agents:
                     each[env.names[who - 1]].append(total)
+                infos.append((step.last_infos or {}).get(int(c), {}))
                 quota[c] -= 1
                 cut += not env.ended[c]
                 if env.ended[c]:
@@ -309,4 +316,4 @@ def _together(
             policy.reset(int(b))
     returns, steps = zip(*done, strict=True)
     means = {n: float(np.mean(r)) for n, r in each.items() if r}
-    return np.array(returns), np.array(steps), cut, means, float(np.mean(succeeded)) if succeeded else None, 0
+    return np.array(returns), np.array(steps), cut, means, float(np.mean(succeeded)) if succeeded else None, 0, infos

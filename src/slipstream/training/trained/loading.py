@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,8 +15,9 @@ import numpy as np
 from slipstream.config.arguments import External
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.envs import description
-from slipstream.errors import ArgumentError, ConfigError, unknown
+from slipstream.errors import ArgumentError, ConfigError, reading, unknown
 from slipstream.nets.pieces import placed
 from slipstream.store import checkpoint, policy_file
 from slipstream.store.run_lock import trainer
@@ -55,7 +56,10 @@ def load(
     if policy_file.is_policy_file(Path(run)):
         if which:
             raise ConfigError(f"which: {which!r} names a checkpoint of a run, and {run} is a file of one policy")
-        return _from_file(Path(run), env, torso, env_kwargs)
+        with (
+            reading(f"{run}: not a valid policy file") if torso is None else nullcontext()
+        ):  # else it may be the user's
+            return _from_file(Path(run), env, torso, env_kwargs)
     if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
         raise ConfigError(f"{run}: no such file")
     loaded = checkpoint.policy_of(_named(Path(run), which) if which else Path(run))
@@ -76,25 +80,16 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
     if any(isinstance(value, External) for value in run.env_kwargs.values()):
         raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
     run = with_arguments(run, objects, path, env_kwargs)
-    try:
-        pieces, size = placed((name, array.shape) for name, array in file.weights.items())
-        weights = np.zeros(size, np.float32)
-        for piece in pieces:
-            piece.of(weights)[...] = file.weights[piece.name]
-        state = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
-        if description.stored(state["parts"]) is None:  # type: ignore[arg-type]
-            raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
-        policy = Policy(
-            run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments})
-        )
-    except ConfigError:
-        raise
-    except (LookupError, TypeError, ValueError, MemoryError) as e:
-        if torso is not None:  # it may be the user's own error
-            raise
-        raise ConfigError(f"{path}: not a valid policy file ({type(e).__name__}: {e})") from None
+    pieces, size = placed((name, array.shape) for name, array in file.weights.items())
+    weights = np.zeros(size, np.float32)
+    for piece in pieces:
+        piece.of(weights)[...] = file.weights[piece.name]
+    state: Json = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
+    if description.stored(state["parts"]) is None:
+        raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
+    policy = Policy(run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments}))
     for ours, theirs in zip(policy._flat.pieces, pieces, strict=False):
-        if ours != theirs:
+        if ours != theirs and theirs.name != policy_file.FLAT:
             raise ConfigError(
                 f"{path} has {theirs.name} {list(theirs.shape)}, the network {ours.name} {list(ours.shape)}"
             )

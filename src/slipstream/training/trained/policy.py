@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -18,8 +19,9 @@ from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import paths
 from slipstream.envs.multi_agent.rows import Agents
+from slipstream.envs.space_changes import space_changes
 from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ArgumentError, ConfigError
+from slipstream.errors import ArgumentError, ConfigError, one_line
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment
@@ -139,7 +141,7 @@ class Policy:
             if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
                 why = "obs looks like all that reset() or step() returned; pass its first item"
             elif not isinstance(e, ConfigError):
-                why = f"obs is not in {self.description.observation_space} ({type(e).__name__}: {e})"
+                why = f"obs is not in {one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
             raise ArgumentError(f"act: {why}") from None
         raw = self.choose(rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
@@ -220,7 +222,21 @@ def opened(policy: Policy, options: Run, objects: UserObjects, copies: int, outp
     rows = make_environment(
         options, objects, 1 if once else copies, seeds(options, Role.EVALUATION, 1), outputs=outputs
     )
-    if not policy.description.fits(found := description.describe(rows)):
-        rows.close()
-        raise ConfigError(f"env: it has {found}, but the policy was trained with {policy.description}")
+    check_spaces(policy, rows)
     return rows
+
+
+def check_spaces(policy: Policy, env: Environment) -> None:
+    """Warn of spaces whose meaning has changed since training.
+
+    Raises:
+        ConfigError: the policy cannot act in the environment, which is then closed.
+    """
+    try:
+        if not policy.description.fits(described := description.describe(env)):
+            raise ConfigError(f"env: it has {described}, but the policy was trained with {policy.description}")
+        for warning in space_changes(policy.description, described):
+            print(f"warning: {warning}", file=sys.stderr)
+    except ConfigError:
+        env.close()
+        raise

@@ -19,7 +19,8 @@ from slipstream.experience.inference_client import Asking, Mailbox
 from slipstream.experience.rollout_queue import RolloutRing
 from slipstream.exploration.action_noise import ActionNoise
 from slipstream.rollout import Array, Rollout, Saved
-from slipstream.store.counters import RING, Counter, Phase
+from slipstream.store import episode_ring
+from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import make_environment
@@ -113,11 +114,12 @@ class Actor:
 
     def report(self, rollout: Rollout, store: Store) -> None:
         """Put finished episodes where the parent reads them; see `EPISODE`."""
-        ring, row, before = store.rings[self.context.index], self.context.row, self.policy.snapshot.steps
+        row, before = self.context.row, self.policy.snapshot.steps
         per_row = rollout.valid.sum(1).cumsum()
-        for t, total, length, opponent, success in rollout.episodes:
+        for i, (t, total, length, opponent, success) in enumerate(rollout.episodes):
             head = int(row[Counter.EPISODE_HEAD])
-            ring[head % RING] = total, length, before + int(per_row[t]), perf_counter(), opponent, success
+            numbers = total, length, before + int(per_row[t]), perf_counter(), opponent, success
+            episode_ring.write(store, self.context.index, head, numbers, episode_ring.encode(rollout.last_infos.get(i)))
             row[Counter.EPISODE_HEAD] = head + 1
             row[Counter.EPISODES] += 1
 

@@ -67,7 +67,7 @@ def live(life: Life, job: Job) -> None:
             log=log,
             directory=directory,
             spans=store.spans,
-            numbers=NamedNumbers(store),
+            numbers=NamedNumbers(store, lambda text: log("warning", text)),
         )
         return life.make(context, store)
 

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import json
 import re
-import zlib
 from pathlib import Path
-from zipfile import BadZipFile, ZipFile
 
 import numpy as np
 
+from slipstream.config.archives import open_zip, read_entry
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import bounded
 from slipstream.envs.description import Description
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, reading
 from slipstream.store.checkpoint import Arrays
 from slipstream.store.policy_file import PolicyFile
+from slipstream.store.policy_limits import check_sizes
 from slipstream.training.assembly.fine_tuning.torch_archive import tensors
 
 NOTE = "stable_baselines3"  # the key of its plain hyperparameters among a policy's notes
-LARGEST = 2**30  # bytes of an entry of the zip
+RATIO = 20  # by which a zip may expand; weights hardly compress
 ALGORITHMS = {  # by an attribute that only this one saves
     "top_quantiles_to_drop_per_net": "tqc", "policy_delay": "td3", "target_entropy": "sac",
     "exploration_fraction": "dqn", "clip_range": "ppo", "vf_coef": "a3c",
@@ -38,19 +38,13 @@ def read(path: Path) -> PolicyFile:
     Raises:
         ConfigError: it is no such zip, or its policy is neither an MLP nor the Nature CNN.
     """
-    try:
-        with ZipFile(path) as archive:
-            if max(entry.file_size for entry in archive.infolist()) > LARGEST:
-                raise Unsupported(f"an entry of more than {LARGEST >> 20} MiB")
-            data, theirs = json.loads(archive.read("data")), tensors(archive.read("policy.pth"))
-            variables = tensors(archive.read("pytorch_variables.pth")) if "target_entropy" in data else {}
-        return _converted(data, theirs, variables)
-    except Unsupported as e:
-        raise ConfigError(f"init: {path} cannot be imported, as it has {e}") from None
-    except (OSError, BadZipFile, zlib.error, LookupError, ValueError, TypeError, AttributeError, StopIteration) as e:
-        raise ConfigError(
-            f"init: {path} is damaged, or no model of Stable-Baselines3 ({type(e).__name__}: {e})"
-        ) from None
+    with reading(f"init: {path} is damaged, or no model of Stable-Baselines3"), open_zip(path, RATIO) as archive:
+        data, theirs = json.loads(read_entry(archive, "data")), tensors(read_entry(archive, "policy.pth"))
+        variables = tensors(read_entry(archive, "pytorch_variables.pth")) if "target_entropy" in data else {}
+        try:
+            return _converted(data, theirs, variables)
+        except Unsupported as e:
+            raise ConfigError(f"init: {path} cannot be imported, as it has {e}") from None
 
 
 def _converted(data: Json, theirs: Arrays, variables: Arrays) -> PolicyFile:
@@ -113,6 +107,7 @@ def _converted(data: Json, theirs: Arrays, variables: Arrays) -> PolicyFile:
     options: Json = {"algorithm": algorithm, "algo": algo, "net": net | {"core": "none", "relative_goals": False}}
     options |= {"normalize_observations": False, "normalize_rewards": False, "reward_scale": 1.0}
     plain = {name: value for name, value in data.items() if not isinstance(value, dict)}
+    check_sizes(options, None, ours)
     return PolicyFile(options, ours, steps=int(data["num_timesteps"]), notes={NOTE: plain})
 
 

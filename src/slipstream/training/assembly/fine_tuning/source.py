@@ -18,7 +18,7 @@ from slipstream.training.assembly.policy_contents import contents
 FILE = "init.safetensors"  # in a run's directory
 NOT_INHERITED = (
     "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.sparse", "net.fast_lstm",
-    "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen",
+    "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen", "revised_adapters",
 )  # fmt: skip
 # With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
 OF_ALGORITHM = (
@@ -46,9 +46,12 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
     if path.is_file() and path.suffix == ".zip" and not policy_file.is_marked(path):
         return sb3_zip.read(path)
     try:
-        return policy_file.read(path) if policy_file.is_policy_file(path) else _of_run(path)
+        file = policy_file.read(path) if policy_file.is_policy_file(path) else _of_run(path)
     except ConfigError as e:
         raise ConfigError(f"init: {e}") from None
+    if policy_file.FLAT in file.weights:
+        raise ConfigError(f"init: {name} was copied out of a run; `slipstream export --format policy` converts it")
+    return file
 
 
 def _of_run(path: Path) -> PolicyFile:
