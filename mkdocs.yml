@@ -21,6 +21,7 @@ nav:
   - Guides:
       - guides/custom-environments.md
       - guides/environments.md
+      - guides/external-simulators.md
       - guides/stable-baselines3.md
       - guides/runs.md
       - guides/fine-tuning.md

@@ -1,4 +1,4 @@
-"""Fuzzing of the readers of files that strangers may have written.
+"""Fuzzing of the readers of files and messages that strangers may have written.
 
     python -m benchmarks.system.fuzz [--minutes 60] [--seed 0] [--only READER ...]
 
@@ -30,6 +30,8 @@ import numpy as np
 from gymnasium import spaces
 
 import slipstream as ss
+from slipstream.commands.serve.protocol import Conversation
+from slipstream.commands.serve.services import Acting
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
@@ -201,7 +203,34 @@ def logged_episodes(room: Path) -> Case:
     return case
 
 
-READERS = {reader.__name__: reader for reader in (policy_files, stored_arguments, zips, logged_episodes)}
+def protocol(room: Path) -> Case:
+    """A client's lines to `slipstream serve`; the connection stays usable after each."""
+    run = run_from_dict({"env": "CartPole-v1", "algorithm": "ppo", "workers": 1}).as_new()
+    service, obs = Acting(untrained(run, UserObjects()), sample=True), [0, 0.1, 0, 0]
+    box = {"low": [None] * 4, "high": 9, "shape": [4], "dtype": "float32"}
+    greeting = {"protocol": 1, "token": "t", "observations": box, "actions": {"n": 2, "start": 0}}
+    composite = greeting | {"observations": {"dict": {"a": {"tuple": [box, {"nvec": [2, 3]}, {"binary": 2}]}}}}
+    step = {"obs": obs, "reward": 1.0, "terminated": False, "action_mask": [1, 1], "info": {"a": {"b": 1}}}
+
+    def case(rng: Random) -> Callable[[], object]:
+        *before, last = rng.choice(([greeting], [composite], [greeting, {"obs": obs}], [greeting, {"obs": obs}, step]))
+        line = json.dumps(mutate_data(last, rng)).encode()
+        line = mutate_bytes(json.dumps(last).encode(), rng) if rng.random() < 0.3 else line
+
+        def read() -> None:
+            conversation = Conversation(service, "t")
+            for message in before:
+                conversation.answer(json.dumps(message).encode())
+            if error := json.loads(conversation.answer(line)).get("error"):
+                assert last is composite or b"error" not in conversation.answer(json.dumps(last).encode())
+                raise ss.ConfigError(error)
+
+        return read
+
+    return case
+
+
+READERS = {reader.__name__: reader for reader in (policy_files, stored_arguments, zips, logged_episodes, protocol)}
 
 
 def outcome(read: Callable[[], object]) -> str:

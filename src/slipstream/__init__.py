@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.training.callbacks import Episode, Progress
+    from slipstream.training.external.agent import Agent
+    from slipstream.training.external.episode import AgentEpisode
     from slipstream.training.live_run import LiveRun, start
     from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
 _PLACES = {
     "train": "training.train", "resume": "training.train", "Result": "training.session.result",
     "start": "training.live_run", "LiveRun": "training.live_run",
+    "Agent": "training.external.agent", "AgentEpisode": "training.external.episode",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
     "load": "training.trained.loading", "Policy": "training.trained.policy",
     "evaluate": "training.trained.evaluation", "Evaluation": "training.trained.evaluation",
@@ -49,6 +52,8 @@ _PLACES = {
 }  # fmt: skip
 
 __all__ = [  # not client_app and server_app, which need Flower
+    "Agent",
+    "AgentEpisode",
     "ConfigError",
     "Diff",
     "EnvCheck",

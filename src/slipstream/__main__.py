@@ -40,7 +40,7 @@ def main() -> None:
         stream.reconfigure(errors="replace")  # type: ignore[union-attr]  # a terminal that lacks a letter shows `?`
     launcher = None
     # these commands use small batches
-    if arguments[:1] in (["replay"], ["eval"], ["watch"], ["play"], ["arena"], ["export"]):
+    if arguments[:1] in (["replay"], ["eval"], ["watch"], ["play"], ["arena"], ["export"], ["serve"]):
         from slipstream.config.machine import SINGLE_THREADED
 
         # Set before NumPy and torch load: spinning BLAS threads starve each other on a busy machine.

@@ -136,3 +136,10 @@ def test_messages_hold_no_whole_repr() -> None:
         with pytest.raises(ss.ConfigError) as error:
             ss.train("CartPole-v1", **options)
         assert len(str(error.value)) < 400
+
+
+def test_an_agent_cannot_state_a_billionth_network(tmp_path: Path) -> None:
+    path = ss.load(run_of(tmp_path / "run", "pettingzoo:mpe/simple_spread_v4")).save(tmp_path / "team.safetensors")
+    (file := policy_file.read(path)).description["team"]["network"][1] = 2**31
+    file.write(path)
+    refused(lambda: ss.load(path), "an agent has no network")

@@ -28,6 +28,7 @@ from slipstream.commands.train_options import (
 )
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config
+from slipstream.config.run import EXTERNAL
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, shell_word
 from slipstream.training.processes.launcher import Launcher
 from slipstream.version import __version__
@@ -38,6 +39,7 @@ USAGE = """slipstream: asynchronous deep reinforcement learning
   slipstream check ENV              check an environment, and show the configuration it would be trained with
   slipstream train ENV [options]    train a policy (ENV: a Gymnasium id, file.py:Class, openspiel:NAME, ...)
   slipstream resume RUN [options]   continue a run from its newest checkpoint
+  slipstream serve [POLICY]         train on, or answer, simulators that connect over a socket
   slipstream eval RUN               evaluate a trained policy
   slipstream watch RUN              record a video of a trained policy, or show it in a window
   slipstream export RUN             export a policy to ONNX, torch or NumPy
@@ -107,7 +109,10 @@ def _told(error: SlipstreamError) -> int:
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_IGN)
     print(f"slipstream: {error}", file=sys.stderr)
-    return 143 if stopped and str(error).startswith("stopped by SIGTERM") else error.exit_code
+    causes = (
+        number for number in (signal.SIGTERM, signal.SIGHUP) if str(error).startswith(f"stopped by {number.name}")
+    )
+    return next((128 + number for number in causes), error.exit_code)
 
 
 def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
@@ -137,7 +142,7 @@ def _train(arguments: list[str], launcher: Launcher | None) -> int:
     parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
     result = train(
         asked.env, preset=asked.preset, options=asked.base, run=parsed.run, show=show, launcher=launcher,
-        notify=parsed.notify, **asked.settings,
+        notify=parsed.notify, resume=parsed.resume, **asked.settings,
     )  # fmt: skip
     return _finished(result, parsed.json)
 
@@ -201,7 +206,8 @@ def _finished(result: Any, as_json: bool) -> int:
         )
     d = s["run"]
     again = f"  slipstream replay {shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
-    print(f"\nrun: {d}\nnext:\n  slipstream eval {shell_word(d)}\n{again}  tensorboard --logdir {shell_word(d)}")
+    use = "serve" if s["env"] == EXTERNAL else "eval"
+    print(f"\nrun: {d}\nnext:\n  slipstream {use} {shell_word(d)}\n{again}  tensorboard --logdir {shell_word(d)}")
     return 0
 
 
@@ -454,8 +460,16 @@ def _federate(arguments: list[str]) -> int:
     return main(arguments)
 
 
+def _serve(arguments: list[str]) -> int:
+    from slipstream.commands.serve.cli import main
+
+    result = main(arguments)
+    return 0 if result is None else _finished(result, "--json" in arguments)
+
+
 COMMANDS: dict[str, Callable[[list[str]], int]] = {
     "check": _check,
+    "serve": _serve,
     "eval": _eval,
     "watch": _watch,
     "export": _export,

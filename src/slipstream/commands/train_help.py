@@ -31,6 +31,7 @@ Options that you leave out come from the environment's preset, or are derived fr
   --init RUN|FILE           start from a trained policy, or from a Stable-Baselines3 zip
   --config FILE             options from a YAML file; --no-preset derives them even where there is a preset
   --show auto|plain|none    progress display; --json prints one JSON object instead
+  --resume                  continue the run in --run if there is one, as a requeued job must
   --notify URL|COMMAND      gets the run's summary when it ends
 
 More options, with their current values: --help GROUP, or --help all

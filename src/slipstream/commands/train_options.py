@@ -26,7 +26,15 @@ from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, Json, flat
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, nearest
 
-OF_THE_COMMAND = {"preset": True, "run": None, "config": None, "show": "auto", "notify": "", "json": False}
+OF_THE_COMMAND = {
+    "preset": True,
+    "run": None,
+    "config": None,
+    "show": "auto",
+    "notify": "",
+    "json": False,
+    "resume": False,
+}
 MARK = "# Found by `slipstream search"  # the first line of a file that a search has written
 ENV_WANTED = "train: which environment? For example: slipstream train CartPole-v1"
 
@@ -76,7 +84,7 @@ def _options_class(hyper: type) -> type:
     Options.__annotations__ = {
         **hints, "env": OptionalEnvName, "env_kwargs": Mapping, "evaluate_env_kwargs": Mapping, "algo": hyper,
         "preset": bool, "run": str | None, "config": str | None, "show": typing.Literal["auto", "plain", "none"],
-        "notify": str, "json": bool,
+        "notify": str, "json": bool, "resume": bool,
     }  # fmt: skip
     for f in dataclasses.fields(Run):
         missing = f.default is dataclasses.MISSING
@@ -130,7 +138,7 @@ def _check_names(arguments: list[str], cls: type, prog: str) -> None:
 
 def flags(cls: type) -> set[str]:
     """Every boolean option, by its name on the command line, also those of all algorithms."""
-    found = options_of(cls) | {"json": bool, "preset": bool}
+    found = options_of(cls) | {"json": bool, "preset": bool, "resume": bool}
     for algorithm in names("algorithm"):
         found |= {n: kind for n, kind in options_of(hyperparameters(algorithm), "algo.").items() if kind is bool}
     return {f"--{name}" for name, kind in found.items() if kind is bool}

@@ -49,6 +49,7 @@ class Facts:
         warnings: what went wrong in random play.
         waits: its steps spent most of their time waiting off the CPU.
         most_copies: in one process, where its family has a limit.
+        vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
     """
 
     actions: str
@@ -74,6 +75,7 @@ class Facts:
     largest: float = 0.0
     length: float = 0.0
     waits: bool = False
+    vector_size: int = 0
 
     @property
     def game(self) -> bool:

@@ -88,13 +88,14 @@ class Limits:
     """Timeouts and failure limits."""
 
     max_restarts: int = 5
-    """Number of times a dead or hung worker is restarted before the run fails."""
+    """Number of times a dead or hung worker is restarted before the run fails; 5 minutes of work forgive one."""
     max_env_failures: int = 20
-    """Number of times a worker recreates an environment that raised before the run fails."""
+    """Number of times a worker recreates an environment that raised before the run fails; every 1,000 steps and
+    every minute of work forgive one."""
     max_nonfinite: int = 20
     """Number of consecutive NaN or infinite gradients in one worker before the run fails."""
     hang_seconds: float = 120.0
-    """Seconds without a heartbeat after which a worker is restarted."""
+    """Seconds without a heartbeat, as in a single step or reset, after which a worker is restarted."""
     lock_seconds: float = 5.0
     """Seconds for which a lock holder, server or learner may be suspended before it is restarted."""
     max_seconds: float = 0.0

@@ -22,6 +22,8 @@ from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
 from slipstream.config.registry import find_algorithm, find_rule, hyperparameters
 
+EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
+
 
 @dataclass(frozen=True)
 class Run:
@@ -119,7 +121,7 @@ class Run:
     """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped."""
     revised_adapters: bool | None = on_in_new_runs()
     """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
-    sampled games, and SUMO's NEMA controllers and ramp meters."""
+    sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False
@@ -279,6 +281,8 @@ class Run:
     @property
     def unrepeatable(self) -> str:
         """Why the run has no deterministic replay; empty if it has one."""
+        if self.env == EXTERNAL:
+            return "a run of an external environment cannot be replayed, as its program cannot be stepped again"
         if self.update_rule.in_place:
             return (
                 f"a run under {self.update} cannot be replayed: its workers write the weights at the same time without "
@@ -343,6 +347,14 @@ def _rebuilt(values: dict[str, Any]) -> Run:
     return Run(**{**values, "algo": None if algo is None else hyperparameters(values["algorithm"])(**algo)})
 
 
+@dataclass(frozen=True)
+class ModuleState:
+    """Pickled values by module, class (empty for the module's own) and name; `origin` identifies their process."""
+
+    origin: str
+    values: dict[tuple[str, str, str], bytes]
+
+
 @dataclass
 class UserObjects:
     """Python objects that YAML cannot hold; they override the names in the configuration.
@@ -354,6 +366,8 @@ class UserObjects:
         description: of the environment, once it is known.
         reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
         first_index: `env_index` of the run's first environment.
+        stand_in: makes the `StandIn` of an external environment, while its program is training.
+        module_state: the settings in the modules of the environment, as the calling process has them.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -363,3 +377,5 @@ class UserObjects:
     description: Any = None
     reward_model: bytes = b""
     first_index: int = 0
+    stand_in: Callable[[], Any] | None = None
+    module_state: ModuleState | None = None

@@ -16,6 +16,7 @@ from gymnasium import spaces
 
 from slipstream.envs import history
 from slipstream.envs.core.fingerprint import layers
+from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
@@ -68,6 +69,7 @@ class RandomPlay:
         calls, cost, costliest: the number of steps, their seconds on the CPU or waiting, and the longest one's.
         transitions: of a single agent with few features.
         wrappers: the classes of the environment's wrappers.
+        vector_size: see `Facts`.
     """
 
     description: Description
@@ -88,6 +90,13 @@ class RandomPlay:
     costliest: float = 0.0
     transitions: history.Transitions | None = None
     wrappers: tuple[type, ...] = ()
+    vector_size: int = 0
+
+    @staticmethod
+    def of(env: Environment) -> RandomPlay:
+        """What is known before the first step."""
+        size = env.batch.copies if isinstance(env, FirstOfBatch) else 0
+        return RandomPlay(describe(env), wrappers=wrappers_of(env), vector_size=size)
 
     @property
     def waits(self) -> bool:
@@ -150,10 +159,18 @@ def _timed(env: Environment, action: Array, found: RandomPlay) -> Step:
 
 
 def play(
-    env: Any, steps: int, episodes: int, rng: np.random.Generator, enough: Callable[[RandomPlay], bool]
+    env: Any,
+    steps: int,
+    episodes: int,
+    rng: np.random.Generator,
+    enough: Callable[[RandomPlay], bool],
+    recorded: Callable[[], Array] | None = None,
 ) -> RandomPlay:
-    """Step one copy at random until there are these steps or episodes, or it is `enough`."""
-    found, rows = RandomPlay(describe(env), wrappers=wrappers_of(env)), list[tuple[Any, ...]]()
+    """Step one copy at random until there are these steps or episodes, or it is `enough`.
+
+    `recorded` returns the next action of random play that has already happened.
+    """
+    found, rows = RandomPlay.of(env), list[tuple[Any, ...]]()
     d = found.description
     small = d.team is None and not d.two_players and max(math.prod(d.shape), d.head.outputs) <= history.WIDEST
     found.features = _features(found.description)
@@ -167,7 +184,8 @@ def play(
     total, length, begun = 0.0, 0, time.perf_counter()
     seen = obs[0].ravel() - (origin if small and len(origin) else 0)
     while found.steps < steps and len(found.returns) < episodes and not enough(found):
-        step = _timed(env, action := random_actions(env.head, env.agents, rng, mask), found)
+        action = recorded() if recorded else random_actions(env.head, env.agents, rng, mask)
+        step = _timed(env, action, found)
         if small:
             before, seen = seen, step.obs[0].ravel().copy()
             if step.valid[0]:
@@ -213,7 +231,7 @@ def _encoded(head: distributions.Head, actions: Array) -> Array:
 
 def timed(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
     """Only the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
-    found, (obs, mask) = RandomPlay(describe(env), wrappers=wrappers_of(env)), env.reset()
+    found, (obs, mask) = RandomPlay.of(env), env.reset()
     for _ in range(steps):
         step = _timed(env, act(obs, mask), found)
         obs, mask, found.steps = step.obs, step.mask, found.steps + env.agents

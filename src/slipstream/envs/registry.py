@@ -6,14 +6,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 import gymnasium
 import numpy as np
 
-from slipstream.envs import atari, envpool, factories, gym, jax_envs, traffic
+from slipstream.envs import atari, envpool, external, factories, gym, jax_envs, traffic
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.core import instances
+from slipstream.envs.core.native_vector import FirstOfBatch, Native
 from slipstream.envs.core.sync_vector import Copies, close
 from slipstream.envs.factories import Distinct, Named
 from slipstream.envs.multi_agent import pettingzoo_envs, simple_spread, tuples
@@ -203,6 +204,12 @@ def _or_tuples(r: Request, made: Any, factory: Factory) -> Environment:
 def make_single(r: Request) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
     one, first = agents.first(Distinct(factory_of(r.env), r.first_index, r.exclusive), r.kwargs)
+    if isinstance(first, gymnasium.vector.VectorEnv):
+        if r.time_limit or r.levels:
+            close(first)
+            raise ConfigError(f"{'hierarchy.every' if r.levels else 'time_limit'}: is not for a vectorized environment")
+        batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
+        return FirstOfBatch(batch) if r.copies == 1 else batch
     several = pettingzoo_envs.many(first)
     if r.time_limit:
         if several:
@@ -324,7 +331,12 @@ def _render_jax(r: Request, mode: str) -> Rendered:
     return jaxmarl_envs.rendered(r.name, r.seeds, r.kwargs, r.seen, mode)
 
 
+def _external(r: Request, mode: str = "") -> NoReturn:
+    raise external.cannot_step()
+
+
 FAMILIES = (  # the first that owns a name makes it
+    Family("external", external.owns, str, _external, _external),
     Family(
         "traffic", scenes.owns, scenes.find, _traffic, lambda r, mode: _with_render_mode(_traffic, r, mode),
         episodes=5, copies=1,

@@ -235,6 +235,9 @@ class Collector:
         r.samples = int(r.valid.sum())
         ended = r.terminated | r.truncated | (~r.valid & r.starts[1:])
         self._episodes(r, ended & ~self.lost)
+        if math.isfinite(total := float(self.raw_reward.sum())):
+            self.counters[Counter.REWARD] += total
+            self.counters[Counter.REWARDED] += r.samples
         r.reward[:] = self.raw_reward
         if self.params is not None and r.log_prob is not None:
             r.log_prob[:] = self.log_prob(self.params, r.action, r.mask)

@@ -79,7 +79,9 @@ class Counter(IntEnum):
     ANSWERED = 61  # observations in them
     T_QUEUED = 62  # sum over those of the time until their pass began
     ALONE = 63  # observations that an actor computed itself while the server was down
-    HISTOGRAM = 64  # STALENESS_BINS numbers from here on
+    REWARD = 64  # the sum of raw rewards,
+    REWARDED = 65  # and their steps
+    HISTOGRAM = 72  # STALENESS_BINS numbers from here on
 
 
 ROW = Counter.HISTOGRAM + STALENESS_BINS

@@ -47,8 +47,8 @@ class NamedNumbers:
     def _place(self, name: str) -> int:
         store = self.store
         assert store is not None
-        text = name
-        if len(whole := name.encode()) > NAME_BYTES:  # a checksum keeps names with the same beginning apart
+        text = (whole := name.encode(errors="replace").replace(b"\0", b"?")).decode()
+        if len(whole) > NAME_BYTES:  # a checksum keeps names with the same beginning apart
             text = f"{whole[: NAME_BYTES - 9].decode(errors='ignore')}-{crc32(whole):08x}"
         store.lock.acquire()
         try:

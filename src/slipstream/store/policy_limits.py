@@ -78,6 +78,8 @@ def _sizes(options: Json, env: Json | None) -> Iterator[tuple[str, int]]:
     yield "its actions", _outputs(env["head"])
     groups = [(env["shape"], env["head"])]
     if team:
+        if max(_counts(team["network"])) >= len(team["groups"]) or len(team["network"]) != len(team["kind"]):
+            raise ValueError("an agent has no network")
         kinds = [_width(observed) + _width(acted) for observed, acted in team["kinds"]]
         widths = [kinds[i] for i in team["kind"]]
         row = max(widths) + len(widths) * bool(team["seen"]["agent_id"])

@@ -84,7 +84,9 @@ _idle: list[Background] = []
 class LiveRun:
     """A run in the background, which can be inspected, stopped and awaited."""
 
-    def __init__(self, pending: Pending, progress: Progress) -> None:
+    def __init__(self, pending: Pending, progress: Progress, notify: str = "", quiet: bool = False) -> None:
+        """`quiet`: a failure is only raised by `wait`, and not printed as well."""
+        self._notify, self._quiet = notify, quiet
         self.directory: Path = progress.directory
         self._progress = progress
         self._result: Result | None = None
@@ -95,10 +97,11 @@ class LiveRun:
 
     def _live(self, pending: Pending) -> None:
         try:
-            self._result = finish(pending)
+            self._result = finish(pending, self._notify)
         except BaseException as e:
             self._error = e
-            print(f"slipstream: {self.directory} ended: {e}", file=sys.stderr)
+            if not self._quiet:
+                print(f"slipstream: {self.directory} ended: {e}", file=sys.stderr)
         finally:
             atexit.unregister(self._end)
             _idle.append(cast(Background, threading.current_thread()))

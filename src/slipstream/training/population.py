@@ -18,7 +18,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -124,7 +124,7 @@ class Population:
         total, every = self.base.total_steps, interval(self.base)
         self.view.say(f"run {self.directory}: {self.base.population} members, {self.jobs} at a time")
         self._write()
-        with _alone(self.directory), stop_signals() as asked, ThreadPoolExecutor(self.jobs) as pool:
+        with _alone(self.directory), stop_signals(save=self._save_all) as asked, ThreadPoolExecutor(self.jobs) as pool:
             while True:
                 bound = min(total, self.steps + every)
                 futures = [pool.submit(self._slice, life, bound) for life in self.now()]
@@ -152,6 +152,11 @@ class Population:
                 self._write()
         self._write()
         return self._result(ranked[0])
+
+    def _save_all(self) -> None:
+        for config in self.directory.glob("*/**/config.yaml"):
+            with suppress(OSError):
+                checkpoint.ask(config.parent)
 
     def _slice(self, life: Life, bound: int) -> None:
         """One member, up to a step."""

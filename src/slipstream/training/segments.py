@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.batch import with_room
@@ -15,7 +16,7 @@ from slipstream.config.values import Json, flat, nested
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import separated, with_arguments
+from slipstream.training.assembly.user_objects import capture_modules, separated, with_arguments
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, gpus_of_workers
 from slipstream.training.processes.launcher import Launcher
@@ -24,12 +25,20 @@ from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.session import Session
 from slipstream.training.session.worker_count import best_workers
+from slipstream.training.workers.job import Job
 
 
 class Segments:
     """The segments of one call of `train` or `resume`; `start` or `resume` opens the first."""
 
-    def __init__(self, show: str, launcher: Launcher | None, callbacks: Callbacks) -> None:
+    def __init__(
+        self,
+        show: str,
+        launcher: Launcher | None,
+        callbacks: Callbacks,
+        local_actor: Callable[[Job], None] | None = None,
+    ) -> None:
+        self.local_actor = local_actor
         self.show, self.launcher, self.callbacks = show, launcher, callbacks
 
     @property
@@ -55,6 +64,7 @@ class Segments:
         if new.workers == "auto":
             new = with_best_workers(Configuration(new), objects)
         check_resumed(old, new)
+        capture_modules(new, objects)
         if loaded.state["steps"] >= new.total_steps:
             raise ConfigError(
                 f"total_steps: the run has {loaded.state['steps']:,} of its {new.total_steps:,} steps; "
@@ -71,6 +81,7 @@ class Segments:
         """Run the open segment and all that follow it."""
         while True:
             session, self.launcher = self.session, None
+            session.context.local_actor = self.local_actor
             result, context = session.run(), session.context
             if context.next_options is None or self.callbacks.progress.ending:
                 return result

@@ -7,10 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from gymnasium.vector import VectorEnv
+
 from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import load_config, save_config
-from slipstream.config.run import Run
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, without_aliases
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, shell_word
@@ -20,7 +22,8 @@ from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
 from slipstream.training.segments import Segments, changed, on_cluster, with_best_workers
-from slipstream.training.session.configure import chosen, configure, request_of
+from slipstream.training.session import requeue
+from slipstream.training.session.configure import Configuration, chosen, configure, request_of
 from slipstream.training.session.precision import with_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
@@ -32,6 +35,7 @@ def train(
     env: object = None,
     *,
     preset: bool = True,
+    resume: bool = False,
     run: str | os.PathLike[str] | None = None,
     torso: Callable[..., Any] | None = None,
     show: str = "auto",
@@ -52,6 +56,8 @@ def train(
         env: a Gymnasium id, `file.py:Name` or `module:Name`, a class or function that makes an environment, or an
             environment. A class or function with a parameter `env_index` gets a unique index for each environment.
         preset: False ignores the environment's preset. Without one the configuration is derived from the environment.
+        resume: continue the run in `run` if there is one, or return its result if it has finished. A job that SLURM
+            has requeued does so by itself.
         run: directory of the run; default `runs/<env>-<algorithm>-<time>`.
         torso: a callable from observation shape to an nn.Module with `out_features`.
         show: `auto` (live on a terminal, else lines), `plain` or `none`.
@@ -79,6 +85,13 @@ def train(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
+    if resume and not run:
+        raise ConfigError("resume: needs the directory of the run, as run= or --run")
+    if run and (resume or requeue.requeued()) and requeue.can_continue(Path(run)):
+        objects = request_of(env, torso, settings := without_aliases(settings), options)[1]
+        settings = requeue.repeated(Path(run), settings)
+        done = requeue.finished(Path(run), settings, objects)
+        return done or finish(_reopen(run, env, torso, settings, Segments(show, launcher, called)), notify)
     return finish(
         begin(
             env, run, torso, settings, show=show, options=options, launcher=launcher, callbacks=called, preset=preset
@@ -128,7 +141,14 @@ def begin(
     settings = without_aliases(settings)
     name, objects = request_of(env, torso, settings, options)
     made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
-    made = with_precision(made, objects, launcher)
+    return open_run(made, objects, run, Segments(show, launcher, callbacks))
+
+
+def open_run(
+    made: Configuration, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments
+) -> Pending:
+    """Check a configuration, and give it a run directory and its first segment."""
+    made = with_precision(made, objects, segments.launcher)
     ready = check_run(on_cluster(made))
     if ready.workers == "auto":
         ready = with_best_workers(made, objects)
@@ -137,8 +157,9 @@ def begin(
     save_config(ready, directory / "config.yaml")
     write_user_objects(directory, objects, ready)
     if ready.population > 1:
-        return Pending(Population(ready, objects, directory, show, callbacks))
-    return Pending(Segments(show, reclaim(launcher), callbacks).start(ready, objects, directory, made), new)
+        return Pending(Population(ready, objects, directory, segments.show, segments.callbacks))
+    segments.launcher = reclaim(segments.launcher)
+    return Pending(segments.start(ready, objects, directory, made), new)
 
 
 def resume(
@@ -159,7 +180,6 @@ def resume(
     Raises:
         ConfigError: no checkpoint, or settings that do not fit it.
     """
-    directory, settings = Path(run), without_aliases(settings)
     called = Callbacks(
         callbacks,
         hooks,
@@ -168,6 +188,17 @@ def resume(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
+    return finish(_reopen(run, env, torso, without_aliases(settings), Segments(show, launcher, called)), notify)
+
+
+def _reopen(
+    run: str | os.PathLike[str],
+    env: object,
+    torso: Callable[..., Any] | None,
+    settings: dict[str, Any],
+    segments: Segments,
+) -> Pending:
+    directory = Path(run)
     if directory.is_file() or (directory / "state.json").exists():
         home = checkpoint.home(directory)
         run_of_it = f"`slipstream resume {shell_word(home)}` continues its run, and " if home != directory else ""
@@ -185,7 +216,8 @@ def resume(
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
     objects = stored_user_objects(run, env, torso, once)
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
-        settings |= {"workers": 1, "copies": 1, "backend": "thread", "exclusive": True}
+        size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
+        settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}
     for name in KWARGS:  # arguments that the run could not store are given again, beside the others
         lacking = {k for k, v in getattr(old, name).items() if isinstance(v, External) and not v.stored}
         if settings.get(name) and set(settings[name]) <= lacking:
@@ -199,5 +231,5 @@ def resume(
             raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
         save_config(new, directory / "config.yaml")
         write_user_objects(directory, objects, new)
-        return finish(Pending(Population(new, objects, directory, show, called, resumed=True)), notify)
-    return finish(Pending(Segments(show, launcher, called).resume(directory, objects, settings)), notify)
+        return Pending(Population(new, objects, directory, segments.show, segments.callbacks, resumed=True))
+    return Pending(segments.resume(directory, objects, settings))

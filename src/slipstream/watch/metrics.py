@@ -137,6 +137,7 @@ class Meter:
         self.store = store
         self.episodes = Episodes(window)
         self.rows, self.named = store.rows.copy(), store.all_named.copy()
+        self.reward: Json = {}  # of the latest rollouts
         self.started = self.last = time.perf_counter()
         self.version, self.steps = store.progress()
 
@@ -162,6 +163,9 @@ class Meter:
             "length": sum(e.lengths) / len(e.lengths) if e.lengths else float("nan"),
             "bytes_per_second": total[Counter.BYTES] / seconds,
         }
+        if total[Counter.REWARDED]:
+            self.reward = {"reward_per_step": float(total[Counter.REWARD] / total[Counter.REWARDED])}
+        out |= self.reward
         if e.new_returns:
             out["return_interval"] = float(np.mean(e.new_returns))
             out["length_interval"] = float(np.mean(e.new_lengths))

@@ -23,6 +23,7 @@ from slipstream.watch.append import Appender
 TAGS = {
     "return_interval": "episode/return",
     "return": "episode/return_window",
+    "reward_per_step": "episode/reward_per_step",
     "length_interval": "episode/length",
     "success_rate": "episode/success_rate",
     "loss": "loss/total",

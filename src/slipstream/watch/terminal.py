@@ -41,6 +41,11 @@ def age(m: Json) -> str:
     return f"lag {m['policy_lag_mean']:.2f}" if "policy_lag_mean" in m else f"staleness {m['staleness_mean']:.2f}"
 
 
+def per_step(m: Json) -> str:
+    """What stands for the return until an episode has ended."""
+    return f" (reward {figure(m['reward_per_step'])} a step)" if "reward_per_step" in m else ""
+
+
 class Speed:
     """The rate of a count, measured between its changes: long rollouts arrive less often than polls."""
 
@@ -75,7 +80,7 @@ class Plain:
         if now - self.last < self.every and not last:
             return
         self.last = now
-        mean = f"{figure(m['return'])} (last {m['return_episodes']})" if m["return_episodes"] else "-"
+        mean = f"{figure(m['return'])} (last {m['return_episodes']})" if m["return_episodes"] else f"-{per_step(m)}"
         if m["return_episodes"] and "length" in m:
             mean += f"  length {number(m['length'])}"
         if "success_rate" in m:
@@ -129,7 +134,7 @@ class Live:
                 "return",
                 f"{figure(m['return'])}  {spark(list(self.returns))}  mean of {m['return_episodes']} episodes"
                 if m["return_episodes"]
-                else "no episode has ended yet",
+                else f"no episode has ended yet{per_step(m)}",
             ),
             (
                 ("policy lag", f"mean {m['policy_lag_mean']:.2f}   most {m['policy_lag_max']}")

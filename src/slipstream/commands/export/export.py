@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -100,9 +101,13 @@ def export(
         policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
         return _saved(run, policy, Path(out) if out is not None else beside(Path(run), policy, "exports", SUFFIX))
     from slipstream.commands.export import formats
+    from slipstream.envs import external
 
     kind = formats.check(format)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
+    if external.owns(policy.objects.env or policy.run.env):
+        spaces = policy.description.observation_space, policy.description.action_space
+        policy.objects.env = partial(external.StandIn, *spaces)
     if policy.run.hierarchy.every:
         raise ConfigError(f"{run}: a hierarchical policy keeps subgoals between steps; only the format policy takes it")
     if any(decoder.parts for decoder in (policy.env.decoders if policy.description.team else [policy.env.decoder])):

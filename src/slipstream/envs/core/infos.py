@@ -38,7 +38,9 @@ class Infos:
         for name, value in info.items():
             if isinstance(value, np.ndarray) and value.size == 1:
                 value = value.item()
-            if isinstance(value, NUMBERS):
+            if isinstance(value, NUMBERS) and not (
+                type(value) is int and value.bit_length() > 1023
+            ):  # no float holds it
                 self._add(f"{prefix}{name}", float(value), 1.0)
                 if name in SUCCESS and not prefix:
                     self._succeeded(np.array([copy]), np.float32(value))

@@ -82,12 +82,14 @@ class Instance:
     """A factory of environments from one object. The object itself is stepped only where it is `borrowed`."""
 
     def __init__(self, env: object, borrow: bool = False) -> None:
-        """Raises ConfigError where it is a vectorized environment."""
+        """Raises ConfigError as `refuse_vectorized` does."""
         refuse_vectorized(env)
         spec = getattr(env, "spec", None) if not many(env) else None
         self.__name__: str = getattr(spec, "id", None) or type(innermost(env)).__name__
         self.env, self.data, self.why_borrowed = env, b"", ""
-        if not borrow:
+        if isinstance(innermost(env), gym.vector.AsyncVectorEnv):  # pickle would duplicate its pipes
+            self.why_borrowed = "the AsyncVectorEnv object has subprocesses"
+        elif not borrow:
             try:
                 self.data = snapshot(env)
             except Exception as e:
@@ -122,11 +124,11 @@ class Instance:
 
 
 def refuse_vectorized(env: object) -> None:
-    """Raise ConfigError where an environment is a batch of them, Gymnasium's or Stable-Baselines3's."""
-    if isinstance(env, gym.vector.VectorEnv) or hasattr(type(env), "step_async"):
+    """Raise ConfigError where an environment is a batch of them with the interface of Stable-Baselines3."""
+    if hasattr(type(env), "step_async") and not isinstance(env, gym.vector.VectorEnv):
         raise ConfigError(
-            f"env: {type(env).__name__} is a vectorized environment; give a single one, or a function that makes one. "
-            "Slipstream runs `workers` x `copies` of it"
+            f"env: {type(env).__name__} is a vectorized environment of Stable-Baselines3; give a single one, a "
+            "function that makes one, or a gymnasium.vector.VectorEnv"
         )
 
 

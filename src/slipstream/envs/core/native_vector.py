@@ -11,9 +11,11 @@ from gymnasium.vector import AutoresetMode
 
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
-from slipstream.envs.core.spaces import Actions, actions, observations
+from slipstream.envs.core.failures import Failures
+from slipstream.envs.core.spaces import Actions, Observations, actions, observations
 from slipstream.envs.core.sync_vector import close
 from slipstream.errors import RunFailed
+from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved, Step
 
 
@@ -34,7 +36,7 @@ class Native:
         self.rng = np.random.Generator(np.random.PCG64(seeds))
         self.ended = np.zeros(copies, bool)
         self.afresh = False
-        self.steps = 0
+        self.steps, self.recent = 0, Failures()
         self.infos = infos.Infos(copies)
         self.masked = infos.masked(self.env.single_observation_space, self.head)
 
@@ -57,6 +59,7 @@ class Native:
     def _step(self, action: Array) -> Step:
         obs, reward, terminated, truncated, info = self.env.step(self.decoder.unpack(self.decoder.decode(action)))
         self.steps += 1
+        self.recent.steps += self.copies
         ended = np.logical_or(terminated, truncated)
         valid, final = ~self.ended, None
         same = self.mode == AutoresetMode.SAME_STEP
@@ -120,7 +123,9 @@ class Native:
         """Recreate all environments; raises after too many failures."""
         trace = "".join(traceback.format_exception(error))
         self.restarts += 1
-        if self.restarts > self.max_restarts:
+        close(self.env)
+        self.env = None
+        if not self.recent.tolerates(error, self.max_restarts):
             raise RunFailed(f"environment raised {self.restarts} times; last at its step {self.steps}:\n{trace}")
         try:
             self.env = self.build()
@@ -152,6 +157,42 @@ class Native:
         self.ended, self.afresh = arrays.pop("ended").astype(bool), values["afresh"]
         snapshot.restore(self.env, values["env"], arrays)
         self.rng = snapshot.generator_from(values["rng"])
+
+
+class FirstOfBatch:
+    """The first environment of a vectorized one whose size is fixed, where one is asked for; the others idle along."""
+
+    copies = agents = 1
+
+    def __init__(self, batch: Native) -> None:
+        self.batch, self.env, self.max_restarts = batch, batch.env, batch.max_restarts
+        self.shape, self.dtype, self.head, self.decoder = batch.shape, batch.dtype, batch.head, batch.decoder
+        self.replace, self.save, self.restore, self.close = batch.replace, batch.save, batch.restore, batch.close
+        self.mask: Array | None = None
+
+    @property
+    def encoder(self) -> Observations:
+        """That of the batch."""
+        return self.batch.encoder
+
+    @encoder.setter
+    def encoder(self, encoder: Observations) -> None:
+        self.batch.encoder = encoder
+
+    def reset(self) -> tuple[Array, Array | None]:
+        """See `Environment.reset`."""
+        obs, self.mask = self.batch.reset()
+        return obs[:1], None if self.mask is None else self.mask[:1]
+
+    def step(self, action: Array) -> Step:
+        """See `Environment.step`."""
+        head = self.batch.head
+        chosen = distributions.mode(head, np.zeros((self.batch.copies, head.parameters), np.float32), self.mask)
+        step = self.batch.step(np.concatenate([action, chosen[1:]]))
+        self.mask = step.mask
+        first: Json = {name: value[:1] for name, value in step._asdict().items() if isinstance(value, np.ndarray)}
+        final = (step.final[0][:1], step.final[1][:1]) if step.final is not None and step.final[0][0] == 0 else None
+        return step._replace(**first, final=final)
 
 
 def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from slipstream.envs.core import instances
+from slipstream.envs.core.failures import HEARTBEAT
 
 ROW: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappers between a batch and its factory
 OPEN: weakref.WeakValueDictionary[int, object] = weakref.WeakValueDictionary()  # by id
@@ -15,6 +16,7 @@ OPEN: weakref.WeakValueDictionary[int, object] = weakref.WeakValueDictionary()  
 
 def for_row(build: Callable[[], Any], row: int) -> Any:
     """Make the environment at index `row` of a batch."""
+    HEARTBEAT.get()()
     token = ROW.set(row)
     try:
         return build()

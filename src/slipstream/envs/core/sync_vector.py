@@ -14,7 +14,8 @@ from typing import Any, Protocol
 import numpy as np
 
 from slipstream.config.values import Json
-from slipstream.envs.core import infos, open_envs, snapshot
+from slipstream.envs.core import infos, instances, open_envs, snapshot
+from slipstream.envs.core.failures import HEARTBEAT, Failures
 from slipstream.envs.core.spaces import actions, observations
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Saved, Step
@@ -24,6 +25,10 @@ OLD_API = (
     "the environment follows the old Gym API ({}); wrap it with gymnasium's "
     "`shimmy.GymV21CompatibilityV0` or return (obs, info) from reset and "
     "(obs, reward, terminated, truncated, info) from step"
+)
+OTHER_THREAD = (
+    "The environment object is stepped in another thread than the one that made it. If it is tied to its thread, give "
+    "its class or a function that makes it, or step it yourself and ask ss.Agent for the actions."
 )
 WITH_COST = (
     "env: step returned more than 5 values, as a safe-RL environment does with its cost. No algorithm here takes a "
@@ -58,7 +63,7 @@ def close(env: Any) -> None:
     """Release what one environment holds; never raises."""
     try:
         with ALONE:
-            if open_envs.release(getattr(env, "wrapped", env)):
+            if env is not None and open_envs.release(getattr(env, "wrapped", env)):
                 env.close()
     except Exception as e:
         warnings.warn(f"closing the environment: {e}", stacklevel=1)
@@ -88,6 +93,7 @@ class Kept(Protocol):
     obs: Array
     restarts: int
     max_restarts: int
+    recent: Failures
     failures: list[str]
 
     def _begin(self, b: int) -> None: ...  # an episode, with a new seed
@@ -103,9 +109,13 @@ def mend(rows: Kept, b: int, error: Exception) -> None:
     step, trace = len(rows.histories[b]), "".join(traceback.format_exception(error))
     where = f"copy {b}, episode step {step}"
     rows.restarts += 1
-    if isinstance(error, RunFailed) or rows.restarts > rows.max_restarts:
-        raise RunFailed(f"environment failed {rows.restarts} times; last in {where}:\n{trace}") from error
+    borrowed = instances.BORROWED in getattr(instances.innermost(rows.envs[b]), "__dict__", ())
     close(rows.envs[b])
+    rows.envs[b] = None
+    if isinstance(error, RunFailed) or not rows.recent.tolerates(error, rows.max_restarts):
+        moved = borrowed and not rows.recent.steps and threading.current_thread() is not threading.main_thread()
+        text = f"environment failed {rows.restarts} times; last in {where}:\n{trace}{OTHER_THREAD if moved else ''}"
+        raise RunFailed(text) from error
     rows.failures.append(f"{where}, environment recreated: {trace}")
     try:
         rows.envs[b] = open_envs.for_row(rows.build, b)
@@ -134,6 +144,7 @@ def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
             rows.seeds[b], rows.histories[b] = values["seeds"][b], []
             rows._open(b)
             for action in arrays.get(f"actions.{b}", ()):
+                HEARTBEAT.get()()
                 rows._step(b, action)
     except Exception as e:
         raise ValueError(f"the environment raised when its episode was executed again: {e}") from e
@@ -156,7 +167,7 @@ class Copies:
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
     ) -> None:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
-        self.envs = build_all(build, copies)
+        self.envs, self.recent = build_all(build, copies), Failures()
         first = self.envs[0]
         try:
             for name in ("observation_space", "action_space"):
@@ -183,6 +194,7 @@ class Copies:
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         for b in range(self.copies):
+            HEARTBEAT.get()()
             try:
                 self._begin(b)
             except Exception as e:
@@ -229,13 +241,16 @@ class Copies:
     def step(self, action: Array) -> Step:
         """Step each environment, or reset it where its episode has ended; replace it where it raises."""
         chosen, rewards, events = self.decoder.decode(action), [], []
+        heartbeat, recent = HEARTBEAT.get(), self.recent
         for b, ended in enumerate(self.ended.tolist()):
+            heartbeat()
             reward, terminated, truncated = 0.0, False, False
             try:
                 if ended:
                     self._begin(b)
                 else:
                     reward, terminated, truncated = self._step(b, chosen[b])
+                    recent.steps += 1
             except Exception as e:
                 mend(self, b, e)
                 ended = True

@@ -16,6 +16,7 @@ from gymnasium import spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.core import infos
+from slipstream.envs.core.failures import HEARTBEAT, Failures
 from slipstream.envs.core.spaces import Space, actions, observations
 from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, mend, opened, reopen
 from slipstream.envs.multi_agent import pettingzoo_envs
@@ -140,7 +141,7 @@ class Agents:
         made: int = 0,
     ) -> None:  # fmt: skip
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
-        self.envs, self.seen = build_all(build, made or copies), seen
+        self.envs, self.seen, self.recent = build_all(build, made or copies), seen, Failures()
         first = self.envs[0]
         self.ids = list(first.possible_agents)
         self.place = {a: i for i, a in enumerate(self.ids)}
@@ -347,6 +348,7 @@ class Agents:
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         for c in range(self.copies):
+            HEARTBEAT.get()()
             try:
                 self._begin(c)
             except Exception as e:
@@ -369,11 +371,13 @@ class Agents:
         waited = self.waits & ~self.ended[:, None]
         over: list[Episode] = []
         for c in range(self.copies):
+            HEARTBEAT.get()()
             try:
                 if self.ended[c]:
                     self._begin(c)
                     continue
                 reward[c], ends[0, c], ends[1, c] = self._step(c, chosen[c])
+                self.recent.steps += 1
                 if self._over(c):
                     self.ended[c] = True
                     over += self.standing(c)

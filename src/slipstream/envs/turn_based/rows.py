@@ -15,6 +15,7 @@ from gymnasium import spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.board_games.rows import Rival
+from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.core.infos import without_mask
 from slipstream.envs.core.sync_vector import mend
 from slipstream.envs.multi_agent.rows import UNKNOWN, Agents, Episode, Seen
@@ -100,6 +101,7 @@ class Turns(Agents):
             if self.infos.success is not None and self.infos.success[c] == self.infos.success[c]:
                 self.success[c] = self.infos.success[c]
         self.ages[c, i] += 1
+        self.recent.steps += 1
         self.waits[c, i], self.present[c, i] = self.present[c, i], False
         for k, last in game.left.items():
             if self.waits[c, k]:
@@ -141,6 +143,7 @@ class Turns(Agents):
         self.earned[:], self.out[:] = 0, False
 
         def guarded(call: Callable[..., None], c: int, *arguments: object) -> None:
+            HEARTBEAT.get()()
             try:
                 call(c, *arguments)
             except Exception as e:

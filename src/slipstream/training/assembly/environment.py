@@ -16,7 +16,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import registry
-from slipstream.envs.core import instances, registrations
+from slipstream.envs.core import generators, instances, module_state, registrations
 from slipstream.envs.core.infos import KeptInfo
 from slipstream.envs.core.spaces import Space, bounded, leaves
 from slipstream.envs.core.sync_vector import Copies
@@ -38,6 +38,7 @@ def request(
 ) -> registry.Request:
     """What the registry is asked for; `first`: `env_index` of the first environment, among those of the run."""
     registrations.register(objects.registered)
+    module_state.apply(objects.module_state)
     env = objects.env or run.env
     return registry.Request(
         env=env,
@@ -74,13 +75,19 @@ def make_environment(
     """
     asked = request(run, objects, copies, sequence, first)
     asked = replace(asked, time_limit=run.time_limit if training else 0, outputs=outputs)
+    if training and objects.stand_in is not None:
+        asked = replace(asked, env=objects.stand_in)
     family = registry.family_of(asked.env)
     if family.copies is not None and run.copies > family.copies:
         raise ConfigError(
             f"copies: {run.copies}: a worker has one simulation of {family.name}; more --workers simulate more"
         )
     made = registry.make(asked)
+    if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
+        generators.seed_copies(sequence, single_environments(made))
     try:
+        if training and made.copies != copies and family.copies is None:
+            raise ConfigError(f"copies: {copies} is not the {made.copies} of the vectorized environment")
         if not isinstance(made, Agents) and asked.seen != Seen():
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
@@ -92,6 +99,19 @@ def make_environment(
     if training and isinstance(made, Copies) and objects.description is not None and objects.description.info:
         made.kept_info = KeptInfo(objects.description.info, copies)
     return made
+
+
+def single_environments(env: Environment) -> list[object]:
+    """The user's objects in a batch, where it is made of single ones."""
+    return list(env.envs) if isinstance(env, Copies | Agents) else []
+
+
+def seed_worker(
+    run: Run, objects: UserObjects, sequence: np.random.SeedSequence, env: Environment | None = None
+) -> None:
+    """Give a worker process random numbers of its own: before it makes `env`, and after, as an import may seed them."""
+    if run.backend == "process" and run.revised_adapters:
+        generators.seed_process(sequence, *(() if env is None else (single_environments(env), objects.arguments)))
 
 
 def description_of(run: Run, objects: UserObjects) -> Description:

@@ -71,7 +71,7 @@ def inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
     return inference_client.shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
 
 
-def make_sink(run: Run, store: Store, env: Environment, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
+def make_sink(run: Run, store: Store, env: Described, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
     """An actor's end of its ring, or of the replay buffer."""
     arrays, stack = rollout_shapes(run, env, policy)
     if not run.has_replay:

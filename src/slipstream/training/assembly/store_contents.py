@@ -21,7 +21,7 @@ from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import program
-from slipstream.envs.core import instances
+from slipstream.envs.core import instances, module_state
 from slipstream.envs.core.fingerprint import fingerprint
 from slipstream.envs.core.goals import REACHED, WANTED, GoalFunction, goals_of, info_needed, outermost
 from slipstream.envs.core.infos import KeptInfo
@@ -33,7 +33,7 @@ from slipstream.envs.space_changes import space_changes
 from slipstream.envs.turn_based.alternating import Alternating
 from slipstream.envs.turn_based.rows import Turns, players_of
 from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ConfigError, reading
+from slipstream.errors import ConfigError, one_line, reading
 from slipstream.experience import inference_client
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.buffer import describe
@@ -88,6 +88,14 @@ def _layout(
         if directory is not None:
             low_level_policy.keep(level, directory)
     notes = keep_info(run, env)
+    taken, left = (one_line(", ".join(names)) for names in module_state.apply(objects.module_state))
+    if taken:
+        notes.append(f"the workers take {taken} from this program; only env_kwargs are stored with the run")
+    if left:
+        warnings.append(
+            f"{left}: this program has another value than the workers, where the module's own code sets it; if it is "
+            "a setting, pass it in env_kwargs"
+        )
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
     path = compute_path.choose(run, objects, described)

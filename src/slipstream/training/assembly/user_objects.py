@@ -15,7 +15,7 @@ from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
-from slipstream.envs.core import instances, registrations
+from slipstream.envs.core import instances, module_state, registrations
 from slipstream.errors import ConfigError, brief
 from slipstream.store import checkpoint
 
@@ -48,9 +48,14 @@ def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bo
 
 def user_objects_of(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> UserObjects:
     """What a new run is given: callables, and the environments that this process has registered."""
-    return UserObjects(
-        None if isinstance(env, str) else environment_given(env, kwargs, borrow), torso, registrations.own()
-    )
+    factory = None if isinstance(env, str) else environment_given(env, kwargs, borrow)
+    return UserObjects(factory, torso, registrations.own(), module_state=module_state.capture(factory or env))
+
+
+def capture_modules(run: Run, objects: UserObjects) -> None:
+    """Note the settings in the modules of a resumed run's environment, as they are now."""
+    env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
+    objects.module_state = module_state.capture(env)
 
 
 def separated(run: Run, objects: UserObjects) -> Run:

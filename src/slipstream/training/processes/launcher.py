@@ -33,7 +33,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.machine import PATIENT, SINGLE_THREADED, single_threaded
-from slipstream.training.processes import standby
+from slipstream.training.processes import orphans, standby
 from slipstream.training.processes.allocator import keep_freed_memory
 from slipstream.training.processes.launcher_channel import LENGTH, framed, receive, say
 
@@ -234,6 +234,14 @@ def ignore_signals() -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)
 
 
+def _ignore_batch_signals() -> None:
+    """A batch system or a closing terminal may send these to every process, and the parent writes a checkpoint."""
+    for number in (signal.SIGHUP, signal.SIGUSR1):
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, lambda *_: None)
+            signal.siginterrupt(number, False)
+
+
 def main() -> None:
     """Import, say ready, then start what is asked for and report what ended."""
     fd, mode, parent = int(sys.argv[1]), sys.argv[2], int(sys.argv[-1])
@@ -277,6 +285,7 @@ def main() -> None:
                 os._exit(0)
     say(channel, {"ready": os.getpid(), "threads": threads(), "broken": broken is not None})
     if mode == "solo":
+        _ignore_batch_signals()
         _run(pickle.loads(receive(channel)))
         return
     _serve(channel, broken, served)
@@ -312,6 +321,8 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
     signal.set_wakeup_fd(wake_write)
     for number in (signal.SIGCHLD, NEEDS_TORCH):
         signal.signal(number, lambda *_: None)
+    _ignore_batch_signals()
+    orphans.inherit()
     jobs: dict[int, int] = {}
     used = False
     while True:
@@ -327,7 +338,11 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
             pid, status = os.waitpid(-1, os.WNOHANG)
             if not pid:
                 break
-            say(channel, {"ended": jobs.pop(pid), "status": status})
+            if pid in jobs:
+                if status:
+                    with suppress(ImportError, OSError, MemoryError):
+                        orphans.kill_orphans(pid, jobs)
+                say(channel, {"ended": jobs.pop(pid), "status": status})
         if channel in ready:
             data = receive(channel)
             if not data:
@@ -367,6 +382,7 @@ def _run(job: dict[str, Any]) -> None:
         faulthandler.enable()
         faulthandler.register(signal.SIGUSR1, all_threads=True)
         sys.path[:] = job["path"]
+        os.environ[orphans.OWNER] = str(os.getpid())
         keep_freed_memory()
         import cloudpickle
 
@@ -388,6 +404,10 @@ def leave_error(file: str, e: BaseException) -> None:
 
     kind = "config" if isinstance(e, ConfigError) else "failed" if isinstance(e, RunFailed) else "raised"
     text, message = "".join(traceback.format_exception(e)), str(e)
+    if type(e).__name__ == "BdbQuit":
+        from slipstream.envs.core.failures import DEBUGGER
+
+        kind, message = "config", DEBUGGER
     if limit := limit_of(e):  # to try again would change nothing
         kind, message = "failed", limit
     with suppress(OSError):

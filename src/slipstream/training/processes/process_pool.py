@@ -6,12 +6,14 @@ import os
 import signal
 import sys
 import threading
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from slipstream.errors import RunFailed
+from slipstream.training.processes import orphans
 from slipstream.training.processes.launcher import Launcher, acquire, leave_error
 
 
@@ -27,7 +29,7 @@ class ProcessPool:
     """Jobs as processes, forked by a launcher (or one interpreter each where forking is not safe)."""
 
     def __init__(self, directory: Path, launcher: Launcher | None, solo: bool = sys.platform != "linux") -> None:
-        self.room, self.solo = directory / "workers", solo
+        self.room, self.solo = directory.absolute() / "workers", solo
         self.room.mkdir(exist_ok=True)
         self.launchers = [] if solo else [launcher or acquire()]
         self.jobs: dict[int, tuple[int, Launcher]] = {}  # job -> (worker index, launcher)
@@ -107,10 +109,22 @@ class ProcessPool:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGUSR1)
 
+    def in_debugger(self, index: int) -> bool:
+        """A worker process has no terminal for one."""
+        return False
+
+    def interrupt(self, index: int) -> None:
+        """Have a worker leave the step that it is in, and close its environments."""
+        if (pid := self.pid(index)) is not None:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGUSR2)
+
     def kill(self, index: int) -> None:
-        """Kill a worker at once."""
+        """Kill a worker at once, with what it has started."""
         pid = self.pid(index)
         if pid is not None:
+            if self.solo:  # else its launcher inherits and ends them
+                orphans.kill_tree(pid)
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
 
@@ -174,6 +188,14 @@ class ThreadPool:
         with open(self.room / f"{index}.txt", "a") as out:
             faulthandler.dump_traceback(out, all_threads=True)
 
+    def in_debugger(self, index: int) -> bool:
+        """Whether any thread waits at a breakpoint, which holds the others up too."""
+        stacks = map(traceback.walk_stack, sys._current_frames().values())
+        return any(frame.f_code.co_name in ("interaction", "do_wait_suspend") for stack in stacks for frame, _ in stack)
+
+    def interrupt(self, index: int) -> None:
+        """Nothing: a thread cannot be interrupted."""
+
     def kill(self, index: int) -> None:
         """Raise: a thread cannot be killed."""
         raise RunFailed(f"worker {index} hangs, and a thread cannot be replaced; use backend: process")
@@ -182,3 +204,24 @@ class ThreadPool:
         """Wait a moment for threads that have been told to stop."""
         for t in self.jobs.values():
             t.join(2.0)
+
+
+class MixedPool(ProcessPool):
+    """Jobs as processes, except those of one function, which must be threads of this process."""
+
+    def __init__(self, directory: Path, launcher: Launcher | None, local: Callable[..., None]) -> None:
+        super().__init__(directory, launcher)
+        self.threads, self.local = ThreadPool(directory), local
+
+    def start(self, index: int, function: Callable[..., None], *args: object) -> None:
+        """Start `function(*args)` as worker `index`."""
+        (self.threads.start if function is self.local else super().start)(index, function, *args)
+
+    def ended(self) -> list[Ended]:
+        """Jobs that ended since the last poll."""
+        return super().ended() + self.threads.ended()
+
+    def close(self, keep: bool = False) -> None:
+        """See `ProcessPool.close`."""
+        super().close(keep)
+        self.threads.close()

@@ -20,6 +20,8 @@ from slipstream.store.parameters import Store
 from slipstream.training.processes.process_pool import Ended, ProcessPool, ThreadPool
 from slipstream.watch.log import Log
 
+FORGIVEN = 300.0  # seconds of work for each of which one restart is forgiven
+BACKOFF = 0.25  # seconds before a replacement that could not start is tried again; it doubles
 SILENT = 0.2  # seconds without a heartbeat before checking whether a signal has suspended the worker
 
 
@@ -38,6 +40,9 @@ class Seat:
     stopped: bool = False  # by a signal, when it was looked at last
     died: float | None = None  # when the incarnation before this one died
     killed: str = ""  # why the supervisor killed it
+    recent: int = 0  # restarts that are not yet forgiven
+    progressed: float = 0.0  # when its last heartbeat was seen
+    not_before: float = 0.0  # when it may be started again
 
 
 class Supervisor:
@@ -101,6 +106,8 @@ class Supervisor:
             seat.running = False
             row[Counter.ACTIVE] = 0  # no round waits for it any more
             if ended.code != 0 or row[Counter.PHASE] != Phase.LEFT:  # a library may call exit(0)
+                if row[Counter.PHASE] == Phase.STARTING and row[Counter.ROLLOUTS]:  # its simulator may be restarting
+                    seat.not_before = time.monotonic() + BACKOFF * 2 ** min(seat.recent, 6)
                 row[Counter.PHASE] = Phase.LEFT
                 (self.pool.room / f"{ended.index}.state").unlink(missing_ok=True)
                 self.dead.append(ended)
@@ -109,9 +116,9 @@ class Supervisor:
             for seat in self.seats:
                 seat.changed += gap
                 seat.held += gap if seat.held else 0.0
-        if replace:
-            while self.dead:
-                self._replace(self.dead.pop(0))
+        for ended in [e for e in self.dead if replace and self.seats[e.index].not_before <= self.looked]:
+            self.dead.remove(ended)
+            self._replace(ended)
         for index in self.running:
             self._look(index)
 
@@ -126,7 +133,9 @@ class Supervisor:
         if kind == "failed":
             raise RunFailed(f"{who}: {message}")
         seat.restarts += 1
-        if seat.restarts > self.limits.max_restarts:
+        worked = 0.0 if seat.died is None else seat.progressed - seat.died
+        seat.recent = max(0, seat.recent - int(max(0.0, worked) / FORGIVEN)) + 1
+        if seat.recent > self.limits.max_restarts:
             raise RunFailed(
                 f"{who} ended {seat.restarts} times (limits.max_restarts {self.limits.max_restarts}); "
                 f"last: {message}\n{trace}"
@@ -136,7 +145,7 @@ class Supervisor:
         seat.died = time.monotonic()
         self.log(
             "warning",
-            f"{who} replaced ({seat.restarts} of {self.limits.max_restarts})",
+            f"{who} replaced ({seat.recent} of {self.limits.max_restarts})",
             subject=index,
         )
         self._start(index)
@@ -178,6 +187,7 @@ class Supervisor:
         waits = phase == Phase.WAIT and self.store.tick == seat.tick and index not in self.hubs
         if beat != seat.beat or (waits and not self.pool.stopped(index)):
             seat.beat, seat.tick, seat.changed = beat, self.store.tick, now
+            seat.progressed = now
         holds = self.store.control[Word.HOLDER] == index + 1 and phase == Phase.APPLY
         if not holds or seat.held == 0.0 or beat != seat.held_beat:
             seat.held, seat.held_beat = (now if holds else 0.0), beat
@@ -195,6 +205,9 @@ class Supervisor:
             self._kill(index, f"gave no heartbeat for {now - seat.changed:.1f} s")
 
     def _kill(self, index: int, why: str) -> None:
+        if self.pool.in_debugger(index):
+            self.seats[index].changed = time.monotonic()
+            return
         self.pool.dump(index)
         time.sleep(0.1)  # for the dump
         self.output(index)

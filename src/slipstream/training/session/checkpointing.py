@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.files import run_to_dict
 from slipstream.store import checkpoint
-from slipstream.store.counters import Counter
+from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, checksum
 from slipstream.training.session.context import Context
 
 FIRST = 5.0  # seconds after which a killed run can be resumed
+CLOSING = 3  # times `limits.stop_seconds` for a worker that is closing its environments
 PATIENCE = 30.0  # seconds that a checkpoint waits for a worker
 
 
@@ -84,11 +86,20 @@ class Checkpointing:
         # Paused workers exit at once; an exclusive environment must be closed before it is opened again, and an
         # independent actor finishes its step.
         run = self.context.run
-        deadline = time.monotonic() + (limit if run.exclusive or run.split.schedule == "independent" else 1.0)
-        while self.supervisor.running and time.monotonic() < deadline and not self.context.hurry:
+        supervisor, phases = self.supervisor, self.store.rows[:, Counter.PHASE]
+        self._wait(limit if run.exclusive or run.split.schedule == "independent" else 1.0, lambda index: True)
+        for index in supervisor.running:
+            supervisor.pool.interrupt(index)
+        self._wait(0.5, lambda index: True)
+        self._wait(CLOSING * limit, lambda index: bool(phases[index] == Phase.LEFT))
+        supervisor.deactivate()
+
+    def _wait(self, seconds: float, awaited: Callable[[int], bool]) -> None:
+        """Wait until the `awaited` among the processes have ended."""
+        deadline = time.monotonic() + seconds
+        while any(map(awaited, self.supervisor.running)) and time.monotonic() < deadline and not self.context.hurry:
             time.sleep(0.005)
             self.supervisor.tick(replace=False)
-        self.supervisor.deactivate()
 
     def save(self, patience: float) -> Path | None:
         """Write a checkpoint of the current slot; tries again for `patience` seconds where the disk is full."""

@@ -12,6 +12,7 @@ from types import ModuleType
 from typing import Any
 
 import cloudpickle
+from gymnasium.vector import VectorEnv
 
 from slipstream.config import defaults
 from slipstream.config.batch import REFERENCE, Division
@@ -211,8 +212,10 @@ def _constraints(run: Run, objects: UserObjects, options: Json, asked: Json) -> 
     reasons = []
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         why = objects.env.why_borrowed or "it is an object, with workers=1 and copies=1"
-        found |= {"exclusive": True, "backend": "thread"}
-        for option, only in (("workers", 1), ("copies", 1), ("backend", "thread"), ("population", 1), ("cluster", "")):
+        size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
+        found |= {"exclusive": size == 1, "backend": "thread", "workers": 1, "copies": size}
+        fixed = {"workers": 1, "copies": size, "backend": "thread", "population": 1, "cluster": ""}
+        for option, only in (fixed | ({} if size == 1 else {"evaluate_every": 0, "watch.video_every": 0})).items():
             if asked.get(option, only) != only:
                 raise ConfigError(f"{option}: {asked[option]} needs several environments, and {why}; give its class")
         reasons.append(f"one environment, in a thread of this process: {why}")
@@ -240,6 +243,10 @@ def _unsendable(objects: UserObjects) -> str:
 def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reasons: list[str]) -> Configuration:
     """The user's options over the first derived configuration that they fit."""
     warnings = [f"{text}; see `slipstream check`" for text in facts.warnings]
+    if size := facts.vector_size:
+        if asked.setdefault("copies", size) != size:
+            raise ConfigError(f"copies: {first.copies} is not the {size} of the vectorized environment")
+        first, facts = replace(first, copies=size), replace(facts, waits=False)
     if facts.conflict and not {"workers", "copies", "population", "cluster"} & set(asked):
         asked |= {"workers": 1, "copies": 1, "exclusive": True}
         warnings.append(f"{facts.conflict}. Training uses one environment; see `slipstream check`")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from slipstream.store.checkpoint import Loaded, SavedPolicy
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
 from slipstream.training.processes.supervisor import Supervisor
+from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.terminal import View
@@ -78,6 +80,7 @@ class Context:
         stop_reason: why the segment ends before `total_steps`.
         next_options: the changes with which another segment is to follow.
         parts: the description of environment and network that is stored in parts.json.
+        local_actor: takes the place of the actor, in a thread of this process.
     """
 
     run: Run
@@ -99,6 +102,7 @@ class Context:
     metrics: Json = field(default_factory=dict)
     best_evaluation: Json | None = None
     services: list[Service] = field(default_factory=list)
+    local_actor: Callable[[Job], None] | None = None
     log: Log = field(init=False)
     warnings: Warnings = field(init=False)
     view: View = field(init=False)

@@ -84,7 +84,9 @@ class PeriodicEvaluation(Service):
             context.log("error", f"no evaluation at step {self.last}: {e.strerror}")
             return
         self.running, seat = policy, len(context.supervisor.seats)
-        context.supervisor.pool.start(seat, evaluate, context.run, context.objects, self.policy_file, self.result_file)
+        context.supervisor.pool.start(
+            seat, evaluate, context.run, context.objects, self.policy_file.absolute(), self.result_file.absolute()
+        )
 
     def _collect(self) -> None:
         context = self.context

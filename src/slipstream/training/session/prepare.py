@@ -14,7 +14,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
 from slipstream.store import checkpoint
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
-from slipstream.training.workers.entry_points import describe
+from slipstream.training.workers.entry_points import BEAT, describe
 
 POLL = 0.005  # seconds between polls
 WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
@@ -43,7 +43,7 @@ def prepare(
             f"workers: {run.workers} need at least {run.worker_count * WORKER_MIB:,} MiB of "
             f"memory, {free:,.0f} MiB are free here"
         )
-    file = directory / "workers" / "layout.part"
+    file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
     wait_for(pool, directory, run.limits.hang_seconds, asked)
     found = checkpoint.read_part(file)
@@ -52,13 +52,14 @@ def prepare(
 
 
 def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, asked: Callable[[], str | None]) -> None:
-    """Wait for job 0 of a pool, which makes the environment, for `seconds` after its start; raises as `prepare`."""
+    """Wait for job 0 of a pool, which makes the environment, `seconds` after each heartbeat; raises as `prepare`."""
     begun = None
     while not (ended := pool.ended()):
         time.sleep(POLL)
         if why := asked():
             raise Interrupted(f"stopped by {why} before training began")
-        if begun is None and pool.begun(0):
+        if (begun is None and pool.begun(0)) or (pool.room / BEAT).exists() or pool.in_debugger(0):
+            (pool.room / BEAT).unlink(missing_ok=True)
             begun = time.monotonic()
         if begun is not None and time.monotonic() - begun > seconds:
             pool.dump(0)
@@ -67,6 +68,7 @@ def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, as
                 f"environment and network were not made in {seconds} s "
                 f"(limits.hang_seconds); where it hangs:\n{_printed(directory)}"
             )
+    (pool.room / BEAT).unlink(missing_ok=True)
     if ended[0].code != 0:
         raise _error(ended[0].code, directory, pool.error(0))
 

@@ -28,10 +28,11 @@ from slipstream.envs.turn_based.game import MOST_MOVES
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
-from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
+from slipstream.training.workers.entry_points import beat_into
 
 STEPS, EPISODES = 2_000, 100  # limits of random play; it also takes at most a twentieth of the budget
 ENDLESS = 10.0  # seconds for which a game that has not ended is played further
@@ -81,7 +82,7 @@ def _timed_policy(run: Run, objects: UserObjects, env: Environment) -> RandomPla
         if steps and (policy := load(run.init, torso=objects.torso)).description.fits(describe(env)):
             space_changes(policy.description, describe(env))
             return random_play.timed(env, lambda obs, mask: policy.choose(obs, True, mask), steps)
-    return RandomPlay(describe(env), wrappers=random_play.wrappers_of(env))
+    return RandomPlay.of(env)
 
 
 def independence(run: Run, objects: UserObjects) -> random_play.Independence:
@@ -122,6 +123,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         scale=scale,
         conflict=conflict,
         waits=played.waits,
+        vector_size=played.vector_size,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
     )
@@ -184,10 +186,12 @@ def examine(run: Run, objects: UserObjects, file: Path) -> None:
         write_file(file, json.dumps(dataclasses.asdict(found)).encode())
 
     begun = time.perf_counter()
+    beat_into(file.parent / "workers")
+    seed_worker(run, objects, seeds(run, Role.EVALUATION, 3))
     run, env = opened(run, objects)
     with closing(env):
         making, goals = time.perf_counter() - begun, relabels(env)
-        write(facts_of(run, RandomPlay(describe(env)), goals))
+        write(facts_of(run, RandomPlay.of(env), goals))
         played = play(run, objects, env)
     write(found := facts_of(run, played, goals))
     cheap = played.steps and making + 100 * played.seconds / played.steps < CHEAP

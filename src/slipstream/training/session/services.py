@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.run import Run
@@ -10,17 +11,22 @@ from slipstream.config.values import Json
 from slipstream.training.cluster.connection import gpus_of_workers
 from slipstream.training.cluster.pool import ClusterPool
 from slipstream.training.processes.launcher import Launcher
-from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
+from slipstream.training.processes.process_pool import MixedPool, ProcessPool, ThreadPool
 from slipstream.training.self_play.pool import Pool
 from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
+from slipstream.training.workers.job import Job
 from slipstream.watch.random_play import StillRandom
 from slipstream.watch.wrong_behaviour import EndsEarly
 
 
-def make_pool(run: Run, directory: Path, launcher: Launcher | None) -> ProcessPool | ThreadPool:
+def make_pool(
+    run: Run, directory: Path, launcher: Launcher | None, local_actor: Callable[[Job], None] | None = None
+) -> ProcessPool | ThreadPool:
     """The pool that starts the workers."""
+    if local_actor is not None and run.backend == "process":
+        return MixedPool(directory, launcher, local_actor)
     if run.cluster:
         return ClusterPool(directory, launcher, run.worker_count, gpus_of_workers(run))
     return ThreadPool(directory) if run.backend == "thread" else ProcessPool(directory, launcher)

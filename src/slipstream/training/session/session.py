@@ -74,10 +74,10 @@ class Session:
             cleanup.callback(os.close, self.claim)
             cleanup.callback(fcntl.flock, self.claim, fcntl.LOCK_UN)
             cleanup.callback(context.log.close)
-            self.pool = make_pool(context.run, context.directory, self.launcher)
+            self.pool = make_pool(context.run, context.directory, self.launcher, context.local_actor)
             try:
                 with ExitStack() as active:
-                    context.signals = active.enter_context(stop_signals(self._signalled_again))
+                    context.signals = active.enter_context(stop_signals(self._signalled_again, self._save_soon))
                     if context.run.backend == "thread":
                         active.enter_context(one_thread())
                     note_sigterm_handler(self.claim)
@@ -99,6 +99,9 @@ class Session:
 
     def _has_stepped(self) -> bool:
         return bool(self.context.steps or self.context.store.rows[:, Counter.ROLLOUTS].any())
+
+    def _save_soon(self) -> None:
+        self.context.save_soon = True
 
     def _signalled_again(self, signals: list[str]) -> None:
         """The third signal ends the run at once."""
@@ -151,11 +154,12 @@ class Session:
                 index=index,
                 incarnation=incarnation,
                 store_path=store_path,
-                directory=directory,
-                state=state,
+                directory=directory.absolute(),  # an environment may change the working directory
+                state=state and state.absolute(),
                 moment_sizes=tuple(context.parts["moment_sizes"]),
             )
-            self.pool.start(index, KINDS[kind or ("actor" if run.has_learner else "worker")], job)
+            acting = context.local_actor or KINDS["actor" if run.has_learner else "worker"]
+            self.pool.start(index, KINDS[kind] if kind else acting, job)
 
         for stale in (f for kind in ("*.state", "*.spans") for f in (directory / "workers").glob(kind)):
             stale.unlink()

@@ -1,7 +1,8 @@
-"""Ctrl-C and SIGTERM ask for a clean end."""
+"""Ctrl-C, SIGTERM and SIGHUP ask for a clean end, and SIGUSR1 for a checkpoint."""
 
 from __future__ import annotations
 
+import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -9,23 +10,37 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def stop_signals(again: Callable[[list[str]], None] | None = None) -> Iterator[list[str]]:
+def stop_signals(
+    again: Callable[[list[str]], None] | None = None, save: Callable[[], None] = lambda: None
+) -> Iterator[list[str]]:
     """Names of the signals that have come. Outside the main thread none do.
 
     Args:
         again: called with them when one comes that is not the first.
+        save: called for SIGUSR1.
     """
     came: list[str] = []
     if threading.current_thread() is not threading.main_thread():
         yield came
         return
 
+    terminals = [fd for fd in (1, 2) if os.isatty(fd)]
+
     def handler(number: int, frame: object) -> None:
+        if number == signal.SIGUSR1:
+            save()
+            return
+        if number == signal.SIGHUP:
+            for fd in (fd for fd in terminals if not os.isatty(fd)):  # writing to a closed terminal would raise
+                os.dup2(os.open(os.devnull, os.O_WRONLY), fd)
+            if came:  # both the shell and the kernel send it
+                return
         came.append(signal.Signals(number).name)
         if again is not None and len(came) > 1:
             again(came)
 
-    before = {s: signal.signal(s, handler) for s in (signal.SIGINT, signal.SIGTERM)}
+    unclaimed = [s for s in (signal.SIGHUP, signal.SIGUSR1) if signal.getsignal(s) is signal.SIG_DFL]  # not by nohup
+    before = {s: signal.signal(s, handler) for s in (signal.SIGINT, signal.SIGTERM, *unclaimed)}
     try:
         yield came
     finally:

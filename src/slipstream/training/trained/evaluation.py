@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import sys
@@ -10,7 +11,7 @@ from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, replace
 from numbers import Integral
 from pathlib import Path
-from typing import Any
+from typing import Any, ParamSpec
 from zlib import crc32
 
 import numpy as np
@@ -78,6 +79,22 @@ class Evaluation:
         return asdict(self)
 
 
+Arguments = ParamSpec("Arguments")
+
+
+def _env_may_come_second(function: Callable[Arguments, Evaluation]) -> Callable[Arguments, Evaluation]:
+    """Accept `evaluate(policy, env, episodes=10)`, the order of other libraries."""
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Evaluation:
+        if len(args) == 2 and "episodes" in kwargs and "env" not in kwargs:
+            args, kwargs = args[:1], kwargs | {"env": args[1]}
+        return function(*args, **kwargs)
+
+    return call
+
+
+@_env_may_come_second
 def evaluate(
     run: str | os.PathLike[str] | Policy, episodes: Any = None, *, deterministic: bool | None = None, copies: int = 16,
     seed: int | None = None, max_episode_steps: int = 100_000, env: Any = None,

@@ -23,7 +23,7 @@ from slipstream.store import episode_ring
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.assembly.exploration import epsilons
 from slipstream.training.assembly.pipeline import inference_shapes, make_collector, make_sink
 from slipstream.training.assembly.policy_copy import PolicyCopy
@@ -43,7 +43,9 @@ class Actor:
         self.context = context
         seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
         first, outputs = index * run.copies, context.directory / "outputs" / f"worker{index}"
+        seed_worker(run, objects, seed)
         self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
+        seed_worker(run, objects, seed, self.env)
         self.policy = PolicyCopy(run, objects, self.env, learns)
         self.opponents = join(run, objects, self.env, context.pool, index, incarnation)
         envs = [self.env]
@@ -114,14 +116,7 @@ class Actor:
 
     def report(self, rollout: Rollout, store: Store) -> None:
         """Put finished episodes where the parent reads them; see `EPISODE`."""
-        row, before = self.context.row, self.policy.snapshot.steps
-        per_row = rollout.valid.sum(1).cumsum()
-        for i, (t, total, length, opponent, success) in enumerate(rollout.episodes):
-            head = int(row[Counter.EPISODE_HEAD])
-            numbers = total, length, before + int(per_row[t]), perf_counter(), opponent, success
-            episode_ring.write(store, self.context.index, head, numbers, episode_ring.encode(rollout.last_infos.get(i)))
-            row[Counter.EPISODE_HEAD] = head + 1
-            row[Counter.EPISODES] += 1
+        report_episodes(rollout, store, self.context.index, self.policy.snapshot.steps)
 
     def save(self) -> Saved:
         """What it would continue from, as (JSON values, arrays)."""
@@ -145,6 +140,18 @@ class Actor:
         """Release what its environments hold."""
         for collector in self.collectors:
             collector.env.close()
+
+
+def report_episodes(rollout: Rollout, store: Store, worker: int, before: int) -> None:
+    """Publish a rollout's finished episodes; `before` are the steps of the run at its start."""
+    row = store.rows[worker]
+    per_row = rollout.valid.sum(1).cumsum()
+    for i, (t, total, length, opponent, success) in enumerate(rollout.episodes):
+        head = int(row[Counter.EPISODE_HEAD])
+        numbers = total, length, before + int(per_row[t]), perf_counter(), opponent, success
+        episode_ring.write(store, worker, head, numbers, episode_ring.encode(rollout.last_infos.get(i)))
+        row[Counter.EPISODE_HEAD] = head + 1
+        row[Counter.EPISODES] += 1
 
 
 def begin(context: WorkerContext, store: Store) -> Actor:

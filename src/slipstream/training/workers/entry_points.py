@@ -4,16 +4,34 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import time
 from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.store import checkpoint
 from slipstream.training.workers.job import Job
 
+BEAT = "heartbeat"
 LOW = 10  # how much lower the priority of evaluations is: beside busy workers they get a tenth of a core
+
+
+def beat_into(room: Path) -> None:
+    """Before there is a store, a job's heartbeat is a file, which the parent removes."""
+    due = 0.0
+
+    def beat() -> None:
+        nonlocal due
+        if time.monotonic() > due:
+            due = time.monotonic() + 0.1
+            with suppress(OSError):
+                (room / BEAT).touch()
+
+    HEARTBEAT.set(beat)
 
 
 def describe(run: Run, objects: UserObjects, file: Path) -> None:
@@ -22,6 +40,7 @@ def describe(run: Run, objects: UserObjects, file: Path) -> None:
     from slipstream.training.assembly import store_contents
     from slipstream.training.assembly.normalization import relabels
 
+    beat_into(file.parent)
     layout, weights, parts = store_contents.layout(run, objects, file.parents[1])
     first: checkpoint.Arrays = {
         "weights": weights,
@@ -80,12 +99,13 @@ def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
         with suppress(OSError):
             os.nice(LOW)
 
-    from slipstream.training.assembly.environment import indices
+    from slipstream.training.assembly.environment import indices, seed_worker
     from slipstream.training.trained.evaluation import measure
     from slipstream.training.trained.policy import Policy
 
     objects = dataclasses.replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
     options = dataclasses.replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    seed_worker(run, objects, seeds(run, Role.EVALUATION, 1))
     found = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
     checkpoint.write_file(into, json.dumps(found.to_dict()).encode())
 

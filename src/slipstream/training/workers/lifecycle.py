@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,6 +11,7 @@ from time import perf_counter, sleep
 from typing import Any, Protocol
 
 from slipstream.config.values import Json
+from slipstream.envs.core.failures import HEARTBEAT, Stopped
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
@@ -72,17 +75,39 @@ def live(life: Life, job: Job) -> None:
         return life.make(context, store)
 
     try:
+        _watch_environments(store)
         member = begin(make, job.incarnation, log, job.state)
         store.row[Counter.INCARNATION] = member.context.incarnation
         log("info", "started", incarnation=member.context.incarnation)
         life.loop(member, store, directory)
+    except Stopped:
+        store.row[Counter.ACTIVE], store.row[Counter.PHASE] = 0, Phase.LEFT
     finally:
+        HEARTBEAT.set(lambda: None)
         if member is not None:
             member.close()
         store.close()
         log.close()
         if recorder is not None:
             recorder.close()
+
+
+def _watch_environments(store: Store) -> None:
+    """Give a heartbeat between calls to environments, and leave there when the run stops, or on SIGUSR2 within one."""
+    row, control, beat, stop = store.row, store.control, int(Counter.BEAT), int(Word.STOP)
+
+    def heartbeat() -> None:
+        row[beat] += 1
+        if control[stop]:
+            raise Stopped
+
+    def interrupt(*_: object) -> None:
+        if HEARTBEAT.get() is heartbeat and row[Counter.PHASE] in (Phase.STARTING, Phase.COLLECT):
+            raise Stopped
+
+    HEARTBEAT.set(heartbeat)
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGUSR2, interrupt)
 
 
 def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path | None) -> Member:

@@ -1,0 +1,82 @@
+"""The command line of `slipstream serve`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import socket
+from pathlib import Path
+
+from slipstream.commands.serve.server import Server, listen
+from slipstream.commands.serve.services import Acting, Learning
+from slipstream.commands.train_options import asked_for
+from slipstream.config.run import EXTERNAL, Run
+from slipstream.errors import ConfigError, Interrupted
+from slipstream.training.external.agent import Agent
+from slipstream.training.external.options import checked
+from slipstream.training.session import requeue
+from slipstream.training.session.result import Result
+from slipstream.training.session.run_directory import make_directory
+from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.trained.loading import load
+
+ABOUT = """Train on simulators that connect over TCP and ask for actions, with the options of `slipstream train`,
+such as --total-steps, --run and --json. The same command continues its run. With POLICY, a run or a policy file,
+answer from that policy without learning. The protocol is one JSON object in each line; see the guide
+'Simulators in other programs'."""
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser("slipstream serve", "%(prog)s [POLICY] [options]", ABOUT, allow_abbrev=False)
+    parser.add_argument("--port", type=int, default=5555, help="default: 5555; 0: a free one, which is printed")
+    parser.add_argument("--host", default="127.0.0.1", help="any but loopback needs a token; nothing is encrypted")
+    parser.add_argument("--token", default="", help="a secret that clients must send; default: $SLIPSTREAM_TOKEN")
+    parser.add_argument("--wait", action="store_true", help="clients that are faster than the learner wait for it")
+    parser.add_argument("--sample", action="store_true", help="with POLICY: sample the actions")
+    return parser
+
+
+def main(arguments: list[str]) -> Result | None:
+    """Serve until the run ends or a signal comes; returns the result of training."""
+    a, rest = _parser().parse_known_args(arguments)
+    token = a.token or os.environ.get("SLIPSTREAM_TOKEN", "")
+    if rest and not rest[0].startswith("-"):
+        if rest[1:] or a.wait:
+            raise ConfigError(f"{[*rest, '--wait'][1]}: is for training, and the policy {rest[0]} does not learn")
+        server = Server(Acting(load(rest[0]), a.sample), token)
+        with listen(a.host, a.port, token) as listener, stop_signals() as signals:
+            _announce(listener)
+            asyncio.run(server.serve(listener, lambda: False, lambda: bool(signals)))
+        return None
+    if a.sample:
+        raise ConfigError("--sample: is for `slipstream serve POLICY`; training always samples its actions")
+    asked = asked_for([EXTERNAL, *rest], "slipstream serve")
+    parsed = asked.parsed
+    own = {"run": parsed.run, "show": "json" if parsed.json else parsed.show, "notify": parsed.notify, "wait": a.wait}
+    service = Learning(checked(asked.settings) | own | {"options": asked.base})
+    with listen(a.host, a.port, token) as listener:
+        if parsed.run and requeue.can_continue(Path(parsed.run)):
+            env = load(parsed.run).description
+            service.agent = Agent(env.observation_space, env.action_space, **service.arguments)
+        elif parsed.run:
+            make_directory(Run(), parsed.run)
+        return _train(service, listener, token)
+
+
+def _announce(listener: socket.socket) -> None:
+    print("listening on {}:{}".format(*listener.getsockname()), flush=True)
+
+
+def _train(service: Learning, listener: socket.socket, token: str) -> Result | None:
+    with stop_signals(save=service.save) as signals:
+        _announce(listener)
+        try:
+            asyncio.run(Server(service, token).serve(listener, lambda: not service.training, lambda: bool(signals)))
+            stopped = service.training
+        finally:
+            result = service.agent.close() if service.agent else None
+    if stopped:
+        kept = f"at step {result.steps:,}; with --run {result.directory} it continues" if result else "before training"
+        raise Interrupted(f"stopped by {signals[0]} {kept}")
+    return result

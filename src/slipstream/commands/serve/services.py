@@ -1,0 +1,68 @@
+"""What `slipstream serve` answers with: an agent that learns, or a trained policy."""
+
+from __future__ import annotations
+
+import sys
+import threading
+
+from slipstream.commands.serve.spaces import check_same
+from slipstream.config.values import Json
+from slipstream.envs.core.spaces import Space
+from slipstream.errors import ConfigError
+from slipstream.training.external.agent import Agent
+from slipstream.training.external.episode import AgentEpisode, Trained
+from slipstream.training.trained.policy import Policy
+
+
+class Learning:
+    """An agent with the spaces of its run, or else of the first client."""
+
+    def __init__(self, arguments: Json) -> None:
+        self.arguments = arguments
+        self.agent: Agent | None = None
+
+    @property
+    def training(self) -> bool:
+        """See `Service.training`."""
+        return self.agent is None or self.agent.training
+
+    def admit(self, observations: Space, actions: Space) -> None:
+        """See `Service.admit`."""
+        try:
+            self.agent = self.agent or Agent(observations, actions, **self.arguments)
+        except ConfigError as e:  # the options may be at fault
+            print(f"slipstream: a client was refused: {e}", file=sys.stderr)
+            raise
+        check_same("observations", observations, self.agent.observation_space, bounds=True)
+        check_same("actions", actions, self.agent.action_space, bounds=True)
+
+    def episode(self) -> AgentEpisode:
+        """See `Service.episode`."""
+        assert self.agent is not None
+        return self.agent.episode()
+
+    def save(self) -> None:
+        """Write a checkpoint soon."""
+        if self.agent is not None:
+            self.agent.save()
+
+
+class Acting:
+    """A trained policy of a single agent."""
+
+    training = False
+
+    def __init__(self, policy: Policy, sample: bool) -> None:
+        """Raises ConfigError for a policy of several agents."""
+        if policy.description.team is not None:
+            raise ConfigError("serve: the protocol is for one agent, and this policy is multi-agent or hierarchical")
+        self.controller, self.lock = Trained(policy, deterministic=not sample), threading.RLock()
+
+    def admit(self, observations: Space, actions: Space) -> None:
+        """See `Service.admit`."""
+        check_same("observations", observations, self.controller.description.observation_space, bounds=False)
+        check_same("actions", actions, self.controller.description.action_space, bounds=True)
+
+    def episode(self) -> AgentEpisode:
+        """See `Service.episode`."""
+        return AgentEpisode(lambda _: self.controller, self.lock)

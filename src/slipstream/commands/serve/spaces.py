@@ -1,0 +1,81 @@
+"""Spaces as the protocol states them, within its limits."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+from gymnasium import spaces
+
+from slipstream.envs.core.spaces import Space, paths, width
+from slipstream.errors import ConfigError, brief, reading
+
+LIMITS = {"observations": 2**17, "actions": 2**12}  # numbers in a space; a discrete one counts with its choices
+DTYPES = ("float64", "float32", "uint8", "int32", "int64")
+KEYS = {
+    "n": {"start"},
+    "nvec": set(),
+    "binary": set(),
+    "dict": set(),
+    "tuple": set(),
+    "low": {"high", "shape", "dtype"},
+}
+
+
+def read_space(data: object, name: str) -> Space:
+    """The space of `observations` or `actions`; raises ConfigError where it is none, or too large."""
+    with reading(f"{name}: not a valid space"):
+        return _space(data, LIMITS[name], LIMITS[name])
+
+
+def _space(data: Any, room: int, limit: int) -> Space:
+    kind = next((key for key in KEYS if isinstance(data, dict) and key in data), None)
+    if kind is None or data.keys() - KEYS[kind] - {kind} or (kind == "low" and "high" not in data):
+        raise ValueError(f"{brief(data)} must have low and high, or one of n, nvec, binary, dict and tuple")
+    if kind in ("dict", "tuple"):
+        if not (data[kind] and isinstance(data[kind], dict if kind == "dict" else list)):
+            raise ValueError(f"{kind} must be {'an object' if kind == 'dict' else 'an array'} of spaces")
+        parts: dict[Any, Space] = {}
+        for key, part in data[kind].items() if kind == "dict" else enumerate(data[kind]):
+            parts[key] = _space(part, room, limit)
+            room -= max(width(parts[key]), limit // 1024)
+        return spaces.Dict(parts) if kind == "dict" else spaces.Tuple(parts.values())
+    sizes = (
+        data.get("shape", list(np.shape(data["low"]) or np.shape(data["high"]) or [1])) if kind == "low" else data[kind]
+    )
+    sizes = sizes if isinstance(sizes, list) and kind != "n" else [sizes]
+    if not sizes or not all(type(n) is int and n > 0 for n in sizes):
+        raise ValueError(f"{brief(sizes)} are not positive whole numbers")
+    if (sum(sizes) if kind == "nvec" else math.prod(sizes[:33])) > room:
+        raise ValueError(f"it has more than the limit of {limit:,} numbers, or of 1,024 parts")
+    if kind == "low":
+        return _box(data, tuple(sizes))
+    if type(start := data.get("start", 0)) is not int or abs(start) >= 2**31:
+        raise ValueError(f"start {brief(start)} is not a 32-bit integer")
+    if kind == "n":
+        return spaces.Discrete(sizes[0], start=start)
+    return spaces.MultiDiscrete(sizes) if kind == "nvec" else spaces.MultiBinary(math.prod(sizes))
+
+
+def _box(data: dict[str, Any], shape: tuple[int, ...]) -> Space:
+    if (dtype := data.get("dtype", DTYPES[0])) not in DTYPES:
+        raise ValueError(f"dtype {brief(dtype)} is none of {', '.join(DTYPES)}")
+    low, high = (np.broadcast_to(np.array(data[end], np.float64), shape) for end in ("low", "high"))
+    low, high = np.where(np.isnan(low), -np.inf, low), np.where(np.isnan(high), np.inf, high)  # null: unbounded
+    if dtype.startswith("float"):
+        low, high = low.astype(dtype), high.astype(dtype)
+    return spaces.Box(low, high, shape, np.dtype(dtype).type)
+
+
+def check_same(name: str, stated: Space, served: Space, bounds: bool) -> None:
+    """Raise ConfigError unless a client's space is the one that is served; the order of keys does not matter."""
+    theirs, ours = dict(paths(stated)), dict(paths(served))
+    if theirs.keys() != ours.keys() or not all(_same(theirs[path], ours[path], bounds) for path in ours):
+        raise ConfigError(f"{name}: the client has the space {brief(stated)}, and the server {brief(served)}")
+
+
+def _same(a: Space, b: Space, bounds: bool) -> bool:
+    if not (isinstance(a, spaces.Box) and isinstance(b, spaces.Box)):
+        return bool(a == b)
+    return a.shape == (b.shape or (1,)) and (not bounds or (np.allclose(a.low, b.low) and np.allclose(a.high, b.high)))

@@ -1,0 +1,60 @@
+"""Random generators that are duplicated with a process or an instance, and would give every copy the same episodes."""
+
+from __future__ import annotations
+
+import inspect
+import random
+import sys
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+
+from slipstream.envs.core.fingerprint import LIBRARIES, layers
+
+GENERATORS = (np.random.Generator, np.random.RandomState, random.Random)
+DEPTH, WIDTH = 4, 200  # of the search for generators among attributes
+KEY = 2**31  # the end of their spawn keys, which no environment's own seed has
+
+
+def _source(seeds: np.random.SeedSequence, use: int) -> np.random.Generator:
+    return np.random.default_rng(np.random.SeedSequence(seeds.entropy, spawn_key=(*seeds.spawn_key, KEY + use)))
+
+
+def seed_process(seeds: np.random.SeedSequence, envs: Iterable[object] = (), arguments: object = None) -> None:
+    """Seed the global generators, and those in the classes, modules and `arguments` of environments."""
+    source = _source(seeds, 0)
+    python, numpy, torch = source.integers(2**32, size=3).tolist()
+    random.seed(python)
+    np.random.seed(numpy)  # noqa: NPY002
+    if "torch" in sys.modules:
+        sys.modules["torch"].default_generator.manual_seed(torch)
+    classes = dict.fromkeys(cls for env in envs for layer in layers(env) for cls in type(layer).__mro__)
+    members = [value for cls in classes if not cls.__module__.startswith(LIBRARIES) for value in vars(cls).values()]
+    used = [f.__globals__.get(name) for f in filter(inspect.isfunction, members) for name in f.__code__.co_names]
+    _reseed([*members, *used, arguments], source)
+
+
+def seed_copies(seeds: np.random.SeedSequence, envs: Iterable[object]) -> None:
+    """Give each copy of one instance its own random numbers."""
+    _reseed([layer for env in envs for layer in layers(env)], _source(seeds, 1))
+
+
+def _reseed(roots: list[object], source: np.random.Generator) -> None:
+    for generator in {id(found): found for root in roots for found in _within(root, DEPTH, set())}.values():
+        seed = int(source.integers(2**32)) ^ int(generator.random() * 2**32)  # the user's own seed still counts
+        if isinstance(generator, np.random.Generator):
+            generator.bit_generator.state = type(generator.bit_generator)(seed).state
+        else:
+            generator.seed(seed)
+
+
+def _within(
+    thing: object, depth: int, seen: set[int]
+) -> Iterator[np.random.Generator | np.random.RandomState | random.Random]:
+    if isinstance(thing, GENERATORS):
+        yield thing
+    elif depth and id(thing) not in seen and not (inspect.ismodule(thing) or inspect.isclass(thing)):
+        seen.add(id(thing))
+        inner = thing if isinstance(thing, dict | list | tuple) else getattr(thing, "__dict__", ())
+        for value in () if len(inner) > WIDTH else list(inner.values() if isinstance(inner, dict) else inner):
+            yield from _within(value, depth - 1, seen)

@@ -1,0 +1,1 @@
+"""`Agent`: training on a program that owns its loop and asks for actions."""

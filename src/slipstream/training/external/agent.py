@@ -1,0 +1,207 @@
+"""`Agent`: a run in the background whose experience comes from the calling program."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Self
+
+import gymnasium as gym
+
+from slipstream.config.files import load_config
+from slipstream.config.run import EXTERNAL, Run, UserObjects
+from slipstream.envs.core.spaces import Space
+from slipstream.envs.description import describe
+from slipstream.envs.external import StandIn
+from slipstream.errors import ArgumentError, ConfigError, brief
+from slipstream.store.parameters import Store
+from slipstream.training.assembly.architecture import architecture
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.callbacks import EVENTS, Callbacks
+from slipstream.training.external.actor import ExternalActor
+from slipstream.training.external.episode import AgentEpisode, Controller, Trained
+from slipstream.training.external.first_episodes import FirstEpisodes
+from slipstream.training.external.options import checked, configured
+from slipstream.training.live_run import LiveRun
+from slipstream.training.segments import Segments
+from slipstream.training.session import probe, requeue
+from slipstream.training.session.result import Result
+from slipstream.training.session.run_directory import make_directory
+from slipstream.training.train import Pending, open_run
+from slipstream.training.trained.loading import load
+from slipstream.training.trained.policy import Policy, check_spaces
+from slipstream.training.workers.job import Job
+from slipstream.training.workers.lifecycle import Life, live
+
+
+class Agent:
+    """Trains a policy on a program that owns its loop and asks for actions. Use it in a `with` statement.
+
+    The first episodes are played at random, to derive the configuration; the `act` after them waits until the learner
+    has started. Episodes that begin after training get the deterministic actions of the trained policy.
+
+    Args:
+        observation_space, action_space: Gymnasium spaces.
+        run: directory of the run. If it has a run of an agent, that run continues.
+        wait: where the program is faster than the learner, `act` waits for it. By default such steps are dropped.
+        torso, show, options, notify, callbacks, **settings: as in `train`, with its `on_episode` and the like.
+
+    Attributes:
+        result: of the run, once it has ended.
+
+    Raises:
+        ConfigError: the spaces or the options are not valid, or do not fit the run that is there.
+    """
+
+    def __init__(
+        self,
+        observation_space: Space,
+        action_space: Space,
+        *,
+        run: str | os.PathLike[str] | None = None,
+        wait: bool = False,
+        torso: Callable[..., Any] | None = None,
+        show: str = "auto",
+        options: Run | None = None,
+        notify: str = "",
+        callbacks: object = None,
+        **settings: Any,
+    ) -> None:
+        for name, space in (("observation_space", observation_space), ("action_space", action_space)):
+            if not isinstance(space, gym.Space):
+                raise ArgumentError(f"{name}: {brief(space)} is not a Gymnasium space, such as Box or Discrete")
+        called = Callbacks(callbacks, **{event: settings.pop(event, None) for event in EVENTS})
+        self.observation_space, self.action_space = observation_space, action_space
+        self.result: Result | None = None
+        self._asked, self._base, self._place, self._wait, self._notify = checked(settings), options, run, wait, notify
+        self._objects = UserObjects(torso=torso, stand_in=partial(StandIn, observation_space, action_space))
+        self._segments, self._lock = Segments(show, None, called, self._act), threading.RLock()
+        self._first: FirstEpisodes | None = None
+        self._actor: ExternalActor | None = None
+        self._live: LiveRun | None = None
+        self._trained: Trained | None = None
+        if run and requeue.can_continue(Path(run)):
+            self._continue(Path(run))
+        else:
+            self._prepare()
+
+    def _prepare(self) -> None:
+        """Raise now what would fail after random play."""
+        with closing(probe.opened(Run(EXTERNAL), self._objects)[1]) as env:
+            first = FirstEpisodes(Run(), describe(env))
+        run = configured(self._asked, self._objects, first.facts, self._base).run
+        architecture(run, first.description)
+        if self._place:
+            make_directory(run, self._place)
+        self._first = FirstEpisodes(replace(run, step_cost=self._asked.get("step_cost")), first.description)
+        if run.init or self._base is not None:  # a trained policy takes no random actions
+            self._begin(self._first)
+
+    def _begin(self, first: FirstEpisodes) -> None:
+        self._objects.stand_in = partial(StandIn, self.observation_space, self.action_space, first.examples())
+        made = configured(self._asked, self._objects, first.facts, self._base)
+        self._start(open_run(made, self._objects, self._place, self._segments))
+
+    def _continue(self, directory: Path) -> None:
+        if (old := load_config(directory / "config.yaml")).env != EXTERNAL:
+            raise ConfigError(f"run: {directory} was trained on {old.env}; init= starts a new run from its policy")
+        settings = requeue.repeated(directory, self._asked)
+        self.result = requeue.finished(directory, settings, self._objects)
+        if self.result is None:
+            self._start(Pending(self._segments.resume(directory, self._objects, settings)))
+        else:
+            with closing(probe.opened(old, self._objects)[1]) as env:
+                check_spaces(self.policy(), env)
+            print(f"slipstream: {directory} has finished; a larger total_steps continues it", file=sys.stderr)
+
+    def _start(self, pending: Pending) -> None:
+        self._live = LiveRun(pending, self._segments.callbacks.progress, self._notify, quiet=True)
+        self._first = None
+        self._await_actor()
+
+    def _act(self, job: Job) -> None:
+        """The thread that has the actor's seat in one segment of the run."""
+
+        def make(context: WorkerContext, store: Store) -> ExternalActor:
+            self._actor = ExternalActor(context, store, self._wait)
+            return self._actor
+
+        live(Life(make, ExternalActor.attend), job)
+
+    def _await_actor(self) -> ExternalActor | None:
+        """The actor, once its learner has started; None if the run ends instead."""
+        while self.training:
+            if (actor := self._actor) is not None and actor.ready and not actor.over:
+                return actor
+            time.sleep(0.002)
+        return None
+
+    def _controller(self, current: Controller | None) -> Controller:
+        if (actor := self._actor) is not None and actor.ready and not actor.over:
+            return actor
+        if self._first is not None:
+            if not self._first.enough:
+                return self._first
+            self._begin(self._first)
+        if isinstance(current, ExternalActor):  # the episode continues with the last weights
+            self._poll()
+            return current
+        if (actor := self._await_actor()) is not None:
+            return actor
+        self._trained = self._trained or Trained(self.policy())
+        return self._trained
+
+    def _poll(self) -> None:
+        if self._live is not None and not self._live.running:
+            self.result = self._live.wait()
+
+    @property
+    def training(self) -> bool:
+        """Whether the run needs more steps. Raises what has ended the run, if it has failed."""
+        self._poll()
+        return self.result is None and (self._first is not None or self._live is not None)
+
+    def episode(self) -> AgentEpisode:
+        """A new episode. Several may be open at once, in any threads."""
+        return AgentEpisode(self._controller, self._lock)
+
+    def policy(self) -> Policy:
+        """A copy of the current policy; raises ConfigError during the first, random episodes."""
+        if self._await_actor() if self._first is None else None:
+            return self._segments.callbacks.progress.policy()
+        if self.result is None:
+            raise ConfigError("policy: there is none before the first episodes, which are random, have been played")
+        return load(self.result)
+
+    def save(self) -> None:
+        """Write a checkpoint soon."""
+        if self._live is not None:
+            self._live.save()
+
+    def close(self) -> Result | None:
+        """Learn from the steps that are left, and end the run with a checkpoint; None if training has not begun."""
+        with self._lock:
+            if (first := self._first) is not None:
+                self._first = None
+                print(
+                    f"slipstream: nothing was trained, as the program ended after {first.steps} steps", file=sys.stderr
+                )
+            while (actor := self._await_actor()) is not None:
+                if not actor.leaving:
+                    actor.leave()
+                time.sleep(0.002)
+        return self.result
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with suppress(*([Exception] if kind else [])):  # the program's own error comes first
+            self.close()

@@ -1,0 +1,123 @@
+"""Random play in a program's first episodes, from which the run's configuration is derived."""
+
+from __future__ import annotations
+
+import copy
+import time
+from collections import deque
+from dataclasses import replace
+from typing import Any
+
+import gymnasium as gym
+import numpy as np
+
+from slipstream.config.batch import SIMULATORS
+from slipstream.config.defaults import Facts
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, seeds
+from slipstream.envs import random_play
+from slipstream.envs.description import Description, describe
+from slipstream.envs.random_play import EVIDENT, EXPENSIVE, RandomPlay, random_actions
+from slipstream.experience.streams import Message
+from slipstream.rollout import Array
+from slipstream.training.session import probe
+
+MOST_BYTES = 2**26  # of the observations that are kept
+EXAMPLES = 50  # observations from which a CNN's background is taken
+
+
+class FirstEpisodes:
+    """A controller that acts at random, and keeps what it sees."""
+
+    def __init__(self, run: Run, description: Description) -> None:
+        self.run, self.description = run, description
+        self.rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
+        self.episodes: list[_Episode] = []
+        self.steps = self.ended = 0
+        self.begun = self.waited = self.longest = 0.0
+        size = 8 * int(np.prod(description.shape))
+        self.most = min(probe.STEPS, run.total_steps // 20, max(EXAMPLES, MOST_BYTES // size))
+
+    def open(self, first: Message, total_reward: float, length: int) -> _Episode:
+        """See `Controller.open`."""
+        self.begun = self.begun or time.perf_counter()
+        self.episodes.append(_Episode(self, first))
+        return self.episodes[-1]
+
+    def release(self, play: Any) -> None:
+        """See `Controller.release`."""
+
+    @property
+    def enough(self) -> bool:
+        """Whether training can begin; the limits are those of any other environment."""
+        if max(self.steps, len(self.episodes)) >= self.most or self.ended >= probe.EPISODES:
+            return True
+        return self.steps > EVIDENT * (len(self.episodes) - self.ended or 1) and self.expensive
+
+    @property
+    def expensive(self) -> bool:
+        """Whether steps are slow, and come no faster from all episodes than from the usual number of simulators."""
+        if self.run.step_cost is not None:
+            return self.run.step_cost == "expensive"
+        seconds = min(self.waited - self.longest, SIMULATORS * (time.perf_counter() - self.begun))
+        return self.steps > EVIDENT and seconds >= EXPENSIVE * (self.steps - 1)
+
+    def examples(self) -> list[object]:
+        """Some of the observations."""
+        seen = [m.raw for episode in self.episodes for m in episode.messages if not m.terminated]
+        return seen[:: len(seen) // EXAMPLES + 1]
+
+    def facts(self, run: Run, objects: UserObjects) -> Facts:
+        """What the derived configuration depends on."""
+        expensive, recording = self.expensive, _Recording(self)
+        env = probe.opened(replace(run, exclusive=True), replace(objects, stand_in=lambda: recording))[1]
+
+        def recorded() -> Array:
+            if recording.left:
+                return recording.left[0][0]
+            env.replace(0)  # the episode may still be open
+            return self.episodes[0].action
+
+        played = RandomPlay(describe(env))
+        if self.steps:
+            played = random_play.play(env, self.steps, self.steps, self.rng, lambda _: False, recorded)
+        env.close()
+        return replace(probe.facts_of(run, played, relabels=False), expensive=expensive)
+
+
+class _Episode:
+    def __init__(self, first_episodes: FirstEpisodes, first: Message) -> None:
+        self.owner = first_episodes
+        self.messages: list[Message] = []
+        self.actions: list[Array] = []
+        self._answer(first)
+
+    def advance(self, m: Message) -> None:
+        owner, seconds = self.owner, time.perf_counter() - self.answered
+        owner.waited, owner.longest = owner.waited + seconds, max(owner.longest, seconds)
+        owner.steps, owner.ended = owner.steps + 1, owner.ended + (m.terminated or m.truncated)
+        self._answer(m)
+
+    def _answer(self, m: Message) -> None:
+        self.messages.append(m._replace(raw=self.messages[-1].raw if m.terminated else copy.deepcopy(m.raw)))
+        self.action = random_actions(self.owner.description.head, 1, self.owner.rng, m.mask)
+        self.actions.append(self.action)
+        self.answered: float = time.perf_counter()
+
+
+class _Recording(gym.Env[Any, Any]):
+    """The first episodes again, one after another."""
+
+    def __init__(self, first: FirstEpisodes) -> None:
+        self.observation_space, self.action_space = first.description.observation_space, first.description.action_space
+        self.episodes = iter(first.episodes)
+        self.left: deque[tuple[Array, Message]] = deque()
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> tuple[Any, dict[str, Any]]:
+        episode = next(self.episodes)
+        self.left = deque(zip(episode.actions, episode.messages[1:], strict=False))
+        return episode.messages[0].raw, {}
+
+    def step(self, action: Any) -> tuple[Any, float, bool, bool, dict[str, Any]]:
+        m = self.left.popleft()[1]
+        return m.raw, m.reward, m.terminated, m.truncated, {}

@@ -1,0 +1,106 @@
+"""`slipstream serve` with real clients on loopback, and the examples of simulators in other programs."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import gymnasium as gym
+import pytest
+from gymnasium import spaces
+
+import slipstream as ss
+from benchmarks.common.clients import Client, drive, play, serving, stated
+from slipstream.commands.serve import server as tcp
+from slipstream.commands.serve.spaces import read_space
+
+EXAMPLES = Path(__file__).parents[2] / "examples" / "external"
+
+
+def numbers(place: Path, *command: object) -> list[float]:
+    """Those in the last line that a program prints."""
+    done = subprocess.run(list(map(str, command)), cwd=place, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return [float(n) for n in re.findall(r"\d+\.\d+", done.stdout.strip().rpartition("\n")[2])]
+
+
+def test_every_space_can_be_stated() -> None:
+    parts = spaces.Discrete(3, start=-1), spaces.MultiDiscrete([2, 3]), spaces.MultiBinary(2)
+    space = spaces.Dict(a=spaces.Tuple(parts), b=spaces.Box(0, 255, (4, 4, 3), "uint8"))
+    assert read_space(stated(space), "observations") == space
+    assert not read_space({"low": None, "high": [1, None]}, "actions").bounded_above[1]
+    for huge in ({"n": 10**9}, {"low": 0, "high": 1, "shape": [10**5] * 2}, {"tuple": [{"n": 10**5}] * 2}):
+        with pytest.raises(ss.ConfigError, match="limit of 131,072"):
+            read_space(huge, "observations")
+
+
+def test_another_address_needs_a_token() -> None:
+    with pytest.raises(ss.ConfigError, match="needs a token"):
+        tcp.listen("0.0.0.0", 0, "")
+
+
+def test_bad_clients_harm_nobody_and_a_stopped_run_continues(tmp_path: Path) -> None:
+    env, command = gym.make("CartPole-v1"), ("--total-steps", 4_000, "--run", tmp_path, "--token", "sésame")
+    with serving(*command) as (server, port):
+        good, bad = Client(port, env, token="sésame"), Client(port, env, token="sésame")
+        for seed in range(20):
+            play(good, env, seed)
+        assert "token" in Client(port, env).greeted["error"]
+        assert "the client has" in Client(port, gym.make("Acrobot-v1"), token="sésame").greeted["error"]
+        assert "not JSON" in (page := Client(port)).ask(b"POST / HTTP/1.1\r\n\r\n{}")["error"]
+        assert not page.lines.read()
+        step = {"obs": [0] * 4, "reward": 1}
+        bad.act(step["obs"])
+        for message, cause in [
+            (step | {"obs": [0]}, "shape"),
+            (step | {"reward": float("nan")}, "finite"),
+            (step | {"obs": [0, 0, None, 0]}, "NaN"),
+            (step | {"terminate": True}, "Did you mean 'terminated'"),
+            (step | {"truncated": "false"}, "neither true nor false"),
+            (b"[" * 100_000, "nested deeper"),
+            (b"[" * 17 + b"]" * 17, "nested deeper"),
+            (b"1" * (3 * tcp.LONGEST_LINE), "longer than"),
+            (b"\xff", "not JSON"),
+        ]:
+            assert cause in bad.ask(message)["error"]
+        odd = json.dumps(step | {"info": {"\ud800": 1, "success": 10**400, "": [[]]}}).encode()
+        bad.socket.sendall((odd + b"\r\n") * 50 + b'{"obs": [0')
+        bad.socket.shutdown(socket.SHUT_WR)
+        assert [next(iter(json.loads(line))) for line in bad.lines] == ["action"] * 50 + ["error"]
+        crowd = [Client(port) for _ in range(tcp.MOST_CLIENTS)]
+        assert b"limit of 256" in crowd[-1].lines.readline()
+        play(good, env)
+        server.terminate()
+        assert server.wait(30) == 143
+    assert 0 < ss.load(tmp_path).steps < 4_000
+    with serving(*command) as (server, port):
+        drive(good := Client(port, env, token="sésame"), env)
+        good.close()
+        assert server.wait(30) == 0
+    assert ss.load(tmp_path).steps >= 4_000
+
+
+@pytest.mark.skipif(not (shutil.which("cc") and shutil.which("node")), reason="needs a C compiler and Node.js")
+def test_clients_in_c_and_node_train_one_policy(tmp_path: Path) -> None:
+    numbers(tmp_path, "cc", "-Wall", "-Werror", EXAMPLES / "client.c", "-o", "client")
+    clients = [[tmp_path / "client"], ["node", EXAMPLES / "client.mjs"]]
+    with serving("--total-steps", 12_000, "--run", tmp_path / "run", "--show", "none") as (server, port):
+        running = [subprocess.Popen([*client, str(port)]) for client in clients]
+        assert [process.wait(120) for process in (*running, server)] == [0, 0, 0]
+    with serving(ss.load(tmp_path / "run").save(tmp_path / "tank.safetensors")) as (_, port):
+        assert all(3.5 < numbers(tmp_path, *client, port)[0] < 6.5 for client in clients)
+
+
+def test_the_simpy_model(tmp_path: Path) -> None:
+    trained, random = numbers(tmp_path, sys.executable, EXAMPLES / "simpy_dispatcher.py")
+    assert trained < 0.6 * random
+
+
+def test_the_fmu(tmp_path: Path) -> None:
+    numbers(tmp_path, sys.executable, "-m", "pythonfmu", "build", "-f", EXAMPLES / "room_model.py")
+    assert numbers(tmp_path, sys.executable, EXAMPLES / "fmu_env.py", "Room.fmu")[0] < 1.5  # random play: about 6
