@@ -206,3 +206,13 @@ def test_a_deterministic_policy_in_a_loop_is_reported(capsys: pytest.CaptureFixt
     assert "stuck in a loop in 10 of 10" in ss.evaluate(run, 10).warning
     assert "far below" in capsys.readouterr().err
     assert not ss.evaluate(run, 10, deterministic=False).warning
+
+
+def test_long_episodes_of_equal_length_are_staggered(tmp_path: Path) -> None:
+    ends: list[ss.Episode] = []
+    options: Any = {"total_steps": 8_000, "workers": 2, "show": "none", "on_episode": lambda _, e: ends.append(e)}
+    run = ss.train(lambda: gym.make("Pendulum-v1"), run=tmp_path, **options)
+    assert ss.load(run).run.stagger == 200
+    assert {e.length for e in ends} == {200}
+    assert len({e.steps for e in ends[:16]}) > 4  # in lockstep all end at once
+    assert ss.replay(run).identical

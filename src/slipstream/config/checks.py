@@ -218,7 +218,13 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
     """
     algo, net, rule = vars(run.algo), run.net, run.rule
     shapes = {value for name, value in algo.items() if name.endswith("_schedule")}
+    algorithm = find_algorithm(run.algorithm)
+    separate = net.critic in ("separate", "central") or (
+        net.critic == "auto" and net.core == "none" and not algorithm.by_value
+    )
+    own_critic = "critic_hidden" not in algo if algorithm.critics else mlp and separate
     reasons = {
+        "net.value_hidden": "" if own_critic else "no critic takes its widths from it",
         "net.hidden": "" if mlp else "the torso is not an MLP",
         "net.activation": "" if mlp else "the torso is not an MLP",
         "net.centre": "" if images else "the torso is an MLP",
@@ -285,7 +291,7 @@ def check_run(run: Run) -> Run:
     find_rule(run.update)
     find_algorithm(run.algorithm)
     least = {"copies": 1, "total_steps": 0, "target_window": 1, "seed": 0, "workers": 0, "population": 1}
-    for name, low in {**least, "population_every": 0}.items():
+    for name, low in {**least, "population_every": 0, "stagger": 0}.items():
         if getattr(run, name) != "auto" and getattr(run, name) < low:
             raise ConfigError(f"{name}: {getattr(run, name)} is too small; the minimum is {low}")
     _check_evaluation(run)
@@ -308,8 +314,9 @@ def check_run(run: Run) -> Run:
     for name, value in [*vars(run.limits).items(), *vars(run.watch).items()]:
         if not isinstance(value, str) and not value >= 0:
             raise ConfigError(f"{name}: {value} is negative")
-    if any(h < 1 for h in run.net.hidden):
-        raise ConfigError(f"net.hidden: {run.net.hidden} has a layer without units")
+    for name, widths in (("hidden", run.net.hidden), ("value_hidden", run.net.critic_widths)):
+        if any(h < 1 for h in widths):
+            raise ConfigError(f"net.{name}: {widths} has a layer without units")
     if run.net.core_size < 1:
         raise ConfigError(f"net.core_size: {run.net.core_size} is too small; the minimum is 1")
     for name in ("window", "heads"):
@@ -324,6 +331,8 @@ def check_run(run: Run) -> Run:
     algorithm.check(run.algo)
     if algorithm.critics is not None and run.device != "cpu":
         raise ConfigError(f"device: {run.device!r} is not for {run.algorithm!r}, which learns on the CPU: use cpu")
+    if run.autoreset == "same_step" and (algorithm.REPLAY or vars(run.algo).get("hindsight")):
+        raise ConfigError("autoreset: same_step keeps no final observations, which a replay buffer and HER need")
     _check_rule(run, workers)
     if run.update_rule.in_place and run.check_reads:
         raise ConfigError(

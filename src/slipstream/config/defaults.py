@@ -22,6 +22,7 @@ FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
 VERY_FEW_STEPS = 20_000
 DESIRED_KL = 0.02
 GRID = 1_000  # features below which an image's CNN is small enough for an MLP's learning rate
+LONG_EPISODE = 120  # steps: two of the shortest rollouts
 ENVIRONMENTS = 8  # of all workers together
 
 
@@ -49,6 +50,7 @@ class Facts:
         warnings: what went wrong in random play.
         waits: its steps spent most of their time waiting off the CPU.
         most_copies: in one process, where its family has a limit.
+        lockstep: the length of episodes that all parallel environments would begin together; 0 if lengths vary.
         vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
     """
 
@@ -76,6 +78,7 @@ class Facts:
     length: float = 0.0
     waits: bool = False
     vector_size: int = 0
+    lockstep: int = 0
 
     @property
     def game(self) -> bool:
@@ -128,7 +131,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
         return {}, ["a hierarchical agent has the algorithm's own defaults"]
     steps = [_agents(facts, asked)]
     if algorithm in POLICY_GRADIENTS:
-        steps += [_memory(facts, asked, own_torso), _exploration(facts, asked)]
+        steps += [_memory(facts, asked, own_torso), _exploration(facts, asked), _stagger(facts, asked)]
     chosen = {name: value for found, _ in steps for name, value in found.items()} | asked
     steps.insert(0, _normalization(facts, chosen, own_torso or "." in asked.get("net.torso", "")))
     if algorithm in TUNED:
@@ -222,6 +225,14 @@ def _exploration(facts: Facts, asked: Options) -> Derived:
     until += 1e-4 * abs(until)  # sums of the same rewards differ by their rounding
     line = f"an exploration bonus (explore counts) until episodes do better, as random play always returned {until:.3g}"
     return {"explore": "counts", "explore_bonus": 1.0, "explore_until": until}, [line]
+
+
+def _stagger(facts: Facts, asked: Options) -> Derived:
+    """In lockstep each batch has one phase of long episodes, and the policy forgets the others."""
+    length = min(facts.lockstep, asked.get("time_limit") or facts.lockstep)
+    if length < LONG_EPISODE or asked.get("exclusive") or "stagger" in asked:
+        return {}, []
+    return {"stagger": length}, [f"episodes are staggered over {length:,} steps, as they are long and of equal length"]
 
 
 def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:

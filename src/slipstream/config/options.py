@@ -44,8 +44,12 @@ class Net:
     """The CNN subtracts a fixed background, taken from the run's first observations, from every image."""
     hidden: tuple[int, ...] = (64, 64)
     """Widths of the MLP's hidden layers."""
+    value_hidden: tuple[int, ...] | None = field(default=None, kw_only=True)
+    """The same of a separate value function, or of the Q-networks of sac, td3 and tqc. Default: hidden."""
+    orthogonal: bool = field(default=True, kw_only=True)
+    """Initialize built-in layers orthogonally, rather than uniformly within 1 / sqrt(inputs) as torch does."""
     activation: Literal["tanh", "relu", "silu"] = "tanh"
-    """Activation function of the MLP. Except in sac, td3 and tqc, silu needs autograd, which is slower."""
+    """Activation function of the MLP."""
     sparse: bool | None = on_in_new_runs()
     """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
     standardize_rnd: bool | None = on_in_new_runs()
@@ -67,6 +71,11 @@ class Net:
     centralized critic over all agents' observations (MAPPO)."""
     log_std: float = 0.0
     """Initial log standard deviation of continuous actions, in units of half the action range."""
+
+    @property
+    def critic_widths(self) -> tuple[int, ...]:
+        """`value_hidden`, or its default."""
+        return self.hidden if self.value_hidden is None else self.value_hidden
 
 
 @dataclass(frozen=True)

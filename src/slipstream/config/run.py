@@ -72,6 +72,12 @@ class Run:
     """Environment steps to train for, over all workers."""
     time_limit: int = field(default=0, kw_only=True)
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
+    stagger: int = field(default=0, kw_only=True)
+    """End the environments' first episodes at evenly spread times within this many steps, so that a batch has every
+    phase of long episodes of equal length. Those episodes are not reported. 0: no."""
+    autoreset: Literal["next_step", "same_step"] = field(default="next_step", kw_only=True)
+    """When a single-agent Gymnasium environment is reset in training. With same_step every timestep of a rollout is a
+    step; it is not for a replay buffer or HER, which need the final observations."""
     target_return: float | None = None
     """Stop when the mean return of the last `target_window` episodes reaches this value."""
     target_window: int = 100
@@ -118,7 +124,8 @@ class Run:
     whole_batch: bool | None = on_in_new_runs()
     """Synchronous workers normalize, standardize and clip over their joint batch, not each over its own part."""
     whole_signal: bool | None = on_in_new_runs()
-    """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped."""
+    """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped. Early
+    batches of a replay buffer are not sampled far ahead."""
     revised_adapters: bool | None = on_in_new_runs()
     """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
     sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
@@ -367,6 +374,7 @@ class UserObjects:
         reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
         first_index: `env_index` of the run's first environment.
         stand_in: makes the `StandIn` of an external environment, while its program is training.
+        opened: environments of the calling thread, which is itself the worker that steps them.
         module_state: the settings in the modules of the environment, as the calling process has them.
     """
 
@@ -378,4 +386,5 @@ class UserObjects:
     reward_model: bytes = b""
     first_index: int = 0
     stand_in: Callable[[], Any] | None = None
+    opened: Any = None
     module_state: ModuleState | None = None

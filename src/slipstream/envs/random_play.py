@@ -18,6 +18,7 @@ from slipstream.envs import history
 from slipstream.envs.core.fingerprint import layers
 from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
@@ -70,6 +71,7 @@ class RandomPlay:
         transitions: of a single agent with few features.
         wrappers: the classes of the environment's wrappers.
         vector_size: see `Facts`.
+        separate: it is a batch of single-agent environments that can be reset one by one.
     """
 
     description: Description
@@ -91,12 +93,18 @@ class RandomPlay:
     transitions: history.Transitions | None = None
     wrappers: tuple[type, ...] = ()
     vector_size: int = 0
+    separate: bool = False
 
     @staticmethod
     def of(env: Environment) -> RandomPlay:
         """What is known before the first step."""
         size = env.batch.copies if isinstance(env, FirstOfBatch) else 0
-        return RandomPlay(describe(env), wrappers=wrappers_of(env), vector_size=size)
+        return RandomPlay(describe(env), wrappers=wrappers_of(env), vector_size=size, separate=isinstance(env, Copies))
+
+    @property
+    def lockstep(self) -> int:
+        """See `Facts`; an episode that has not ended is at least as long as the play."""
+        return max(self.lengths, default=self.steps) if self.separate and len(set(self.lengths)) < 2 else 0
 
     @property
     def waits(self) -> bool:

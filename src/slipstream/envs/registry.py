@@ -51,6 +51,7 @@ class Request:
         levels: `hierarchy.every` and `hierarchy.reach`, for a hierarchical agent.
         discrete: the algorithm needs discrete actions, which traffic can offer.
         revised_traffic, revised_adapters: see `Run`.
+        same_step: see `Run.autoreset`.
         outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
 
@@ -69,6 +70,7 @@ class Request:
     revised_traffic: bool = True
     outputs: Path | None = None
     revised_adapters: bool = True
+    same_step: bool = False
 
     @property
     def name(self) -> str:
@@ -140,6 +142,11 @@ def make(request: Request) -> Environment:
     made = make_single(request) if request.levels else family.make(request)
     if isinstance(made, agents.Agents):
         made.counts_late = request.revised_adapters and not request.levels
+    if isinstance(made, Copies):
+        made.same_step = request.same_step
+    elif request.same_step:
+        made.close()
+        raise ConfigError(f"autoreset: same_step is for single Gymnasium environments, not for {request.name}")
     return made
 
 
@@ -178,7 +185,7 @@ def factory_of(env: str | Factory) -> Factory:
 
 
 def _gymnasium(r: Request) -> Environment:
-    if r.time_limit or factories.takes_index(factory_of(r.env)):
+    if r.time_limit or r.same_step or factories.takes_index(factory_of(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
     return _or_tuples(r, made, factory_of(r.env))

@@ -49,7 +49,7 @@ class ActorCritic(Policy):
         plain = isinstance(self.torso, MLP)
         self.encoder = None if plain else make_torso(shape, net, torso, parts)
         features = math.prod(shape) if self.encoder is None else self.encoder.out_features
-        sizes = [features + head.action_shape[0], *(critics.hidden or net.hidden), critics.quantiles]
+        sizes = [features + head.action_shape[0], *(critics.hidden or net.critic_widths), critics.quantiles]
         self.weights, self.biases = nn.ParameterList(), nn.ParameterList()
         for before, after in pairwise(sizes):
             bound = 1 / math.sqrt(before)  # as nn.Linear begins

@@ -50,10 +50,18 @@ class ExtractorTorso(nn.Module):
     def __init__(
         self, shape: tuple[int, ...], *, space: spaces.Space[Any], extractor: Callable[..., Any],
         hidden: Sequence[int], activation: str, orthogonal: bool,
+        raw: Callable[[spaces.Space[Any]], bool] = lambda _: False,
     ) -> None:  # fmt: skip
-        """`extractor(space)` makes a module with `features_dim`; `orthogonal`: initialize all layers so."""
+        """`extractor(space)` makes a module with `features_dim`; `orthogonal`: initialize all layers so.
+
+        `activation` may name a class of torch.nn. `raw` says which spaces of bytes keep their range of 0 to 255.
+        """
         super().__init__()
-        self.space, self.extractor, self.activation = space, extractor(_as_extracted(space)), IN_TORCH[activation]
+        self.space, self.extractor = space, extractor(_as_extracted(space))
+        self.activation = IN_TORCH.get(activation) or getattr(nn.modules.activation, activation)()
+        self.factors = [
+            255 if raw(part) else 1 for part in (space.values() if isinstance(space, spaces.Dict) else [space])
+        ]
         widths = [self.extractor.features_dim, *hidden]
         self.layers, self.out_features = nn.ModuleList(nn.Linear(*pair) for pair in pairwise(widths)), widths[-1]
         for module in self.modules() if orthogonal else ():
@@ -67,11 +75,12 @@ class ExtractorTorso(nn.Module):
         x = x.float() / 255.0 if x.dtype == torch.uint8 else x
         if isinstance(self.space, spaces.Dict):
             parts = torch.split(x, [spaces.flatdim(part) for part in self.space.values()], 1)
+            parts = tuple(part * factor for part, factor in zip(parts, self.factors, strict=True))
             x = self.extractor(
                 {key: _shaped(part, self.space[key]) for key, part in zip(self.space, parts, strict=True)}
             )
         else:
-            x = self.extractor(_shaped(x, self.space))
+            x = self.extractor(_shaped(x if self.factors == [1] else x * 255, self.space))
         for layer in self.layers:
             x = self.activation(layer(x))
         return x

@@ -55,7 +55,7 @@ class Policy(nn.Module):
         self.torso = make_torso(shape if self.own is None else (own,), net, torso, parts)
         plain = isinstance(self.torso, MLP) and net.core == "none"
         separate = net.critic in ("separate", "central") or (net.critic == "auto" and plain)
-        self.value_torso = make_torso(shape, net, torso, parts) if separate else None
+        self.value_torso = make_torso(shape, replace(net, hidden=net.critic_widths), torso, parts) if separate else None
         features = self.torso.out_features
         self.core = make_core(features, net)
         features = self.core.out_features if self.core is not None else features

@@ -4,29 +4,45 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-import os
-import secrets
+import io
+import random
+import sys
+import tempfile
 import warnings
+from collections import deque
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Self
+from zlib import crc32
 
 import numpy as np
+from gymnasium import spaces
 
 from slipstream.config.checks import check_run
-from slipstream.config.run import Run
+from slipstream.config.machine import this_machine
+from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flat, nested
-from slipstream.errors import ArgumentError
-from slipstream.sb3 import callbacks, saving
+from slipstream.envs.core.spaces import paths
+from slipstream.envs.external import StandIn
+from slipstream.errors import ArgumentError, reading
+from slipstream.sb3 import callbacks, original, saving
+from slipstream.sb3.learning import Learning
+from slipstream.sb3.networks import policy_name
+from slipstream.sb3.policy_view import PolicyView
+from slipstream.sb3.unsupported import explaining, missing, refuse, refuse_any
 from slipstream.sb3.vec_env import DummyVecEnv, vectorized
 from slipstream.schedule import POINTS, sampled
-from slipstream.training.session.configure import configure, request_of
+from slipstream.store.policy_file import PolicyFile
+from slipstream.training.assembly.fine_tuning import sb3_zip
+from slipstream.training.callbacks import Progress
+from slipstream.training.session.configure import configure
 from slipstream.training.session.result import Result
-from slipstream.training.train import resume, train
 from slipstream.training.trained.loading import load, untrained
 from slipstream.training.trained.policy import Policy
 
 Schedule = float | Callable[[float], float]
+NEVER_CALLED = {"train", "collect_rollouts", "_setup_model", "_store_transition", "_sample_action", "_on_step"}
 Torso = Callable[..., Any] | None
 
 
@@ -38,7 +54,10 @@ class Model:
     """
 
     ALGORITHM: ClassVar[str]
+    LOG_INTERVAL: ClassVar[int] = 1
+    _masks: ClassVar[bool] = False
     policy: Any
+    learning_rate: Schedule
     env: Any
     policy_kwargs: Json | None
     stats_window_size: int
@@ -48,18 +67,85 @@ class Model:
     device: Any
     options: Json | None
 
+    def __init_subclass__(cls) -> None:
+        for name in NEVER_CALLED & vars(cls).keys():
+            raise refuse("train", f"{cls.__name__}.{name}")
+
+    def __new__(cls, *args: Any, **kwargs: Any) -> Self:
+        for name in kwargs.keys() - cls._arguments() if cls.__module__.startswith("slipstream.") else ():
+            raise refuse(name, kwargs[name])
+        return super().__new__(cls)
+
+    @classmethod
+    def _arguments(cls) -> set[str]:
+        return {field.name for field in dataclasses.fields(cls)}  # type: ignore[arg-type]
+
     def __post_init__(self) -> None:
-        self.num_timesteps = 0
+        self.num_timesteps = self._total_timesteps = self._episode_num = 0
         self.result: Result | None = None
-        self._init = ""  # what the next run starts from, if `result` is not continued
+        self.ep_info_buffer: deque[Json] = deque(maxlen=self.stats_window_size)
+        self.ep_success_buffer: deque[bool] = deque(maxlen=self.stats_window_size)
+        self._pretrained = False  # the next run starts from `trained`, if `result` is not continued
         self._offset = 0  # `num_timesteps` less the run's steps
         self._policy: Policy | None = None
+        self._checksum = 0  # of its weights, before the script could change them
+        self._fixed: Json = {}  # the options that the run cannot change
+        self._progress: Progress | None = None  # during `learn`
+        self._logger: Any = None
+        self._last_obs: Any = None
+        self._spaces: Any = None  # of a loaded model without an environment
+        self._caveat = ""  # for the next `learn`
         if self.env is not None:
-            self.env = vectorized(self.env)
-            self.seed = next(
-                (seed for seed in (self.seed, self.env.next_seed) if seed is not None), secrets.randbits(31)
-            )
+            self.set_random_seed(self.seed)
             self._configured()  # an argument without an equivalent raises here
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        name = "learning_rate" if name == "lr_schedule" else name
+        if name == "policy":
+            (value := PolicyView(policy_name(value))).model = self
+        elif name == "env" and value is not None:
+            value = vectorized(value)
+            if "result" in vars(self) and value is not self.env:
+                self._detach()
+        if vars(self).get("_progress") is not None and name in self._arguments():
+            warnings.warn(f"{name} takes effect at the next call of learn, not during this one", stacklevel=2)
+        super().__setattr__(name, value)
+
+    def __getattr__(self, name: str) -> Any:
+        if name in ("actor", "critic", "q_net"):
+            return getattr(self.policy, name)
+        if hasattr(type(self), name):  # a property has raised
+            return object.__getattribute__(self, name)
+        raise missing(name)
+
+    def set_random_seed(self, seed: int | None = None) -> None:
+        """Seed the global generators, the action space, the environments and the next run."""
+        if seed is not None:
+            random.seed(seed)
+            np.random.seed(seed)  # noqa: NPY002
+            if "torch" in sys.modules:
+                sys.modules["torch"].manual_seed(seed)
+            if self._policy is not None:
+                self._policy.rng = np.random.default_rng(seed)
+            if self.env is not None:
+                self.env.action_space.seed(seed)
+                self.env.seed(seed)
+        if self.result is None:
+            own = self.env.next_seed if isinstance(self.env, DummyVecEnv) else None
+            self.seed = next(
+                s for s in (seed, self.seed, own, random.getrandbits(31) if seed is None else 0) if s is not None
+            )
+
+    def _period(self) -> int:
+        """Steps of each environment from `on_rollout_start` to `on_rollout_end`."""
+        raise NotImplementedError
+
+    def _calls_noise(self) -> bool:
+        """Whether its `action_noise` is an object that must be called at each step."""
+        return False
+
+    def _user_options(self) -> Json:
+        return flat(nested(self.options or {}))
 
     def _options(self, total: int) -> tuple[Json, Torso]:
         """The algorithm's options of `slipstream.train`, by dotted names, for a run of `total` steps; and its torso."""
@@ -74,14 +160,14 @@ class Model:
         device = "cpu" if self.device == "auto" else str(self.device)
         options |= {"algorithm": self.ALGORITHM, "total_steps": total, "seed": self.seed, "device": device}
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
-        options |= {"env_kwargs": self.env.env_kwargs, "exclusive": False, "init": self._init}
+        options |= {"exclusive": False, "workers": 1, "copies": self.n_envs}
         for name, schedule in (
             ("algo.learning_rate", "algo.learning_rate_schedule"),
             ("algo.clip_range", "algo.clip_schedule"),
         ):
             if name in options:
                 options[name], options[schedule] = self._schedule(options[name], total)
-        return options | flat(nested(self.options or {})), torso
+        return options | self._user_options(), torso
 
     def _schedule(self, value: Schedule, total: int) -> tuple[float, Any]:
         """The value and shape over the run's steps, of a function of the progress that `num_timesteps` has left."""
@@ -94,56 +180,124 @@ class Model:
 
         return sampled(of_run, min(20 * POINTS, POINTS * -(-total // end)))
 
-    def _configured(self) -> tuple[Run, Any]:
+    def _configured(self, init: str = "") -> tuple[Run, UserObjects]:
         settings, torso = self._settings(Run.total_steps)
-        name, objects = request_of(self.env.for_training(), torso, settings, Run())
-        return check_run(configure(name, objects, settings, base=Run()).run), objects
+        settings |= {"init": init} | ({"replay.hindsight": "none"} if "replay.kind" in settings else {})
+        objects = UserObjects(torso=torso, stand_in=partial(StandIn, self.observation_space, self.action_space))
+        name = self.env.name if isinstance(self.env, DummyVecEnv) else ""
+        settings["env_kwargs"] = self.env.env_kwargs if name else {}
+        return check_run(configure(name or EXTERNAL, objects, settings, base=Run()).run), objects
 
     @property
     def n_envs(self) -> int:
         """The number of parallel environments."""
-        return int(self.env.num_envs)
+        return 1 if self.env is None else int(self.env.num_envs)
 
     @property
     def trained(self) -> Policy:
         """The current policy; its `network` is a torch module."""
         if self._policy is None:
-            if self.result is None and self.env is None:
-                raise ArgumentError("env: the model has none; give one, or call set_env")
-            self._policy = untrained(*self._configured()) if self.result is None else load(self.result)
+            if self._progress is not None:
+                self._policy = self._progress.policy()
+            else:
+                self._policy = untrained(*self._configured()) if self.result is None else load(self.result)
+            self._checksum = crc32(self._policy._flat.weights.data)
+        self.policy.take_changes(self._policy)
         return self._policy
+
+    def _was_edited(self) -> bool:
+        return self._policy is not None and crc32(self.trained._flat.weights.data) != self._checksum
+
+    def _detach(self) -> None:
+        """Have the next `learn` start a new run from the current weights."""
+        if self.result is not None:
+            self._policy, self._pretrained, self.result = self.trained, True, None
+        self._last_obs = None
 
     @property
     def observation_space(self) -> Any:
         """Of one environment."""
-        return (self.env or self.trained.description).observation_space
+        return self._with_spaces().observation_space
 
     @property
     def action_space(self) -> Any:
         """Of one environment."""
-        return (self.env or self.trained.description).action_space
+        return self._with_spaces().action_space
 
-    def get_env(self) -> DummyVecEnv | None:
+    def _with_spaces(self) -> Any:
+        if self.env is None and self._spaces is None:
+            raise ArgumentError("env: the model has none; give one, or call set_env")
+        return self._spaces if self.env is None else self.env
+
+    @property
+    def lr_schedule(self) -> Callable[[float], float]:
+        """The learning rate by the remaining progress."""
+        rate = self.learning_rate
+        return rate if callable(rate) else lambda _: rate
+
+    @property
+    def _current_progress_remaining(self) -> float:
+        return 1 - self.num_timesteps / max(1, self._total_timesteps)
+
+    def get_env(self) -> Any:
         """The vectorized environment, to be stepped in this process."""
-        env: DummyVecEnv | None = self.env
-        return env
+        return self.env
 
-    def set_env(self, env: object) -> None:
+    def get_vec_normalize_env(self) -> Any:
+        """The environment's `VecNormalize`, or None."""
+        return original.helper("unwrap_vec_normalize")(self.env) if original.is_imported() else None
+
+    def set_env(self, env: object, force_reset: bool = True) -> None:
         """Train in another environment with the same spaces; the next `learn` starts a new run from these weights."""
         new = vectorized(env)
-        if self.env is not None or self._policy is not None:
+        if self.env is not None or self._spaces is not None:
             ours, theirs = ((e.observation_space, e.action_space) for e in (self, new))
-            if [(type(s), s.shape) for s in ours] != [(type(s), s.shape) for s in theirs]:
+            if list(map(_form, ours)) != list(map(_form, theirs)):
                 raise ArgumentError(f"set_env: the model's spaces are {ours}, the environment's {theirs}")
-        if self.result is not None:
-            self._policy, self._init, self.result = self.trained, os.fspath(self.result), None
-        self.env, self.seed = new, secrets.randbits(31) if self.seed is None else self.seed
+        self.env, self._last_obs = new, None if force_reset or new is not self.env else self._last_obs
+        self.set_random_seed()
 
+    @property
+    def logger(self) -> Any:
+        """A logger of Stable-Baselines3 for the script's own values, beside the metrics of the run."""
+        if self._logger is None:
+            run, formats = self._progress or self.result, ["stdout"] * bool(self.verbose)
+            formats += ["tensorboard"] * bool(run and self.tensorboard_log)
+            self._logger = original.helper("configure")(
+                run and str(run.directory / "tensorboard" / "script"), formats or [""]
+            )
+        return self._logger
+
+    def set_logger(self, logger: object) -> None:
+        """Also log to this logger of Stable-Baselines3."""
+        self._logger = logger
+
+    def _note_episode(self, info: Json) -> None:
+        self._episode_num += 1
+        for key, buffer in (("episode", self.ep_info_buffer), ("is_success", self.ep_success_buffer)):
+            if info.get(key) is not None:
+                buffer.append(info[key])
+
+    def dump_logs(self) -> None:
+        """Write the recent episodes and the run's latest metrics to the logger."""
+        metrics = {} if self._progress is None else self._progress.metrics
+        values: Json = {f"rollout/ep_{name}_mean": [e[name[0]] for e in self.ep_info_buffer] for name in ("rew", "len")}
+        values |= {"rollout/success_rate": self.ep_success_buffer}
+        for name, each in values.items():
+            if each:
+                self.logger.record(name, float(np.mean(each)))
+        for name in metrics.keys() & {"loss", "learning_rate", *metrics.get("terms", ())}:
+            self.logger.record(f"train/{name}", metrics[name])
+        self.logger.record("time/fps", int(metrics.get("steps_per_second", 0)))
+        self.logger.record("time/total_timesteps", self.num_timesteps, exclude="tensorboard")
+        self.logger.dump(self.num_timesteps)
+
+    @explaining
     def learn(
         self,
         total_timesteps: int,
         callback: object = None,
-        log_interval: int | None = None,
+        log_interval: int | None = -1,
         tb_log_name: str | None = None,
         reset_num_timesteps: bool = True,
         progress_bar: bool = False,
@@ -151,34 +305,23 @@ class Model:
         """Train for so many more steps. Later calls continue the same run, with its optimizer and replay buffer."""
         if self.env is None:
             raise ArgumentError("learn: the model has no environment; give env= to load, or call set_env")
-        if log_interval is not None:
-            warnings.warn("log_interval has no effect: metrics are logged by time (watch.every)", stacklevel=2)
-        if int(total_timesteps) < 1:
-            raise ArgumentError(f"total_timesteps: {total_timesteps} is too small; the minimum is 1")
-        done = 0 if self.result is None else self.result.steps
-        self._offset = (0 if reset_num_timesteps else self.num_timesteps) - done
-        settings, torso = self._settings(done + int(total_timesteps))
-        common: Json = {"torso": torso, "callbacks": callbacks.translated(callback, self, done)}
-        common["show"] = "auto" if progress_bar else "plain" if self.verbose else "none"
-        env = self.env.for_training()
-        if self.result is None:
-            self.result = train(env, options=Run(), run=self._directory(tb_log_name), **common, **settings)
-        else:  # what the run has decided for itself stays
-            changed = {
-                name: value
-                for name, value in settings.items()
-                if name.startswith("algo.") or name in ("total_steps", "device")
-            }
-            self.result = resume(self.result, **common, **changed)
-        self._policy, self.num_timesteps = None, self.result.steps + self._offset
+        if (steps := int(total_timesteps)) < 0:
+            raise ArgumentError(f"total_timesteps: {total_timesteps} is negative")
+        if self._caveat:
+            warnings.warn(self._caveat, stacklevel=3)
+        if reset_num_timesteps:
+            self.num_timesteps, self._episode_num, self._last_obs = 0, 0, None
+            self.ep_info_buffer.clear()
+            self.ep_success_buffer.clear()
+        self._total_timesteps, self._caveat = self.num_timesteps + steps, ""
+        each_step, own = callbacks.sort_out(callback)
+        show = "auto" if progress_bar else "plain" if self.verbose else "none"
+        if steps:
+            Learning(self, each_step, own, show, tb_log_name).run(
+                steps, self.LOG_INTERVAL if log_interval == -1 else log_interval
+            )
+            each_step.on_training_end()
         return self
-
-    def _directory(self, name: str | None) -> Path | None:
-        """`<tensorboard_log>/<name>_<n>` for the first n that is free."""
-        if self.tensorboard_log is None:
-            return None
-        candidates = (Path(self.tensorboard_log, f"{name or type(self).__name__}_{n}") for n in range(1, 10**6))
-        return next(path for path in candidates if not path.exists())
 
     def snapshot(self, policy: Policy) -> Self:
         """The model with the policy of a moment of its training."""
@@ -187,7 +330,12 @@ class Model:
         return made
 
     def predict(
-        self, observation: Any, state: Any = None, episode_start: Any = None, deterministic: bool = False
+        self,
+        observation: Any,
+        state: Any = None,
+        episode_start: Any = None,
+        deterministic: bool = False,
+        action_masks: Any = None,
     ) -> tuple[np.ndarray, Any]:
         """The action for one observation or a batch, and the hidden state of a recurrent policy, else None."""
         policy = self.trained
@@ -197,31 +345,104 @@ class Model:
                 policy.starts = (
                     np.zeros(len(state), bool) if episode_start is None else np.array(episode_start, bool, ndmin=1)
                 )
-        return np.asarray(policy.act(observation, deterministic)), policy.state if policy.state_size else None
+        action = self._act(_transposed(observation, policy.description.observation_space), deterministic, action_masks)
+        return np.asarray(action), policy.state if policy.state_size else None
 
-    def save(self, path: str | os.PathLike[str]) -> None:
-        """Write a policy file, `<path>.safetensors`, with the hyperparameters."""
-        names = [f.name for f in dataclasses.fields(self) if f.name not in ("env", "device")]  # type: ignore[arg-type]
-        arguments = {name: saving.plain(getattr(self, name)) for name in names}
+    def _act(self, obs: Any, deterministic: bool, mask: Any) -> Any:
+        return self.trained.act(obs, deterministic, mask)
+
+    def get_parameters(self) -> Json:
+        """The policy's state dictionary, as `policy`."""
+        return {"policy": self.policy.state_dict()}
+
+    def set_parameters(self, load_path_or_dict: Any, exact_match: bool = True, device: Any = "auto") -> None:
+        """Take the weights of `get_parameters` or of a saved model."""
+        if self._progress is not None:
+            raise ArgumentError("set_parameters: is for the time between two calls of learn")
+        if not isinstance(load_path_or_dict, dict):
+            self._take(saving.read(saving.existing(load_path_or_dict)))
+        elif others := [key for key in load_path_or_dict if key != "policy" and "optimizer" not in key]:
+            raise ArgumentError(f"set_parameters: there is no {others[0]!r}, only 'policy'")
+        elif exact_match or "policy" in load_path_or_dict:
+            if "policy" not in load_path_or_dict:
+                raise ArgumentError("set_parameters: 'policy' is missing")
+            self.policy.load_state_dict(load_path_or_dict["policy"], strict=exact_match)
+
+    def _take(self, saved: PolicyFile) -> None:
+        """Start from a file's weights, in this model's network."""
+        with tempfile.TemporaryDirectory(prefix="slipstream-") as room:
+            saved.write(file := Path(room, "model.safetensors"))
+            self._policy, self._pretrained, self.result = untrained(*self._configured(str(file))), True, None
+        if saved.notes.get("fresh_critic"):
+            self._caveat = "the critic of the loaded model has another form than Slipstream's, so it starts untrained"
+
+    def save(self, path: Any, exclude: object = None, include: object = None) -> None:
+        """Write a policy file with the hyperparameters, under the name that is given and as `<path>.safetensors`."""
+        refuse_any(exclude=exclude, include=include)
+        if isinstance(path, io.IOBase):
+            with tempfile.TemporaryDirectory(prefix="slipstream-") as room:
+                self.save(file := Path(room, "model.safetensors"))
+                path.write(file.read_bytes())
+            return
+        arguments = {name: saving.plain(getattr(self, name)) for name in sorted(self._arguments() - {"env", "device"})}
         notes = {"model": type(self).__name__, "arguments": arguments, "num_timesteps": self.num_timesteps}
-        self.trained.save(saving.file_for(path), {saving.NOTE: notes})
+        saving.write(self.trained, notes | {"_total_timesteps": self._total_timesteps}, path)
 
     @classmethod
     def load(
-        cls, path: str | os.PathLike[str], env: object = None, device: Any = "auto", custom_objects: Json | None = None,
+        cls,
+        path: Any,
+        env: object = None,
+        device: Any = "auto",
+        custom_objects: Json | None = None,
+        print_system_info: bool = False,
+        force_reset: bool = True,
         **kwargs: Any,
-    ) -> Self:  # fmt: skip
-        """A model of `save`, or a zip of Stable-Baselines3, which needs `env`. Arguments override the saved ones."""
-        file = saving.existing(path)
-        names = {f.name for f in dataclasses.fields(cls)}  # type: ignore[arg-type]
-        arguments, steps = saving.arguments_of(file, cls.__name__, cls.ALGORITHM, names)
-        made: Any = cls(**{**arguments, "env": None, "device": device, **(custom_objects or {}), **kwargs})
-        made.num_timesteps, made._init = steps, os.fspath(file.absolute())
-        if file.suffix != ".zip":
-            made._policy = load(file, torso=made._network(saving.spaces_of(file))[1])
-        elif env is None:
-            raise ArgumentError(f"{file} keeps its spaces in a pickle, which is not read; give env=")
+    ) -> Self:
+        """A model of `save`, or a zip of Stable-Baselines3. Arguments override the saved ones.
+
+        The environments of a loaded model are always reset, as a file holds no observation.
+        """
+        if isinstance(path, io.IOBase):
+            with tempfile.TemporaryDirectory(prefix="slipstream-") as room:
+                path.seek(0)
+                (file := Path(room, "model")).write_bytes(path.read())
+                return cls.load(file, env, device, custom_objects, print_system_info, **kwargs)
+        if print_system_info:
+            print(this_machine())
+        saved, names = saving.read(file := saving.existing(path)), cls._arguments()
+        if saved.options["algorithm"] != cls.ALGORITHM:
+            raise ArgumentError(f"{file} holds a policy of {saved.options['algorithm']}, not of {cls.__name__}")
+        given = {name: value for name, value in (custom_objects or {}).items() if name in names} | kwargs
+        with reading(f"{file}: not a valid model"):
+            arguments, stored = saving.arguments_of(saved, names, given), saving.spaces_of(saved)
+        made = cls(**arguments | {"env": None, "device": device})
+        counts = saved.notes.get(saving.NOTE) or saved.notes.get(sb3_zip.NOTE, {})
+        made.num_timesteps, made._total_timesteps = (
+            counts.get("num_timesteps", saved.steps),
+            counts.get("_total_timesteps", 0),
+        )
+        made._spaces, made._pretrained = stored, True
         if env is not None:
             made.set_env(env)
-        made.trained  # noqa: B018  # the file may change or go away
-        return made  # type: ignore[no-any-return]
+        made.set_random_seed(given.get("seed"))
+        if saved.description is None:
+            made._take(saved)
+        else:
+            made._policy = load(file, torso=made._network(stored)[1])
+        return made
+
+
+def _form(space: Any) -> list[object]:
+    """What two spaces of one model share; images may have their channels first or last."""
+    return [(path, type(leaf), sorted(leaf.shape or ()), spaces.flatdim(leaf)) for path, leaf in paths(space)]
+
+
+def _transposed(obs: Any, space: Any) -> Any:
+    """Observations whose images have their channels where the space has them."""
+    if isinstance(space, spaces.Dict) and isinstance(obs, dict):
+        return {key: _transposed(value, space.spaces.get(key)) for key, value in obs.items()}
+    if isinstance(space, spaces.Box) and len(space.shape) == 3 and isinstance(obs, np.ndarray) and obs.ndim >= 3:
+        ways = obs, np.moveaxis(obs, -1, -3), np.moveaxis(obs, -3, -1)
+        return next((way for way in ways if way.shape[-3:] == space.shape), obs)
+    return obs

@@ -11,14 +11,14 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import bounded, fits_cnn, leaves
+from slipstream.envs.core.spaces import bounded, fits_cnn, is_image, leaves
 from slipstream.errors import ArgumentError, unknown
 from slipstream.nets.images import image_like
-from slipstream.sb3.unsupported import refuse, refuse_any
-from slipstream.sb3.vec_env import DummyVecEnv
+from slipstream.sb3 import original
+from slipstream.sb3.unsupported import refuse
+from slipstream.training.assembly.fine_tuning.sb3_zip import ACTIVATIONS, AS_ORIGINAL, EXTRACTORS
 
 POLICIES = ("MlpPolicy", "CnnPolicy", "MultiInputPolicy")
-ACTIVATIONS = {"Tanh": "tanh", "ReLU": "relu", "SiLU": "silu"}
 
 
 def name_of(thing: object) -> str:
@@ -26,8 +26,19 @@ def name_of(thing: object) -> str:
     return thing if isinstance(thing, str) else getattr(thing, "__name__", repr(thing))
 
 
+def policy_name(policy: object) -> str:
+    """The name that a policy or one of Stable-Baselines3's policy classes stands for; empty: the one that fits."""
+    if isinstance(policy, type):
+        if not policy.__module__.startswith((original.PACKAGE, "sb3_contrib")):
+            raise refuse("policy", policy)
+        return next((name for name in POLICIES if name.removesuffix("Policy") in policy.__name__), POLICIES[0])
+    if not isinstance(policy, str | None):
+        raise refuse("policy", policy)
+    return str(policy or "")
+
+
 def network(
-    policy: str | None, kwargs: Json, env: DummyVecEnv, hidden: list[int], on_policy: bool
+    policy: str | None, kwargs: Json, env: Any, hidden: list[int], on_policy: bool
 ) -> tuple[Json, Callable[..., Any] | None]:
     """The options of `net`, and the torso of a feature extractor. `hidden`: the algorithm's default widths.
 
@@ -39,18 +50,29 @@ def network(
     extractor = kwargs.pop("features_extractor_class", None)
     arguments = kwargs.pop("features_extractor_kwargs", None) or {}
     net_arch, activation = kwargs.pop("net_arch", None), kwargs.pop("activation_fn", "Tanh" if on_policy else "ReLU")
-    if name_of(activation) not in ACTIVATIONS:
-        raise refuse("activation_fn", name_of(activation))
-    layers: Json = {"hidden": _widths(net_arch, hidden), "activation": ACTIVATIONS[name_of(activation)]}
+    as_original, scaled = kwargs.pop(AS_ORIGINAL, False), kwargs.pop("normalize_images", True)
+    actor, critic = _widths(net_arch, [] if policy == "CnnPolicy" and extractor is None else hidden)
+    layers: Json = {"hidden": actor, "activation": _activation(activation)}
     net: Json = {"log_std": _log_std(kwargs.pop("log_std_init", 0.0), env.action_space)} if on_policy else {}
-    orthogonal = kwargs.pop("ortho_init", on_policy) if extractor is not None else on_policy
-    defaults = {"ortho_init": True, "normalize_images": True, "share_features_extractor": on_policy}
+    net["orthogonal"] = orthogonal = kwargs.pop("ortho_init", on_policy)
+    shares = kwargs.pop("share_features_extractor", on_policy)
     for key, value in kwargs.items():
-        if key not in defaults or value != defaults[key]:
+        if (key, name_of(value)) != ("optimizer_class", "Adam") and value:
             raise refuse(key, value)
-    if extractor is None:
-        refuse_any(features_extractor_kwargs=arguments)
-        return net | _built_in(policy, space, layers, bool(net_arch)), None
+    images = policy != "MlpPolicy" and any(map(is_image, leaves(space)))
+    separate = shares != on_policy and (extractor is not None or images)
+    if separate and not on_policy:
+        raise refuse("share_features_extractor", shares)
+    usual = layers["activation"] in ACTIVATIONS.values() and scaled and not (policy == "CnnPolicy" and actor)
+    if extractor is None and usual and not (as_original or arguments or separate):
+        return net | _built_in(policy, space, layers | ({} if critic == actor else {"value_hidden": critic})), None
+    if extractor is None or extractor in EXTRACTORS:
+        extractor = original.helper(extractor or EXTRACTORS[POLICIES.index(policy)])
+        arguments = arguments | ({} if scaled or policy == "MlpPolicy" else {"normalized_image": True})
+    if critic != actor and on_policy and not as_original:
+        raise ArgumentError("net_arch: after this feature extractor, pi and vf must have the same widths")
+    net |= {"critic": "separate"} if separate else {} if critic == actor or on_policy else {"value_hidden": critic}
+    layers["raw"] = partial(_keeps_range, as_original, scaled)
     if isinstance(extractor, str):
         raise ArgumentError(
             f"the model has the feature extractor {extractor}, and loading runs no code of a file; give it as "
@@ -60,6 +82,21 @@ def network(
 
     made = partial(extractor, **arguments)
     return net, partial(ExtractorTorso, space=space, extractor=made, orthogonal=orthogonal, **layers)
+
+
+def _keeps_range(as_original: bool, scaled: bool, space: spaces.Space[Any]) -> bool:
+    return is_image(space) and (not scaled or (as_original and len(space.shape or ()) != 3))
+
+
+def _activation(activation: object) -> str:
+    """Our name of an activation, or else that of its class in torch.nn."""
+    if (name := name_of(activation)) in ACTIVATIONS:
+        return ACTIVATIONS[name]
+    from torch.nn.modules import activation as known
+
+    if name not in set(known.__all__) - {"PReLU", "Threshold", "MultiheadAttention", "GLU"}:
+        raise refuse("activation_fn", name)
+    return name
 
 
 def _checked(policy: str | None, space: spaces.Space[Any]) -> str:
@@ -72,7 +109,7 @@ def _checked(policy: str | None, space: spaces.Space[Any]) -> str:
     return policy
 
 
-def _built_in(policy: str, space: spaces.Space[Any], layers: Json, has_net_arch: bool) -> Json:
+def _built_in(policy: str, space: spaces.Space[Any], layers: Json) -> Json:
     """The options of the MLP or of the Nature CNN."""
     images = {"centre": False, "background": False}
     if policy != "CnnPolicy":
@@ -80,20 +117,19 @@ def _built_in(policy: str, space: spaces.Space[Any], layers: Json, has_net_arch:
         return layers | (images if has_images else {"torso": "mlp"})
     if not image_like(space.shape or ()):
         raise ArgumentError(f"policy: CnnPolicy is for images of at least 36 x 36 pixels, not for {space}")
-    if has_net_arch and layers["hidden"]:
-        raise ArgumentError("net_arch: no MLP follows the Nature CNN; put the layers in a features_extractor_class")
     return {"torso": "nature", **images}
 
 
-def _widths(net_arch: Any, default: list[int]) -> list[int]:
-    if not isinstance(net_arch, dict):
-        if net_arch is not None and not all(isinstance(width, int | np.integer) for width in net_arch):
-            raise refuse("net_arch", net_arch)
-        return default if net_arch is None else [int(width) for width in net_arch]
-    first, *others = ([int(width) for width in widths] for widths in net_arch.values())
-    if others != [first]:
+def _widths(net_arch: Any, default: list[int]) -> tuple[list[int], list[int]]:
+    """Of the actor and of the critic."""
+    if isinstance(net_arch, list) and len(net_arch) == 1 and isinstance(net_arch[0], dict):  # as before version 1.8
+        net_arch = net_arch[0]
+    actor = critic = default if net_arch is None else net_arch
+    if isinstance(net_arch, dict) and net_arch.keys() <= {"pi", "vf", "qf"}:
+        actor, critic = net_arch.get("pi", []), net_arch.get("vf", net_arch.get("qf", []))
+    if not all(isinstance(width, int | np.integer) for width in (*actor, *critic)):
         raise refuse("net_arch", net_arch)
-    return first
+    return list(map(int, actor)), list(map(int, critic))
 
 
 def _log_std(log_std_init: float, space: spaces.Space[Any]) -> float:

@@ -1,4 +1,4 @@
-"""DQN, SAC, TD3 and TQC with the arguments and defaults of Stable-Baselines3 and sb3-contrib."""
+"""DQN, SAC, DDPG, TD3 and TQC with the arguments and defaults of Stable-Baselines3 and sb3-contrib."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from slipstream.config.machine import usable_cores
 from slipstream.config.values import Json, flat
 from slipstream.errors import ArgumentError
+from slipstream.sb3 import saving
 from slipstream.sb3.model import Model, Schedule, Torso
 from slipstream.sb3.networks import name_of, network
 from slipstream.sb3.unsupported import refuse, refuse_any
+
+PLAIN_BUFFERS = ("ReplayBuffer", "DictReplayBuffer", "NStepReplayBuffer")
 
 
 class HerReplayBuffer:
@@ -20,16 +22,20 @@ class HerReplayBuffer:
 
 
 class NormalActionNoise:
-    """Gaussian exploration noise, for TD3."""
+    """Gaussian exploration noise."""
 
-    def __init__(self, mean: Any, sigma: Any) -> None:
-        self._mu, self._sigma = mean, sigma
+    def __init__(self, mean: Any, sigma: Any, dtype: Any = np.float32) -> None:
+        self._mu, self._sigma, self._dtype = mean, sigma, dtype
+
+    def __call__(self) -> np.ndarray:
+        return np.asarray(np.random.normal(self._mu, self._sigma), self._dtype)  # noqa: NPY002
 
 
 @dataclass(eq=False)
 class OffPolicy(Model):
     """Actors and the learner run at the same time, at the replay ratio of `train_freq` and `gradient_steps`."""
 
+    LOG_INTERVAL: ClassVar[int] = 4
     HIDDEN: ClassVar[list[int]] = [256, 256]
     OF_CRITICS: ClassVar[dict[str, str]] = {"n_critics": "algo.critics"}  # keys of `policy_kwargs`
     policy: Any
@@ -55,6 +61,16 @@ class OffPolicy(Model):
     device: Any = "auto"
     options: Json | None = None
 
+    def __post_init__(self) -> None:
+        noise = vars(self).get("action_noise")
+        if isinstance(noise, dict):  # of a saved model
+            noise = NormalActionNoise(0.0, noise["sigma"])
+        self.action_noise: Any = getattr(noise, "base_noise", noise)  # each environment gets a copy in any case
+        super().__post_init__()
+
+    def _calls_noise(self) -> bool:
+        return self.action_noise is not None
+
     def _network(self, env: Any) -> tuple[Json, Torso]:
         kwargs = {name: value for name, value in (self.policy_kwargs or {}).items() if name not in self.OF_CRITICS}
         return network(self.policy, kwargs, env, self.HIDDEN, on_policy=False)
@@ -62,35 +78,38 @@ class OffPolicy(Model):
     def _round(self) -> tuple[int, int]:
         """The environment steps and the gradient steps of one round of Stable-Baselines3."""
         frequency, unit = self.train_freq if isinstance(self.train_freq, tuple | list) else (self.train_freq, "step")
-        if unit != "step" or frequency < 1:
+        if unit == "episode" and self.gradient_steps < 0:  # one update for each step
+            frequency = 1
+        elif unit != "step" or not isinstance(frequency, int | np.integer) or frequency < 1:
             raise refuse("train_freq", self.train_freq)
         if not self.gradient_steps:
             raise ArgumentError("gradient_steps: 0 would learn nothing")
         steps = frequency * self.n_envs
         return steps, steps if self.gradient_steps < 0 else self.gradient_steps
 
+    def _period(self) -> int:
+        return self._round()[0] // self.n_envs
+
     def _options(self, total: int) -> tuple[Json, Torso]:
         refuse_any(optimize_memory_usage=self.optimize_memory_usage)
-        (net, torso), (steps, updates) = self._network(self.env), self._round()
-        workers = max(n for n in range(1, (usable_cores() if self.env.parallel else 1) + 1) if self.n_envs % n == 0)
+        (net, torso), (steps, updates) = self._network(self), self._round()
         algo = {"learning_rate": self.learning_rate, "tau": self.tau, "gamma": self.gamma, "n_step": self.n_steps}
         replay = {
             "kind": "uniform",
-            "capacity": self.buffer_size,
+            "capacity": max(self.buffer_size, 4 * (16 + self.n_steps) * self.n_envs),  # see `Run.least_rows`
             "start": max(1, self.learning_starts),
             "batch": self.batch_size,
             "updates_per_step": updates / steps,
             **self._hindsight(),
         }
-        options = flat(
-            {"algo": algo, "net": net, "replay": replay, "workers": workers, "copies": self.n_envs // workers}
-        )
+        options = flat({"algo": algo, "net": net, "replay": replay})
         kwargs = self.policy_kwargs or {}
         return options | {option: kwargs[name] for name, option in self.OF_CRITICS.items() if name in kwargs}, torso
 
     def _hindsight(self) -> Json:
         kwargs = dict(self.replay_buffer_kwargs or {})
-        if self.replay_buffer_class is None:
+        if self.replay_buffer_class is None or name_of(self.replay_buffer_class) in PLAIN_BUFFERS:
+            kwargs = {key: value for key, value in kwargs.items() if (key, value) not in self._buffer_defaults()}
             refuse_any(replay_buffer_kwargs=kwargs)
             return {}
         if name_of(self.replay_buffer_class) != "HerReplayBuffer":
@@ -100,9 +119,12 @@ class OffPolicy(Model):
         refuse_any(replay_buffer_kwargs=kwargs)
         return {"hindsight": getattr(strategy, "name", strategy).lower(), "relabelled": goals / (goals + 1)}
 
+    def _buffer_defaults(self) -> list[tuple[str, object]]:
+        return [("handle_timeout_termination", True), ("n_steps", self.n_steps), ("gamma", self.gamma)]
+
     def _of_actor_critics(self) -> Json:
         """A trained policy needs no random actions before it learns."""
-        return {"algo.random_steps": 0 if self._init else self.learning_starts}
+        return {"algo.random_steps": 0 if self._pretrained else self.learning_starts}
 
 
 @dataclass(eq=False)
@@ -122,6 +144,22 @@ class DQN(OffPolicy):
     exploration_initial_eps: float = 1.0
     exploration_final_eps: float = 0.05
     max_grad_norm: float = 10
+
+    @property
+    def exploration_rate(self) -> float:
+        """Epsilon now; 0 before any training."""
+        ends = self.exploration_initial_eps, self.exploration_final_eps
+        done = 1 - self._current_progress_remaining
+        return float(np.interp(done, [0, self.exploration_fraction], ends)) if self.num_timesteps else 0.0
+
+    def _act(self, obs: Any, deterministic: bool, mask: Any) -> Any:
+        greedy, space = super()._act(obs, True, mask), self.action_space
+        if deterministic:
+            return greedy
+        rng, shape = self.trained.rng, np.shape(greedy)
+        return np.where(
+            rng.random(shape) < self.exploration_rate, space.start + rng.integers(space.n, size=shape), greedy
+        )
 
     def _options(self, total: int) -> tuple[Json, Torso]:
         (options, torso), (steps, updates) = super()._options(total), self._round()
@@ -152,7 +190,6 @@ class SAC(OffPolicy):
 
     def _options(self, total: int) -> tuple[Json, Torso]:
         refuse_any(
-            action_noise=self.action_noise,
             target_update_interval=self.target_update_interval != 1 and self.target_update_interval,
             use_sde=self.use_sde,
             sde_sample_freq=self.sde_sample_freq != -1 and self.sde_sample_freq,
@@ -205,8 +242,22 @@ class TD3(OffPolicy):
 
     def _sigma(self) -> float:
         noise = self.action_noise
-        if noise is None or isinstance(noise, dict):  # the latter is of a saved model
-            return 0.0 if noise is None else float(noise["sigma"])
-        if type(noise).__name__ != "NormalActionNoise" or np.any(noise._mu) or np.ptp(noise._sigma):
-            raise refuse("action_noise", noise)
-        return float(np.ravel(noise._sigma)[0])
+        return 0.0 if noise is None or self._calls_noise() else float(np.ravel(noise._sigma)[0])
+
+    def _calls_noise(self) -> bool:
+        return self.action_noise is not None and not saving.is_plain_noise(self.action_noise)
+
+    def _act(self, obs: Any, deterministic: bool, mask: Any) -> Any:
+        return super()._act(obs, True, mask)
+
+
+@dataclass(eq=False, kw_only=True)
+class DDPG(TD3):
+    """Deep deterministic policy gradient: TD3 with one critic, and without delay or target noise."""
+
+    policy_delay: int = 1
+    target_noise_clip: float = 0.0
+
+    def _options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._options(total)
+        return {"algo.critics": 1} | options, torso

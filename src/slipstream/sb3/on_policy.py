@@ -1,12 +1,12 @@
-"""PPO and A2C with the arguments and defaults of Stable-Baselines3."""
+"""PPO, A2C, MaskablePPO and RecurrentPPO with the arguments and defaults of Stable-Baselines3."""
 
 from __future__ import annotations
 
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self
 
-from slipstream.config.machine import usable_cores
 from slipstream.config.values import Json, flat
+from slipstream.errors import ArgumentError
 from slipstream.sb3.model import Model, Schedule, Torso
 from slipstream.sb3.networks import network
 from slipstream.sb3.unsupported import refuse, refuse_any
@@ -38,9 +38,7 @@ class OnPolicy(Model):
             rollout_buffer_class=self.rollout_buffer_class,
             rollout_buffer_kwargs=self.rollout_buffer_kwargs,
         )
-        net, torso = self._network(self.env)
-        most = usable_cores() if self.env.parallel or self.policy == "CnnPolicy" else 1  # a small MLP is faster alone
-        workers = max(n for n in range(1, most + 1) if self.n_envs % n == 0)
+        net, torso = self._network(self)
         algo = {
             "learning_rate": self.learning_rate,
             "rollout_steps": self.n_steps,
@@ -51,9 +49,10 @@ class OnPolicy(Model):
             "max_gradient_norm": self.max_grad_norm,
             "normalize_advantages": self.normalize_advantage,
         }
-        return flat(
-            {"algo": algo, "net": net, "update": "sync", "workers": workers, "copies": self.n_envs // workers}
-        ), torso
+        return flat({"algo": algo, "net": net, "update": "sync", "autoreset": "same_step"}), torso
+
+    def _period(self) -> int:
+        return self.n_steps
 
 
 @dataclass(eq=False)
@@ -101,6 +100,35 @@ class PPO(OnPolicy):
             "target_kl": self.target_kl or 0.0,
         }
         return options | flat({"algo": algo}), torso
+
+
+@dataclass(eq=False)
+class MaskablePPO(PPO):
+    """PPO with the masks of the environment's `action_masks()`."""
+
+    _masks = True
+
+    def learn(self, *args: Any, use_masking: bool = True, **kwargs: Any) -> Self:
+        """See `Model.learn`."""
+        if not use_masking or not (self.env is None or self.env.has_attr("action_masks")):
+            raise ArgumentError("MaskablePPO needs an environment with action_masks(); PPO trains without masks")
+        return super().learn(*args, **kwargs)
+
+
+@dataclass(eq=False)
+class RecurrentPPO(PPO):
+    """PPO with one LSTM for the actor and the critic, after the MLP. Minibatches are whole environments."""
+
+    n_steps: int = 128
+    batch_size: int = 128
+
+    def _network(self, env: Any) -> tuple[Json, Torso]:
+        kwargs = dict(self.policy_kwargs or {})
+        core = {"core": "lstm", "core_size": kwargs.pop("lstm_hidden_size", 256)}
+        ours = {"n_lstm_layers": 1, "shared_lstm": True, "enable_critic_lstm": False}
+        kwargs = {key: value for key, value in kwargs.items() if ours.get(key, ...) != value}
+        net, torso = network(self.policy.replace("Lstm", ""), kwargs, env, [64, 64], on_policy=True)
+        return net | core, torso
 
 
 @dataclass(eq=False)

@@ -9,16 +9,27 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.files import write_file
 from slipstream.config.values import Json, flat
-from slipstream.envs.description import Description
-from slipstream.errors import ArgumentError
+from slipstream.envs.description import Description, space_from_dict
+from slipstream.envs.external import StandIn
 from slipstream.schedule import sampled, scheduled
+from slipstream.store import policy_file
 from slipstream.store.policy_file import SUFFIX, PolicyFile
+from slipstream.store.policy_limits import MODULE, RATIO, SPARE
 from slipstream.training.assembly.fine_tuning import sb3_zip, source
+from slipstream.training.trained.policy import Policy
 
 NOTE = "slipstream.sb3"
 OF_NETWORK = ("net.", "normalize_", "observation_", "unit_", "algo.critics", "algo.quantiles", "algo.dueling")
+UNSAVED = "<not saved>"
+SDE = {"use_sde": False, "sde_sample_freq": -1, "use_sde_at_warmup": False}
 SCALE = 10**6  # of progress, as steps
+
+
+def is_plain_noise(noise: Any) -> bool:
+    """Whether action noise is Gaussian with a mean of 0 and one sigma."""
+    return type(noise).__name__ == "NormalActionNoise" and not (np.any(noise._mu) or np.ptp(noise._sigma))
 
 
 def plain(value: Any) -> Any:
@@ -30,7 +41,9 @@ def plain(value: Any) -> Any:
     if isinstance(value, type):
         return value.__name__
     if hasattr(value, "_sigma"):
-        return {"sigma": float(np.ravel(value._sigma)[0])}
+        return {"sigma": float(np.ravel(value._sigma)[0])} if is_plain_noise(value) else UNSAVED
+    if isinstance(value, str):
+        return str(value)
     if callable(value):
         return {"schedule": list(sampled(value))}
     if isinstance(value, np.generic):
@@ -51,32 +64,82 @@ def file_for(path: str | os.PathLike[str]) -> Path:
     return Path(os.fspath(path).removesuffix(".zip").removesuffix(SUFFIX) + SUFFIX).expanduser()
 
 
+def _given(path: str | os.PathLike[str]) -> Path:
+    """The file that Stable-Baselines3 writes for a name."""
+    return Path(path if Path(path).suffix else f"{os.fspath(path)}.zip").expanduser()
+
+
+def write(policy: Policy, notes: Json, path: str | os.PathLike[str]) -> None:
+    """Write `file_for(path)`, and the same under the name that the script expects, unless another's file is there."""
+    file, given = policy.save(file_for(path), {NOTE: notes}), _given(path)
+    if given.exists() and given.stat().st_size and not policy_file.is_marked(given):
+        warnings.warn(f"save: {given} is not Slipstream's, and is kept; load takes the newer {file}", stacklevel=3)
+    elif given != file:
+        write_file(given, file.read_bytes())
+
+
 def existing(path: str | os.PathLike[str]) -> Path:
     """The policy file or the zip of a name; the newer one, if a script has run with both libraries."""
     ours = file_for(path)
-    named = [ours] if os.fspath(path).endswith(SUFFIX) else [ours, ours.with_suffix(".zip")]
+    named = [ours] if os.fspath(path).endswith(SUFFIX) else [ours, ours.with_suffix(".zip"), Path(path).expanduser()]
     if not (there := [file for file in named if file.is_file()]):
-        raise FileNotFoundError(f"there is no {' or '.join(map(str, named))}")
+        raise FileNotFoundError(f"there is no {' or '.join(dict.fromkeys(map(str, named)))}")
     return max(there, key=lambda file: file.stat().st_mtime_ns)
 
 
-def arguments_of(file: Path, model: str, algorithm: str, names: set[str]) -> tuple[Json, int]:
-    """The constructor's arguments, as far as the file has them, and `num_timesteps`.
+def read(file: Path) -> PolicyFile:
+    """A policy file or a zip, whatever its suffix."""
+    if not policy_file.is_marked(file):
+        return sb3_zip.read(file)
+    saved = policy_file.read(file)
+    saved.notes.pop("spaces", None)  # only those of a zip have been checked for their size
+    return saved
 
-    Raises:
-        ArgumentError: the file is of another algorithm.
-    """
-    found = source.read(str(file))
-    if found.options["algorithm"] != algorithm:
-        raise ArgumentError(f"{file} holds a policy of {found.options['algorithm']}, not of {model}")
-    if notes := found.notes.get(NOTE):
-        arguments = {name: _restored(value) for name, value in notes["arguments"].items() if name in names}
-        options = _numeric(flat(arguments.get("options") or {}), _network(found))
-        return arguments | {"tensorboard_log": None, "options": options}, notes["num_timesteps"]
-    saved = found.notes.get(sb3_zip.NOTE, {})
-    arguments = {name: value for name, value in saved.items() if name in names - {"tensorboard_log", "options"}}
-    cnn = found.options["net"]["torso"] == "nature"
-    return arguments | {"policy": "CnnPolicy" if cnn else None, "options": _network(found)}, found.steps
+
+def arguments_of(saved: PolicyFile, names: set[str], given: Json) -> Json:
+    """The constructor's arguments `names`, as far as the file has them, under the `given` ones."""
+    if notes := saved.notes.get(NOTE):
+        arguments = notes["arguments"] | {
+            "options": _numeric(flat(notes["arguments"].get("options") or {}), _network(saved))
+        }
+        unread = [name for name, value in arguments.items() if value == UNSAVED]
+    elif sb3_zip.NOTE in saved.notes:
+        arguments = saved.notes[sb3_zip.NOTE] | {"options": None, "optimize_memory_usage": False}
+        if str(arguments.get("ent_coef")).startswith("auto"):  # the file has its current value
+            arguments["ent_coef"] = "auto"
+        unread = [
+            *saved.notes.get("unread", ()),
+            *(name for name, plain in SDE.items() if arguments.get(name, plain) != plain),
+        ]
+    else:
+        arguments, unread = {"policy": "CnnPolicy" if saved.options["net"]["torso"] == "nature" else None}, []
+        arguments["options"] = _network(saved)
+    if lost := [name for name in unread if name not in given]:
+        warnings.warn(
+            f"load: {', '.join(lost)} of the file cannot be read without running its code, or has no equivalent; "
+            "further training uses the default, unless custom_objects gives a value",
+            stacklevel=3,
+        )
+    kept = names - {*unread, "tensorboard_log"}
+    arguments = {name: _restored(value) for name, value in arguments.items() if name in kept}
+    _check_widths(arguments.get("policy_kwargs"), saved)
+    if "policy_kwargs" in given and sb3_zip.AS_ORIGINAL in (arguments.get("policy_kwargs") or {}):
+        given = given | {"policy_kwargs": arguments["policy_kwargs"] | given["policy_kwargs"]}
+    return arguments | given
+
+
+def _check_widths(value: object, saved: PolicyFile) -> None:
+    """Raise ValueError where the sizes in a file's `policy_kwargs` are out of proportion to its weights."""
+
+    def numbers(part: object) -> list[float]:
+        if isinstance(part, dict | list):
+            return [n for each in (part.values() if isinstance(part, dict) else part) for n in numbers(each)]
+        return [abs(part)] if isinstance(part, int | float) else []
+
+    widths = numbers(value)
+    size = sum(a * b + MODULE for a, b in zip(widths, [1_024, *widths], strict=False))
+    if size > SPARE + RATIO * sum(array.size for array in saved.weights.values()):
+        raise ValueError("its policy_kwargs state a larger network than its weights")
 
 
 def _numeric(options: Json, network: Json) -> Json:
@@ -92,6 +155,10 @@ def _network(found: PolicyFile) -> Json:
     return {name: value for name, value in source.inherited(found, {}).items() if name.startswith(OF_NETWORK)}
 
 
-def spaces_of(file: Path) -> Description:
-    """The spaces of a policy file."""
-    return Description.from_dict(source.read(str(file)).description or {})
+def spaces_of(saved: PolicyFile) -> Description | StandIn | None:
+    """Something with the spaces of a file, if they can be read."""
+    if saved.description is not None:
+        return Description.from_dict(saved.description)
+    if "spaces" not in saved.notes:
+        return None
+    return StandIn(space_from_dict(saved.notes["spaces"][0]), space_from_dict(saved.notes["spaces"][1]))

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
-from slipstream.errors import ArgumentError, brief
+import functools
+import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
 
+from slipstream.errors import ArgumentError, brief, nearest
+
+Function = TypeVar("Function", bound=Callable[..., Any])
 OPTIONS = "options= passes options of slipstream.train"
 BUFFER = "Slipstream's buffers lie in shared memory; options={'replay': {'kind': ...}} selects a sampler"
 NEAREST = {
@@ -14,25 +20,45 @@ NEAREST = {
     **dict.fromkeys(("rollout_buffer_class", "rollout_buffer_kwargs", "replay_buffer_class"), BUFFER),
     "optimize_memory_usage": "leave it out, as the replay buffer always stores each observation once",
     "target_update_interval": "the target network is updated after every gradient step; lower tau instead",
-    "train_freq": "give it in steps; actors and the learner run at the same time, at the ratio that it implies",
-    "action_noise": "TD3 takes NormalActionNoise with a mean of 0 and one sigma; SAC and TQC explore by their entropy",
     "clip_range_vf": "give a number",
     "optimizer_class": "options={'algo': {'optimizer': ...}} selects adam, rmsprop or sgd",
     "optimizer_kwargs": "options={'algo': {'epsilon': ...}} sets the optimizer's epsilon",
-    "ortho_init": "the built-in networks are always initialized orthogonally",
     "share_features_extractor": "options={'net': {'critic': ...}} selects a shared or a separate torso",
-    "normalize_images": "byte images are always divided by 255; give images of floats to keep their scale",
-    "net_arch": "the actor and the critic have the same widths; give one list",
-    "activation_fn": "the activations are nn.Tanh, nn.ReLU and nn.SiLU; a features_extractor_class may have any",
-    "features_extractor_kwargs": "they are for a features_extractor_class of your own",
-    "monitor_dir": "episodes are in the run's metrics.jsonl, and a callback with on_episode gets each",
-    "monitor_kwargs": "numeric entries of info are metrics by themselves",
-    "vec_env_kwargs": "Slipstream starts the processes itself",
-    "start_index": "give another seed",
     "save_replay_buffer": "the run's own checkpoints hold the replay buffer",
-    "save_vecnormalize": "every policy file holds its normalization",
-    "callback": "Slipstream's callbacks, objects with on_update or on_episode, take the place of one for each step",
+    **dict.fromkeys(("replay_buffer", "rollout_buffer"), f"{BUFFER}. A callback gets each step in self.locals"),
+    "load_replay_buffer": "slipstream.resume continues a run with its replay buffer",
+    "net_arch": "give a list of widths, or a dictionary with those of pi, and of vf or qf",
+    "activation_fn": "give an activation of torch.nn without parameters; a features_extractor_class may have any",
+    "train_freq": "give it in steps, or with gradient_steps=-1; actors and the learner run at the same time",
+    "policy": "a features_extractor_class holds a network of your own, and model.trained.network is the torch module",
+    "callback": "give a BaseCallback, a function, or an object with Slipstream's on_update or on_episode",
+    "train": "see the guide 'Modify an algorithm'",
 }
+
+
+class Unsupported(ArgumentError, AttributeError):
+    """An attribute that Slipstream's classes lack; `hasattr` says False."""
+
+
+def missing(name: str) -> Unsupported:
+    """The error for such an attribute."""
+    way = NEAREST.get(name, "model.trained is the policy, and model.result the run")
+    return Unsupported(f"{name} has no equivalent in Slipstream; {way}")
+
+
+def explaining(function: Function) -> Function:
+    """Have a function name an argument that it does not take, and the nearest that it does."""
+    names = inspect.signature(function).parameters
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        for name in kwargs.keys() - names:
+            raise ArgumentError(
+                f"{name} has no equivalent in Slipstream; the nearest is {nearest(name, names, 1, 0)[0]}"
+            )
+        return function(*args, **kwargs)
+
+    return cast(Function, call)
 
 
 def refuse(name: str, value: object) -> ArgumentError:

@@ -119,6 +119,8 @@ def _network(options: Json, features: int, images: list[list[int]], outputs: int
         total += 4 * core * (core + widths[-1] + window)
         widths.append(core)
     total += _dense([*widths, outputs * (1 if critics else max(1, *atoms))])
+    if value := _counts(net.get("value_hidden") or []):
+        total += max(critics, 1) * _dense([features + outputs, *value, max(1, *atoms)])
     if critics or "critic_hidden" in algo or "atoms" in algo:
         inner = _counts(algo.get("critic_hidden") or hidden)
         total += max(critics, 1) * _dense([features + outputs, *inner, max(1, *atoms)])

@@ -91,7 +91,7 @@ def train(
         objects = request_of(env, torso, settings := without_aliases(settings), options)[1]
         settings = requeue.repeated(Path(run), settings)
         done = requeue.finished(Path(run), settings, objects)
-        return done or finish(_reopen(run, env, torso, settings, Segments(show, launcher, called)), notify)
+        return done or finish(reopen(run, env, torso, settings, Segments(show, launcher, called)), notify)
     return finish(
         begin(
             env, run, torso, settings, show=show, options=options, launcher=launcher, callbacks=called, preset=preset
@@ -188,16 +188,17 @@ def resume(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
-    return finish(_reopen(run, env, torso, without_aliases(settings), Segments(show, launcher, called)), notify)
+    return finish(reopen(run, env, torso, without_aliases(settings), Segments(show, launcher, called)), notify)
 
 
-def _reopen(
+def reopen(
     run: str | os.PathLike[str],
     env: object,
     torso: Callable[..., Any] | None,
     settings: dict[str, Any],
     segments: Segments,
 ) -> Pending:
+    """The next segment of a stored run, as `resume` is asked for it; nothing is trained yet."""
     directory = Path(run)
     if directory.is_file() or (directory / "state.json").exists():
         home = checkpoint.home(directory)

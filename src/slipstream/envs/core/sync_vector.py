@@ -162,6 +162,7 @@ class Copies:
     """
 
     agents = 1  # rows of each environment
+    same_step = False  # a finished one is reset at once instead
 
     def __init__(
         self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, parts: bool = False
@@ -263,6 +264,7 @@ class Copies:
             for b, own in events:
                 table[:, b] = own
             flags, self.ended = tuple(table), table[0] | table[1]
+        final = self._reset_ended(flags[3]) if events and self.same_step and self.ended.any() else None
         obs, earned = self.obs.copy(), np.array(rewards, np.float32)
         if not (events or self.infos.sums or self.failures) and self.mask is None and self.kept_info is None:
             return Step(obs, earned, *flags, uneventful=True)  # type: ignore[misc,arg-type]
@@ -271,7 +273,18 @@ class Copies:
         said = self.infos.take()
         if self.kept_info is not None:
             said["kept_info"] = self.kept_info.rows
-        return Step(obs, earned, *flags, mask=mask, failures=failures, **said)  # type: ignore[misc,arg-type]
+        return Step(obs, earned, *flags, final=final, mask=mask, failures=failures, **said)  # type: ignore[misc,arg-type]
+
+    def _reset_ended(self, starts: Array) -> tuple[Array, Array]:
+        """Returns their indices and final observations."""
+        rows = np.flatnonzero(self.ended)
+        final, starts[rows] = self.obs[rows], True
+        for b in rows.tolist():
+            try:
+                self._begin(b)
+            except Exception as e:
+                mend(self, b, e)
+        return rows, final
 
     def _step(self, b: int, action: object) -> tuple[float, bool, bool]:
         history = self.histories[b]

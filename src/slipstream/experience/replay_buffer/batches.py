@@ -33,6 +33,7 @@ from slipstream.store.running_stats import merge_each
 WAIT = int(Phase.WAIT)
 NOWHERE = -1  # a transition outside the replay buffer, which has no priority
 AHEAD = 1 << 19  # bytes of the batches that are sampled at once
+YOUNG = 16  # batches are sampled ahead by at most a sixteenth of the updates so far
 LATE = 16  # the most batches sampled at once under prioritized replay, whose priorities update after the last
 
 
@@ -234,7 +235,9 @@ class ReplayBatches:
         done = min(1.0, self.progress / max(1, self.run.total_steps))
         beta = o.beta + (1 - o.beta) * done
         before = self.rng.bit_generator.state
-        cells, weight = self.sampler.sample(self.each, self.rng, beta, self.together)
+        # early updates would otherwise all come from the buffer's first few transitions
+        together = min(self.together, 1 + version // YOUNG) if self.run.whole_signal else self.together
+        cells, weight = self.sampler.sample(self.each, self.rng, beta, together)
 
         def resample(at: Array) -> None:
             cells[at], weight[at] = self.sampler.sample(len(at), self.rng, beta)

@@ -24,7 +24,7 @@ def shapes(features: int, head: Head, net: Net, critics: Critics) -> Shapes:
     found: Shapes = [("log_std", (head.deviations,)) if head.deviations else ("log_temperature", ())]
     actor = [features, *net.hidden]
     found += mlp("torso", actor) + linear("pi", actor[-1], head.outputs)
-    layers = list(enumerate(pairwise([features + head.action_shape[0], *net.hidden, critics.quantiles])))
+    layers = list(enumerate(pairwise([features + head.action_shape[0], *net.critic_widths, critics.quantiles])))
     found += [(f"weights.{i}", (critics.count, *pair)) for i, pair in layers]
     return found + [(f"biases.{i}", (critics.count, 1, pair[1])) for i, pair in layers]
 
@@ -55,11 +55,11 @@ class CompiledActorCritic:
 
     def _critic(self, c: int, net: Net, layer_norm: bool) -> list[Layer]:
         plan = []
-        for i in range(len(net.hidden) + 1):
+        for i in range(len(net.critic_widths) + 1):
             weights, biases, hidden = (
                 self.flat.places[f"weights.{i}"],
                 self.flat.places[f"biases.{i}"],
-                i < len(net.hidden),
+                i < len(net.critic_widths),
             )
             _, inputs, outputs = weights.shape
             layer = Layer(

@@ -21,7 +21,7 @@ from slipstream.rollout import Array
 def shapes(shape: tuple[int, ...], head: Head, net: Net, own: int | None) -> Shapes:
     """The parameters of a policy whose `net.torso` and `net.critic` are not `auto`."""
     found: Shapes = [("log_std", (head.deviations,))] if head.deviations else []
-    widths = [math.prod(shape), *net.hidden]
+    widths = [math.prod(shape), *net.critic_widths]
     if net.torso == "mlp":
         features = (actor := [own or widths[0], *net.hidden])[-1]
         found += mlp("torso", actor)

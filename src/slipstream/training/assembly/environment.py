@@ -74,15 +74,20 @@ def make_environment(
         ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
     """
     asked = request(run, objects, copies, sequence, first)
-    asked = replace(asked, time_limit=run.time_limit if training else 0, outputs=outputs)
+    asked = replace(
+        asked,
+        time_limit=run.time_limit if training else 0,
+        outputs=outputs,
+        same_step=training and run.autoreset == "same_step",
+    )
     if training and objects.stand_in is not None:
-        asked = replace(asked, env=objects.stand_in)
+        asked = replace(asked, env=objects.stand_in, kwargs={})
     family = registry.family_of(asked.env)
     if family.copies is not None and run.copies > family.copies:
         raise ConfigError(
             f"copies: {run.copies}: a worker has one simulation of {family.name}; more --workers simulate more"
         )
-    made = registry.make(asked)
+    made: Environment = objects.opened or registry.make(asked)
     if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
         generators.seed_copies(sequence, single_environments(made))
     try:
@@ -110,7 +115,7 @@ def seed_worker(
     run: Run, objects: UserObjects, sequence: np.random.SeedSequence, env: Environment | None = None
 ) -> None:
     """Give a worker process random numbers of its own: before it makes `env`, and after, as an import may seed them."""
-    if run.backend == "process" and run.revised_adapters:
+    if run.backend == "process" and run.revised_adapters and objects.opened is None:
         generators.seed_process(sequence, *(() if env is None else (single_environments(env), objects.arguments)))
 
 

@@ -49,8 +49,18 @@ def density(run: Run, network: Compiled, env: Environment) -> float:
     return network.convolutions.density(seen)
 
 
-def initialize(run: Run, flat: FlatNetwork, env: Environment) -> Traits:
-    """Fill the weights; a CNN's background comes from the first observations."""
+def initialize(run: Run, flat: FlatNetwork, env: Environment, own_torso: bool = False) -> Traits:
+    """Fill the weights; a CNN's background comes from the first observations. A torso of the user's keeps its own."""
+    traits = _orthogonal(run, flat, env)
+    rng, pieces = np.random.default_rng(weights_seed(run)), {piece.name: piece for piece in flat.pieces}
+    for name, piece in () if run.net.orthogonal else pieces.items():
+        weight = pieces.get(f"{name.rpartition('.')[0]}.weight")
+        if weight is not None and weight.decays and not (own_torso and ("torso." in name or "encoder." in name)):
+            piece.of(flat.weights)[...] = rng.uniform(-1, 1, piece.shape) / np.sqrt(np.prod(weight.shape[1:]))
+    return traits
+
+
+def _orthogonal(run: Run, flat: FlatNetwork, env: Environment) -> Traits:
     network = flat.network
     background = not run.normalize_observations and any(piece.name.endswith("background") for piece in flat.pieces)
     if isinstance(network, Compiled):

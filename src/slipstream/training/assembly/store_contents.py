@@ -72,7 +72,12 @@ def _layout(
     check_opponents(run, env)
     make_rollout_her(run, env)
     flat = flat_network(run, objects, env)
-    policy, places, weights, traits = flat.network, flat.pieces, flat.weights, initialize(run, flat, env)
+    policy, places, weights, traits = (
+        flat.network,
+        flat.pieces,
+        flat.weights,
+        initialize(run, flat, env, objects.torso is not None or "." in run.net.torso),
+    )
     started, warnings = "", list(env.warnings) if isinstance(env, agents.Agents) else []
     if run.init:
         trained = source.read(run.init, directory)
@@ -88,6 +93,8 @@ def _layout(
         if directory is not None:
             low_level_policy.keep(level, directory)
     notes = keep_info(run, env)
+    if run.stagger and not isinstance(env, Copies):
+        warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
     taken, left = (one_line(", ".join(names)) for names in module_state.apply(objects.module_state))
     if taken:
         notes.append(f"the workers take {taken} from this program; only env_kwargs are stored with the run")

@@ -82,7 +82,7 @@ class FirstEpisodes:
         if self.steps:
             played = random_play.play(env, self.steps, self.steps, self.rng, lambda _: False, recorded)
         env.close()
-        return replace(probe.facts_of(run, played, relabels=False), expensive=expensive)
+        return replace(probe.facts_of(run, played, relabels=False), expensive=expensive, lockstep=0)
 
 
 class _Episode:

@@ -15,7 +15,7 @@ from slipstream.training.session.configure import Configuration, Examine, chosen
 
 OF_THE_PROGRAM = {
     "the program decides how many episodes are open": ("workers", "copies", "exclusive", "waits"),
-    "the program makes and ends its episodes": ("env_kwargs", "time_limit"),
+    "the program makes and ends its episodes": ("env_kwargs", "time_limit", "stagger", "autoreset"),
     "it needs an environment that Slipstream can step": (
         "evaluate_every", "watch.video_every", "population", "cluster", "hierarchy.every", "algo.hindsight",
     ),

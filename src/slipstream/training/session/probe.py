@@ -123,6 +123,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         scale=scale,
         conflict=conflict,
         waits=played.waits,
+        lockstep=played.lockstep,
         vector_size=played.vector_size,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],

@@ -88,7 +88,7 @@ def _env_may_come_second(function: Callable[Arguments, Evaluation]) -> Callable[
     @functools.wraps(function)
     def call(*args: Any, **kwargs: Any) -> Evaluation:
         if len(args) == 2 and "episodes" in kwargs and "env" not in kwargs:
-            args, kwargs = args[:1], kwargs | {"env": args[1]}
+            kwargs, args = kwargs | {"env": args[1]}, args[:1]
         return function(*args, **kwargs)
 
     return call

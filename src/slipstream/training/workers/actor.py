@@ -13,6 +13,7 @@ import numpy as np
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector, together
 from slipstream.experience.inference_client import Asking, Mailbox
@@ -68,6 +69,7 @@ class Actor:
         context, snap = self.context, self.policy.snapshot
         self.policy.use_statistics()
         self._prepare(stopped)
+        self._stagger()
         context.row[Counter.PULLED], begun = snap.version, perf_counter()
         for collector, rollout in zip(self.collectors, rollouts, strict=True):
             collector.rollout = rollout
@@ -86,6 +88,15 @@ class Actor:
             if isinstance(noise := collector.selector.sample, ActionNoise):
                 streams = self.context.index * rows + np.arange(rows).reshape(len(self.collectors), -1)[i]
                 noise.epsilon = collector.rollout.epsilon = epsilons(run, steps, streams, rows * run.worker_count)
+
+    def _stagger(self) -> None:
+        """See `Run.stagger`."""
+        run, done = self.context.run, self.context.rollouts
+        if 0 < done * run.algo.rollout_steps < run.stagger and isinstance(self.env, Copies):
+            for row in range(run.copies):
+                place = (row * run.worker_count + self.context.index) / (run.copies * run.worker_count)
+                if int(place * run.stagger / run.algo.rollout_steps) == done:
+                    self.env.replace(row)
 
     def finite(self, c: Collector) -> bool:
         """Whether the environment's raw outputs were finite; environments that returned others are reset.

@@ -75,7 +75,8 @@ def live(life: Life, job: Job) -> None:
         return life.make(context, store)
 
     try:
-        _watch_environments(store)
+        if job.objects.opened is None:
+            _watch_environments(store)
         member = begin(make, job.incarnation, log, job.state)
         store.row[Counter.INCARNATION] = member.context.incarnation
         log("info", "started", incarnation=member.context.incarnation)

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
 from slipstream.config.archives import open_zip, read_entry
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import bounded
-from slipstream.envs.description import Description
+from slipstream.envs.core.spaces import bounded, is_image, leaves, width
+from slipstream.envs.description import Description, space_to_dict
 from slipstream.errors import ConfigError, reading
 from slipstream.store.checkpoint import Arrays
 from slipstream.store.policy_file import PolicyFile
 from slipstream.store.policy_limits import check_sizes
+from slipstream.training.assembly.fine_tuning import sb3_objects
 from slipstream.training.assembly.fine_tuning.torch_archive import tensors
 
 NOTE = "stable_baselines3"  # the key of its plain hyperparameters among a policy's notes
@@ -25,112 +28,187 @@ ALGORITHMS = {  # by an attribute that only this one saves
     "exploration_fraction": "dqn", "clip_range": "ppo", "vf_coef": "a3c",
 }  # fmt: skip
 ACTIVATIONS = {"Tanh": "tanh", "ReLU": "relu", "SiLU": "silu"}
-COPIES = re.compile(r"(q_net_target|critic_target|actor_target|pi_features_extractor|vf_features_extractor)\.")
-
-
-class Unsupported(Exception):
-    """The model has something that our networks lack."""
+EXTRACTORS = ("FlattenExtractor", "NatureCNN", "CombinedExtractor")
+AS_ORIGINAL = "as_original"  # a key of `policy_kwargs`: the network is built as Stable-Baselines3 builds it
+Layers = list[tuple[np.ndarray, np.ndarray]]
 
 
 def read(path: Path) -> PolicyFile:
     """The policy of a zip; `fit` then adapts it to an environment.
 
+    Its notes have the `spaces`, the hyperparameters that are `unread`, and what only `slipstream.sb3` can make up for,
+    as `lacking`. A network that ours cannot compute has the weights of an `ExtractorTorso`.
+
     Raises:
-        ConfigError: it is no such zip, or its policy is neither an MLP nor the Nature CNN.
+        ConfigError: it is no such zip, or its policy is of a custom class.
     """
     with reading(f"init: {path} is damaged, or no model of Stable-Baselines3"), open_zip(path, RATIO) as archive:
         data, theirs = json.loads(read_entry(archive, "data")), tensors(read_entry(archive, "policy.pth"))
         variables = tensors(read_entry(archive, "pytorch_variables.pth")) if "target_entropy" in data else {}
-        try:
-            return _converted(data, theirs, variables)
-        except Unsupported as e:
-            raise ConfigError(f"init: {path} cannot be imported, as it has {e}") from None
+        module = data["policy_class"].get("__module__", "")
+        if not module.startswith(("stable_baselines3.", "sb3_contrib.tqc.", "sb3_contrib.common.maskable.")):
+            raise ConfigError(
+                f"init: {path} cannot be imported, as it has a policy class of {module}; those of Stable-Baselines3, "
+                "TQC and MaskablePPO can"
+            )
+        values = dict(sb3_objects.hyperparameters(data))
+        notes: Json = {NOTE: {name: value for name, value in values.items() if value is not ...}}
+        notes["unread"] = [name for name, value in values.items() if value is ...]
+        with suppress(*sb3_objects.UNREADABLE):  # the environment then has to bring them
+            both = (sb3_objects.space(data[name]) for name in ("observation_space", "action_space"))
+            notes["spaces"] = [space_to_dict(space) for space in both]
+        return _converted(data, theirs, variables, notes)
 
 
-def _converted(data: Json, theirs: Arrays, variables: Arrays) -> PolicyFile:
-    algorithm, kwargs = next(name for key, name in ALGORITHMS.items() if key in data), data["policy_kwargs"]
-    activation = str(kwargs.get("activation_fn", "Tanh" if algorithm in ("ppo", "a3c") else "ReLU"))
-    activation, extractor = activation.rpartition(".")[2].rstrip("'>"), str(kwargs.get("features_extractor_class", ""))
-    lacking = {
-        "VecNormalize, whose statistics are in a pickle beside it": data.get("_last_original_obs") is not None,
-        "state-dependent exploration (use_sde)": data.get("use_sde"),
-        f"the activation {activation}": activation not in ACTIVATIONS,
-        f"the feature extractor {extractor}": extractor and "stable_baselines3.common.torch_layers." not in extractor,
-        "normalize_images=False": kwargs.get("normalize_images") is False,
-        "a separate feature extractor for the value": algorithm in ("ppo", "a3c")
-        and kwargs.get("share_features_extractor") is False,
+def _class_name(text: object) -> str:
+    return str(text).rpartition(".")[2].rstrip("'>")
+
+
+def _layers(theirs: Arrays, prefix: str) -> Layers:
+    """The weights and biases of a layer, or of a sequence of layers, in order."""
+    names = [name.removesuffix("weight") for name in theirs if re.fullmatch(rf"{prefix}\.(\d+\.)?weight", name)]
+    return [(theirs[f"{name}weight"], theirs[f"{name}bias"]) for name in names]
+
+
+def _named(layers: Layers, *names: str) -> Arrays:
+    """The parameters of layers with these names; a single name that ends with a dot numbers them."""
+    each = [f"{names[0]}{i}" for i in range(len(layers))] if names[0].endswith(".") else names
+    pairs = zip(each, layers, strict=False)
+    return {
+        f"{name}.{kind}": array for name, layer in pairs for kind, array in zip(("weight", "bias"), layer, strict=True)
     }
-    if what := next((name for name, applies in lacking.items() if applies), ""):
-        raise Unsupported(what)
-    left = {name: array for name, array in theirs.items() if not COPIES.match(name)}
 
-    def layers(prefix: str) -> list[tuple[np.ndarray, np.ndarray]]:
-        """Takes the weights and biases of a layer, or of a sequence of layers, in order."""
-        names = [name.removesuffix("weight") for name in left if re.fullmatch(rf"{prefix}\.(\d+\.)?weight", name)]
-        return [(left.pop(f"{name}weight"), left.pop(f"{name}bias")) for name in names]
 
-    cnn = layers(r"(q_net\.)?features_extractor\.cnn") + layers(r"(q_net\.)?features_extractor\.linear")
-    ours: Arrays = {"log_std": left.pop("log_std")} if "log_std" in left else {}
-    algo: Json = {"gamma": data["gamma"]}
-    critic, value = [], []
-    if algorithm in ("ppo", "a3c"):
-        hidden, (pi,) = layers(r"mlp_extractor\.policy_net"), layers("action_net")
-        critic, value = layers(r"mlp_extractor\.value_net"), layers("value_net")
-    elif algorithm == "dqn":
-        (*hidden, pi), algo["dueling"] = layers(r"q_net\.q_net"), False
-    elif algorithm == "td3":
-        *hidden, pi = layers(r"actor\.mu")
+def actor_and_critic(theirs: Arrays) -> tuple[Arrays, Arrays]:
+    """The parameters after the feature extractor under our names, in Stable-Baselines3's units."""
+    shared = _layers(theirs, r"mlp_extractor\.shared_net")  # before its version 1.8
+    prefixes = r"mlp_extractor\.policy_net", "action_net", r"q_net\.q_net", r"actor\.latent_pi", r"actor\.mu"
+    *hidden, (weight, bias) = shared + [layer for prefix in prefixes for layer in _layers(theirs, prefix)]
+    # gSDE has a matrix in the place of this layer
+    for more in _layers(theirs, r"actor\.log_std") or [(0 * weight, 0 * bias - 1)] * ("actor.log_std" in theirs):
+        weight, bias = np.concatenate([weight, more[0]]), np.concatenate([bias, more[1]])
+    actor = _named(hidden, "torso.layers.") | _named([(weight, bias)], "pi")
+    if (log_std := theirs.get("log_std")) is not None:
+        actor["log_std"] = log_std if log_std.ndim == 1 else 0 * bias + log_std.mean()
+    critic = _named(shared + _layers(theirs, r"mlp_extractor\.value_net"), "value_torso.layers.")
+    critic |= _named(_layers(theirs, "value_net"), "v")
+    networks = sorted({name.split(".")[1] for name in theirs if re.match(r"critic\.qf\d\d?\.", name)})
+    for i, each in enumerate(zip(*(_layers(theirs, rf"critic\.{name}") for name in networks), strict=True)):
+        critic[f"weights.{i}"] = np.stack([weight.T for weight, _ in each])
+        critic[f"biases.{i}"] = np.stack([bias[None] for _, bias in each])
+    return actor, critic
+
+
+def _converted(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -> PolicyFile:
+    algorithm = next(name for key, name in ALGORITHMS.items() if key in data)
+    on_policy, given = algorithm in ("ppo", "a3c"), data["policy_kwargs"]
+    (ours, critic), gamma = actor_and_critic(theirs), notes[NOTE]["gamma"]
+    matches = (re.fullmatch(r"(?:q_net\.|actor\.)?features_extractor\.(.*)", name) for name in theirs)
+    extractor = {match[1]: theirs[match[0]] for match in matches if match}
+    hidden = [len(bias) for _, bias in _layers(ours, r"torso\.layers")]
+    q_biases = [array for name, array in critic.items() if name.startswith("biases.")]
+    value = [len(bias) for _, bias in _layers(critic, r"value_torso\.layers")] + [b.shape[2] for b in q_biases[:-1]]
+    activation = _class_name(given.get("activation_fn", "Tanh" if on_policy else "ReLU"))
+    kwargs: Json = {"net_arch": {"pi": hidden, "vf": value if critic else hidden}, "activation_fn": activation}
+    kwargs |= {key: given[key] for key in ("normalize_images", "features_extractor_kwargs") if key in given}
+    custom = str(given.get("features_extractor_class", "")) if "common.torch_layers." not in str(given) else ""
+    cnn = "cnn.0.weight" in extractor
+    observed = (
+        [part for _, part in notes["spaces"][0].get("dict", [("", notes["spaces"][0])])] if "spaces" in notes else []
+    )
+    images = any(len(part.get("shape", ())) == 3 and part["dtype"] == "uint8" for part in observed)
+    other_network = {
+        f"the feature extractor {custom}": custom,
+        f"the activation {activation}": activation not in ACTIVATIONS,
+        "normalize_images=False": given.get("normalize_images") is False,
+        "layers after the Nature CNN, or another width of it": cnn
+        and (hidden or len(extractor["linear.0.bias"]) != 512)
+        if not custom
+        else False,
+        "images in a Dict, or in an MLP": (extractor or images) and not cnn,
+    }
+    lacking = other_network | {
+        # an off-policy model has this attribute in any case
+        "VecNormalize, whose statistics are in a pickle beside it": on_policy and data.get("_last_original_obs"),
+        "state-dependent exploration (use_sde)": data.get("use_sde"),
+    }
+    if on_policy and given.get("squash_output"):
+        raise ConfigError("init: a model of Stable-Baselines3 with squash_output cannot be imported")
+    net: Json = {"core": "none", "relative_goals": False}
+    if any(other_network.values()):
+        kwargs |= {AS_ORIGINAL: True} | ({"features_extractor_class": _class_name(custom)} if custom else {})
+        ours |= {f"torso.extractor.{name}": array for name, array in extractor.items()}
+    elif cnn:
+        net |= {"torso": "nature", "centre": False, "background": False}
+        ours |= _named(_layers(extractor, "cnn"), "torso.layers.") | _named(_layers(extractor, "linear"), "torso.fc")
+        kwargs.pop("features_extractor_kwargs", None)
     else:
-        hidden, parts = layers(r"actor\.latent_pi"), layers(r"actor\.mu") + layers(r"actor\.log_std")
-        pi = np.concatenate([weight for weight, _ in parts]), np.concatenate([bias for _, bias in parts])
-    if critics := [found for c in range(100) if (found := layers(rf"critic\.qf{c}"))]:
-        for i, each in enumerate(zip(*critics, strict=True)):
-            ours[f"weights.{i}"] = np.stack([weight.T for weight, _ in each])
-            ours[f"biases.{i}"] = np.stack([bias[None] for _, bias in each])
-        algo["critics"] = len(critics)
-        algo |= {"quantiles": len(critics[0][-1][1])} if algorithm == "tqc" else {}
+        net |= {"torso": "mlp", "hidden": hidden, "activation": ACTIVATIONS[activation]}
+        net |= {"value_hidden": value} if critic and value != hidden else {}
+    one_torso = on_policy and not (hidden or value) and given.get("share_features_extractor", True)
+    notes["fresh_critic"] = bool(critic) and net.get("torso") != "mlp" and not one_torso
+    ours |= {} if notes["fresh_critic"] else critic
+    algo: dict[str, Any] = {"gamma": gamma} | ({"dueling": False} if algorithm == "dqn" else {})
+    if q_biases:
+        kwargs["n_critics"] = algo["critics"] = len(q_biases[0])
+    if algorithm == "tqc":
+        kwargs["n_quantiles"] = algo["quantiles"] = q_biases[-1].shape[2]
     if "log_ent_coef" in variables:
         ours["log_temperature"], algo["initial_temperature"] = variables["log_ent_coef"].reshape(()), 1.0
-    if left or (cnn and (hidden or critic)):
-        raise Unsupported(
-            f"layers that an MLP or the Nature CNN alone lacks ({next(iter(left), 'net_arch after a CNN')})"
-        )
-
-    named = {f"torso.layers.{i}": layer for i, layer in enumerate(cnn[:-1] or hidden)} | {"pi": pi}
-    named |= {f"value_torso.layers.{i}": layer for i, layer in enumerate(critic)}
-    named |= ({"torso.fc": cnn[-1]} if cnn else {}) | ({"v": value[0]} if value else {})
-    for name, (weight, bias) in named.items():
-        ours[f"{name}.weight"], ours[f"{name}.bias"] = weight, bias
-    net: Json = {"torso": "nature", "centre": False, "background": False}
-    if not cnn:
-        net = {"torso": "mlp", "hidden": [len(bias) for _, bias in hidden], "activation": ACTIVATIONS[activation]}
-    options: Json = {"algorithm": algorithm, "algo": algo, "net": net | {"core": "none", "relative_goals": False}}
+    options: Json = {"algorithm": algorithm, "algo": algo, "net": net}
     options |= {"normalize_observations": False, "normalize_rewards": False, "reward_scale": 1.0}
-    plain = {name: value for name, value in data.items() if not isinstance(value, dict)}
-    check_sizes(options, None, ours)
-    return PolicyFile(options, ours, steps=int(data["num_timesteps"]), notes={NOTE: plain})
+    check_sizes(options, None, ours | critic)
+    notes[NOTE] |= {"policy": "CnnPolicy" if cnn else None, "policy_kwargs": kwargs}
+    notes["lacking"] = next((name for name, applies in lacking.items() if applies), "")
+    notes["unread"] += [
+        key
+        for key in ("optimizer_class", "optimizer_kwargs")
+        if key in given and not (algorithm == "a3c" and "RMSprop'" in str(given))
+    ]
+    return PolicyFile(options, ours, steps=int(data["num_timesteps"]), notes=notes)
 
 
-def fit(weights: Arrays, env: Description) -> Arrays:
+def scale_bytes_in_dict(weights: Arrays, env: Description) -> Arrays:
+    """The weights of an MLP for the entries of a Dict that are bytes, which we divide by 255 and it does not."""
+    parts = leaves(env.observation_space)
+    factor = np.repeat([255 if is_image(part) else 1 for part in parts], [width(part) for part in parts])
+    scaled = dict(weights)
+    for pair in () if env.dtype == np.uint8 else (("torso.layers.0", "pi"), ("value_torso.layers.0", "v")):
+        first = next((name for layer in pair if (name := f"{layer}.weight") in weights), None)
+        if first is not None and weights[first].shape[1:] == factor.shape:
+            scaled[first] = weights[first] * factor
+    if env.dtype != np.uint8 and "weights.0" in weights and weights["weights.0"].shape[1] > len(factor):
+        scaled["weights.0"] = weights["weights.0"].copy()
+        scaled["weights.0"][:, : len(factor)] *= factor[:, None]
+    return scaled
+
+
+def action_units(env: Description) -> tuple[np.ndarray, np.ndarray]:
+    """The middle and half the range of each continuous action, which are 0 and 1 to our Gaussian policies."""
+    space: Any = env.action_space
+    low, high = (np.where(bounded(space), end.ravel(), unit) for end, unit in ((space.low, -1), (space.high, 1)))
+    return (high + low) / 2, np.where(high > low, (high - low) / 2, 1)
+
+
+def fit(weights: Arrays, env: Description, extractor: bool = False) -> Arrays:
     """The weights for our units of observations and actions.
 
-    Stable-Baselines3 scales only images by 255, and its Gaussian policies act in the environment's units.
+    Stable-Baselines3 scales only images by 255, and its Gaussian policies act in the environment's units. With an
+    `extractor`, the torso scales observations as it does.
 
     Raises:
         ConfigError: an MLP on images, whose pixels it reorders.
     """
     found = dict(weights)
-    if env.dtype == np.uint8 and "torso.fc.weight" not in weights:
+    if env.dtype == np.uint8 and "torso.fc.weight" not in weights and not extractor:
         if len(env.shape) == 3 or env.images_apart:
             raise ConfigError("init: a Stable-Baselines3 MLP on images cannot be imported")
         for layer in ("torso.layers.0", "value_torso.layers.0") if "torso.layers.0.weight" in found else ("pi", "v"):
             if f"{layer}.weight" in found:
                 found[f"{layer}.weight"] = found[f"{layer}.weight"] * 255
         found = {name: array for name, array in found.items() if not name.startswith(("weights.", "biases."))}
-    space = env.action_space
     if "log_std" in found and env.head.kind == "gaussian" and found["log_std"].shape == env.head.action_shape:
-        low, high = (np.where(bounded(space), end.ravel(), unit) for end, unit in ((space.low, -1), (space.high, 1)))  # type: ignore[attr-defined,arg-type]
-        middle, half = (high + low) / 2, np.where(high > low, (high - low) / 2, 1)
+        middle, half = action_units(env)
         found["pi.weight"], found["pi.bias"] = found["pi.weight"] / half[:, None], (found["pi.bias"] - middle) / half
         found["log_std"] = found["log_std"] - np.log(half)
     return found

@@ -17,7 +17,7 @@ from slipstream.training.assembly.policy_contents import contents
 
 FILE = "init.safetensors"  # in a run's directory
 NOT_INHERITED = (
-    "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.sparse", "net.fast_lstm",
+    "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.orthogonal", "net.sparse", "net.fast_lstm",
     "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen", "revised_adapters",
 )  # fmt: skip
 # With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
@@ -44,7 +44,9 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
     if not path.exists():
         raise ConfigError(f"init: {name} does not exist; it names a run, a checkpoint, a policy file or a zip")
     if path.is_file() and path.suffix == ".zip" and not policy_file.is_marked(path):
-        return sb3_zip.read(path)
+        if what := (file := sb3_zip.read(path)).notes["lacking"]:
+            raise ConfigError(f"init: {path} cannot be imported, as it has {what}; `load` of slipstream.sb3 takes it")
+        return file
     try:
         file = policy_file.read(path) if policy_file.is_policy_file(path) else _of_run(path)
     except ConfigError as e:

@@ -45,7 +45,11 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     Raises:
         ConfigError: the policies have other shapes or actions, or an option would change what the weights mean.
     """
-    weights = sb3_zip.fit(source.weights, env) if sb3_zip.NOTE in source.notes else source.weights
+    weights = source.weights
+    if sb3_zip.NOTE in source.notes:
+        extractor = sb3_zip.AS_ORIGINAL in source.notes[sb3_zip.NOTE].get("policy_kwargs", ())
+        weights = sb3_zip.scale_bytes_in_dict(weights, env) if run.revised_adapters and not extractor else weights
+        weights = sb3_zip.fit(weights, env, extractor)
     here = _grouped({piece.name: piece.shape for piece in network.pieces})
     there = _grouped({name: array.shape for name, array in weights.items()})
     _check(source, run, env, here[POLICY], there.get(POLICY, {}))

@@ -1,0 +1,62 @@
+"""A run whose only worker or actor is the calling thread, so that it steps the caller's own objects."""
+
+from __future__ import annotations
+
+import queue
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+
+from slipstream.config.machine import one_thread
+from slipstream.rollout import Environment
+from slipstream.store.counters import Counter, Phase
+from slipstream.training.callbacks import Progress
+from slipstream.training.live_run import LiveRun
+from slipstream.training.session.result import Result
+from slipstream.training.train import Pending
+from slipstream.training.workers.actor import Actor, act
+from slipstream.training.workers.job import Job
+from slipstream.training.workers.lifecycle import Life, live
+from slipstream.training.workers.worker import Worker, work
+
+
+class CallingThread:
+    """The session runs in the background, and hands the job of its first seat to the thread that calls `run`."""
+
+    def __init__(self) -> None:
+        self.jobs: queue.SimpleQueue[tuple[Job, threading.Event]] = queue.SimpleQueue()
+
+    def seat(self, job: Job) -> None:
+        """As `Context.local_actor`."""
+        self.jobs.put((job, done := threading.Event()))
+        done.wait()
+
+    def run(self, pending: Pending, progress: Progress, opened: Callable[[Job], Environment]) -> Result:
+        """Train to the end. An exception in this thread ends the run with a checkpoint, and is then raised."""
+        background = LiveRun(pending, progress, quiet=True)
+        try:
+            self._attend(background, progress, lambda job: _work(job, opened(job)))
+        except BaseException:
+            progress.stop("the program raised an exception")
+            self._attend(background, progress, lambda job: None)
+            raise
+        return background.wait()
+
+    def _attend(self, background: LiveRun, progress: Progress, do: Callable[[Job], None]) -> None:
+        while background.running:
+            job = None
+            with suppress(queue.Empty):
+                job, done = self.jobs.get(timeout=0.002)
+            if job is not None:
+                try:
+                    do(job)
+                finally:  # however it has left, it is not to be replaced
+                    progress.context.store.rows[job.index, Counter.PHASE] = Phase.LEFT
+                    done.set()
+
+
+def _work(job: Job, env: Environment) -> None:
+    life = Life(lambda context, _: Actor(context), act) if job.run.has_learner else Life(lambda c, _: Worker(c), work)
+    with one_thread(needs_torch=False):
+        live(life, replace(job, state=None, objects=replace(job.objects, opened=env)))
