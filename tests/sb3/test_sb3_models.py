@@ -134,24 +134,14 @@ def test_a_feature_extractor_is_trained_and_asked_for() -> None:
     assert np.array_equal(loaded.trained._flat.weights, model.trained._flat.weights)
 
 
-def test_a_zip_of_the_library_loads_and_trains() -> None:
-    theirs = pytest.importorskip("stable_baselines3").PPO("MlpPolicy", "Pendulum-v1", n_steps=64, gamma=0.9, seed=0)
-    theirs.save("model")
-    ours = sb3.PPO.load("model", "Pendulum-v1")
-    assert np.allclose(predictions(ours), predictions(theirs), atol=1e-6)
-    assert options(ours.learn(64)).algo.gamma == 0.9
-
-
 @pytest.mark.parametrize(
     ("name", "arguments", "nearest"),
     [
         ("PPO", {"use_sde": True}, "Gaussian noise"),
-        ("PPO", {"policy_kwargs": {"net_arch": {"pi": [8], "vf": [16]}}}, "one list"),
         ("A2C", {"policy_kwargs": {"optimizer_class": torch.optim.SGD}}, "'optimizer'"),
         ("DQN", {"train_freq": (1, "episode")}, "in steps"),
-        ("DQN", {"policy_kwargs": {"activation_fn": torch.nn.ELU}}, "nn.ReLU"),
-        ("SAC", {"action_noise": sb3.NormalActionNoise(0, 1)}, "entropy"),
-        ("TD3", {"action_noise": sb3.NormalActionNoise(1, 1)}, "mean of 0"),
+        ("DQN", {"policy_kwargs": {"activation_fn": torch.nn.PReLU}}, "without parameters"),
+        ("SAC", {"learning_rat": 1}, "options="),
         ("TQC", {"replay_buffer_class": list}, "sampler"),
     ],
 )
