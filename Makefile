@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 EXTRAS := dev,box2d,atari,mujoco,openspiel,pettingzoo,minari,minigrid,federated,sumo,robotics,mlflow,wandb
 
-.PHONY: demo test test-lowest test-jax evidence docs lint browser bench clean
+.PHONY: demo test test-quick kernels test-lowest test-jax evidence docs lint browser bench clean
 
 # uv takes seconds where pip takes minutes, but ignores pip's configuration; so pip is the fallback.
 define install
@@ -50,6 +50,15 @@ test: export OMP_NUM_THREADS := 1
 test: lint browser
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
 	$(PYTEST) -m "quiet and not slow"
+
+test-quick: $(VENV)/.dev
+	$(BIN)/ruff check .
+	OMP_NUM_THREADS=1 $(PYTEST) tests/algos/test_algos.py tests/algos/test_vtrace.py tests/project/test_public.py \
+	  tests/nets/kernels/test_kernel_losses.py tests/nets/kernels/test_kernel_networks.py
+
+kernels: $(VENV)/.dev  # after a change to a loss, a network or a kernel
+	$(PYTEST) tests/nets/kernels
+	$(BIN)/python -c "from slipstream.nets.kernels import definitions; definitions.write()"
 
 docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows it with its search
 	@$(call install,-e '.[docs]')

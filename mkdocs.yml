@@ -21,6 +21,7 @@ nav:
   - Guides:
       - guides/custom-environments.md
       - guides/environments.md
+      - guides/not-learning.md
       - guides/external-simulators.md
       - guides/stable-baselines3.md
       - guides/runs.md
@@ -45,6 +46,8 @@ nav:
       - guides/exporting.md
       - guides/profiling.md
       - guides/debugging.md
+      - guides/custom-networks.md
+      - guides/modify-an-algorithm.md
       - guides/custom-algorithms.md
   - Algorithms:
       - algorithms/index.md
@@ -59,6 +62,7 @@ nav:
       - algorithms/tqc.md
       - algorithms/xqc.md
   - Reference:
+      - reference/commands.md
       - reference/options.md
       - reference/api.md
       - reference/platforms.md

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import inspect
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import slipstream as ss
+from slipstream.commands import cli
 from slipstream.config.files import run_from_dict
 from slipstream.config.reference import Option, groups, options_in
 from slipstream.config.registry import hyperparameters, names
@@ -23,7 +27,8 @@ def table(options: Iterable[Option]) -> str:
     lines = ["| option | type | default | meaning |", "| --- | --- | --- | --- |"]
     for o in options:
         value = " ".join(map(str, o.value)) if isinstance(o.value, tuple) else str(o.value)
-        lines.append(f"| `{o.name}` | {o.kind.lower().replace('|', ', ')} | {value and f'`{value}`'} | {o.text} |")
+        text = o.text.replace("|", r"\|")
+        lines.append(f"| `{o.name}` | {o.kind.lower().replace('|', ', ')} | {value and f'`{value}`'} | {text} |")
     return "\n".join(lines) + "\n"
 
 
@@ -68,9 +73,21 @@ def api_page() -> str:
     return "\n".join(parts)
 
 
+def commands_page() -> str:
+    """The list of commands."""
+    rows = re.findall(r"^  slipstream (.+?)  +(.+)$", cli.USAGE, re.M)
+    return (
+        f"{NOTE}\n# Commands\n\n| command | purpose |\n| --- | --- |\n"
+        + "".join(f"| `slipstream {usage}` | {purpose} |\n" for usage, purpose in rows)
+        + "\nEach takes `--help`. The exit code is 0 on success, 1 if the run failed, 2 for a bad option or file, "
+        "and 128 + N after signal N.\n"
+    )
+
+
 def generated() -> dict[Path, str]:
     """The text that each page with generated content should have."""
     pages = {DOCS / "reference" / "options.md": options_page(), DOCS / "reference" / "api.md": api_page()}
+    pages[DOCS / "reference" / "commands.md"] = commands_page()
     for algorithm in names("algorithm"):
         page = DOCS / "algorithms" / f"{algorithm}.md"
         head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
@@ -86,8 +103,20 @@ def on_files(files: Any, config: Any) -> None:
     files.append(File.generated(config, "results.md", content=text.replace("](../docs/", "](")))
 
 
-def on_page_markdown(markdown: str, **_: Any) -> str:
-    """Point the links to the results at that page."""
+def commands_help() -> str:
+    """The help of every command. It is not stored, as its layout follows the version of the parser."""
+    parts = []
+    for name in re.findall(r"^  slipstream (\S+)", cli.USAGE, re.M):
+        command = [sys.executable, "-m", "slipstream", name, "--help"]
+        text = subprocess.check_output(command, encoding="utf-8", env=os.environ | {"COLUMNS": "100", "NO_COLOR": "1"})
+        parts.append(f"## {name}\n\n```text\n{text}```\n")
+    return "\n".join(parts)
+
+
+def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
+    """Point the links to the results at that page, and add each command's help to theirs."""
+    if page.file.name == "commands":
+        markdown += f"\n{commands_help()}"
     return markdown.replace("../benchmarks/RESULTS.md", "results.md")
 
 

@@ -53,7 +53,7 @@ def gae(
     next_value = np.where(has_bootstrap, bootstrap, value[1:]) if has_bootstrap.any() else value[1:]
     if waits is not None:
         reward, next_value, terminated, truncated = by_turns(reward, next_value, terminated, truncated, waits)
-    factor = onward(gamma, flip)
+    factor = signed_discount(gamma, flip)
     delta = reward + factor * next_value * ~terminated - value[:-1]
     delta *= valid
     carry = (factor * lam * valid * ~(terminated | truncated)).astype(np.float32)
@@ -113,7 +113,7 @@ def n_step_returns(rollout: Rollout, following: Array, gamma: float) -> Array:
     terminated, cut = r.terminated, r.truncated | r.has_bootstrap
     if waits is not None:
         reward, after, terminated, cut = by_turns(reward, after, terminated, cut, waits)
-    factor = onward(gamma, r.flip) * ~terminated
+    factor = signed_discount(gamma, r.flip) * ~terminated
     out = np.empty((T, *reward.shape[1:]), np.float32)
     ahead, known = after[-1], np.zeros(reward.shape[1:], bool)  # the return from the next turn on, if there is one
     for t in range(T - 1, -1, -1):
@@ -127,7 +127,7 @@ def n_step_returns(rollout: Rollout, following: Array, gamma: float) -> Array:
     return out
 
 
-def onward(gamma: float, flip: Array | None) -> Any:
+def signed_discount(gamma: float, flip: Array | None) -> Any:
     """The discount of the next value for the acting player; negative where the next observation is the opponent's."""
     return gamma if flip is None else np.where(flip, np.float32(-gamma), np.float32(gamma))
 
@@ -177,7 +177,7 @@ def vtrace(
     reward, terminated, truncated = r.reward, r.terminated, r.truncated
     if waits is not None:
         reward, next_value, terminated, truncated = by_turns(reward, next_value, terminated, truncated, waits)
-    factor = onward(gamma, r.flip)
+    factor = signed_discount(gamma, r.flip)
     delta = (reward + factor * next_value * ~terminated - value[:-1]) * r.valid
     through = (factor * r.valid * ~(terminated | truncated)).astype(np.float32)
     change, carried = np.empty_like(delta, np.float32), np.empty_like(delta, np.float32)

@@ -14,11 +14,12 @@ import numpy as np
 import pytest
 import torch
 
+from slipstream.compat.algorithms import GRADIENTS
+from slipstream.compat.numpy_backprop import derivative_of
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import find_algorithm, hyperparameters, names
 from slipstream.errors import ConfigError
-from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.rollout import Batch
 
 ALGORITHMS = [n for n in names("algorithm") if find_algorithm(n).critics is None]  # of the others: test_critics.py
@@ -72,7 +73,7 @@ VARIANTS = [
 def test_without_autograd_the_gradient_is_the_same(name, variant):
     """`differentiate`, where there is one, is `loss` and its backward pass: every term and every weight."""
     module, kind = find_algorithm(name), hyperparameters(name)
-    if not module.differentiate is not None or not variant.keys() <= {f.name for f in dataclasses.fields(kind)}:
+    if name not in GRADIENTS or not variant.keys() <= {f.name for f in dataclasses.fields(kind)}:
         pytest.skip("not for this algorithm")
     hyper = kind(**variant)
     nets = [{}, {"critic": "shared", "activation": "relu"}, {"hidden": (7,), "activation": "relu"}, {"hidden": ()}]
@@ -83,7 +84,7 @@ def test_without_autograd_the_gradient_is_the_same(name, variant):
         loss, expected = module.loss(hyper, policy, batch, 100, HORIZON, *more)
         loss.backward()
         wanted, flat[:] = flat.copy(), 0
-        terms = module.differentiate(hyper, derivative_of(policy), batch, 100, HORIZON, *map(derivative_of, more))
+        terms = GRADIENTS[name](hyper, derivative_of(policy), batch, 100, HORIZON, *map(derivative_of, more))
         np.testing.assert_allclose(flat, wanted, atol=1e-5 * np.abs(wanted).max(), err_msg=f"{head} {masks} {net}")
         assert terms == pytest.approx(expected, rel=1e-4, abs=1e-5, nan_ok=True)
 

@@ -15,11 +15,11 @@ from kernels import needs_kernels as compiled
 
 import slipstream as ss
 from slipstream.algos import sac, td3, tqc
+from slipstream.compat import critics_backprop, sparse_backprop
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
 from slipstream.envs.wrappers.robot_joints import positions_and_velocities
 from slipstream.errors import ConfigError
-from slipstream.nets import critics_backprop, sparse_backprop
 from slipstream.nets.actor_critic import ActorCritic, draw
 from slipstream.nets.distributions import Head, mode, sample
 from slipstream.nets.policy import flatten
@@ -165,9 +165,9 @@ def test_targets_are_clipped_to_the_range_of_possible_returns(algorithm: Any) ->
     """With rewards of -1 and 0 and a discount of 0.9 no return is below -10 or above 0."""
     free, bound = algorithm.Hyperparameters(), algorithm.Hyperparameters(gamma=0.9, lowest_reward=-1, highest_reward=0)
     values = np.array([-30.0, -10.0, -4.0, 3.0], np.float32)
-    np.testing.assert_allclose(sac.possible(bound, values), [-10, -10, -4, 0], rtol=1e-6)
-    np.testing.assert_allclose(sac.possible(bound, torch.from_numpy(values)), [-10, -10, -4, 0], rtol=1e-6)
-    assert sac.possible(free, values) is values
+    np.testing.assert_allclose(sac.clip_to_value_range(bound, values), [-10, -10, -4, 0], rtol=1e-6)
+    np.testing.assert_allclose(sac.clip_to_value_range(bound, torch.from_numpy(values)), [-10, -10, -4, 0], rtol=1e-6)
+    assert sac.clip_to_value_range(free, values) is values
     with pytest.raises(ConfigError, match=r"algo\.lowest_reward: 0.* is not below algo\.highest_reward"):
         algorithm.Hyperparameters(lowest_reward=0.0, highest_reward=-1.0).check()
 

@@ -155,7 +155,7 @@ def test_shapes_that_do_not_fit_are_rejected():
 def on_policy(core: str, head: str = "categorical"):
     policy, _, gradient = helpers.network(helpers.HEADS[head], core=core)
     rollout = helpers.random_rollout(policy, 8, 3, 1)
-    rollout.log_prob, _ = ppo.evaluated(policy, rollout)
+    rollout.log_prob, _ = ppo.log_probs_and_values(policy, rollout)
     return policy, rollout, gradient
 
 

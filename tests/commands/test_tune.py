@@ -16,8 +16,8 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training.session import worker_count
-from slipstream.training.session.worker_count import best_workers
+from slipstream.training.session import worker_trials
+from slipstream.training.session.worker_trials import best_workers
 
 RUN = check_run(run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")}))
 
@@ -39,7 +39,7 @@ def line(wall: float, steps: int, updates: int, rates: list[float], **more: Any)
 
 
 def test_quick_form_takes_fewer_workers_where_they_are_as_fast(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker_count, "usable_cores", lambda: 8)
+    monkeypatch.setattr(worker_trials, "usable_cores", lambda: 8)
     asked: list[tuple[int, float]] = []
 
     def measure(workers: int, seconds: float) -> float:

@@ -16,7 +16,7 @@ from minigrid.minigrid_env import MiniGridEnv
 
 import slipstream as ss
 from slipstream.envs.core.spaces import observations, words
-from slipstream.envs.wrappers.minigrid_views import view
+from slipstream.envs.wrappers.minigrid_views import see_at_once, view
 from slipstream.errors import ConfigError
 from slipstream.exploration.counts import Counts
 from slipstream.nets.images import small_layout
@@ -39,7 +39,7 @@ def test_the_agent_sees_what_minigrid_says(name: str) -> None:
                 break
 
 
-def test_own_views_stay_own(tmp_path: Path) -> None:
+def test_own_views_stay_own() -> None:
     """A subclass that sees otherwise is not overruled."""
 
     class Blind(MiniGridEnv):  # type: ignore[misc]
@@ -54,7 +54,8 @@ def test_own_views_stay_own(tmp_path: Path) -> None:
             grid, mask = super().gen_obs_grid(agent_view_size)
             return grid, np.zeros_like(mask)
 
-    ss.train(Blind, total_steps=32, algo={"rollout_steps": 4}, workers=1, copies=2, run=tmp_path / "r", show="none")
+    see_at_once()
+    assert MiniGridEnv.gen_obs.at_once
     assert not Blind().reset()[0]["image"].any()
 
 

@@ -18,7 +18,7 @@ from slipstream.envs.core.goals import Goals
 from slipstream.envs.core.spaces import observations
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
 from slipstream.experience.replay_buffer.hindsight import Hindsight
-from slipstream.experience.replay_buffer.relabelling import Relabelling
+from slipstream.experience.replay_buffer.hindsight_sampling import HindsightSampling
 from slipstream.experience.replay_buffer.transforms import Selection
 
 
@@ -84,7 +84,7 @@ def test_episodes_without_a_change_are_rarely_sampled() -> None:
         cells[at] = rng.integers(0, 1000, len(at))
 
     hindsight: Any = SimpleNamespace(still=lambda cells, heads: ~changed[cells], balance=lambda *_: None)
-    Relabelling(hindsight, moved=True, filtered=False).select(Selection(cells, np.zeros(1), rng, resample))
+    HindsightSampling(hindsight, moved=True, filtered=False).select(Selection(cells, np.zeros(1), rng, resample))
     assert changed[cells].mean() == pytest.approx(1 - 0.9**4, abs=0.02)
 
 

@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 import slipstream as ss
 from slipstream.algos import dqn
+from slipstream.compat.novelty_backprop import derivative_of
 from slipstream.config.run import Net
 from slipstream.envs.core.spaces import observations
 from slipstream.exploration.action_noise import EpsilonGreedy
@@ -24,7 +25,6 @@ from slipstream.exploration.rnd import RND
 from slipstream.exploration.state_hash import BUCKETS, Visits
 from slipstream.exploration.ucb import UCB
 from slipstream.nets.distributions import Head
-from slipstream.nets.novelty_backprop import derivative_of
 from slipstream.nets.policy import Policy, flatten
 from slipstream.rollout import Batch, Rollout
 from slipstream.store.named_numbers import NamedNumbers

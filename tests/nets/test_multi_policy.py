@@ -10,13 +10,13 @@ import torch
 from helpers import random_rollout
 
 from slipstream.algos import a3c, dqn, ppo
+from slipstream.compat.numpy_backprop import derivative_of
 from slipstream.config.run import Net
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined, kind
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.nets.acting import forward_for, numpy_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
-from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.policy import Policy, flatten, initialize
 
 WIDTH = 6  # features of a row before the number of its network

@@ -13,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import nn
 
+from slipstream.compat.numpy_backprop import derivative_of
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Net, UserObjects
 from slipstream.config.seeding import Role, seeds
@@ -20,7 +21,6 @@ from slipstream.errors import ConfigError
 from slipstream.nets import blas
 from slipstream.nets.acting import forward_for, numpy_forward, torch_forward
 from slipstream.nets.distributions import Head
-from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.pieces import ALIGN
 from slipstream.nets.policy import Policy, flatten, initialize, pieces
 from slipstream.training.assembly.environment import make_environment

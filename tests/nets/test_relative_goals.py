@@ -12,9 +12,9 @@ import torch
 from goal_envs import Reach
 
 import slipstream as ss
+from slipstream.compat import critics_backprop, numpy_backprop
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.nets import critics_backprop, numpy_backprop
 from slipstream.nets.acting import numpy_forward, torch_forward
 from slipstream.nets.policy import flatten
 from slipstream.training.assembly.environment import make_environment

@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 from kernels import needs_kernels as compiled
 
+from slipstream.compat import sparse_backprop
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.config.seeding import Role, seeds
-from slipstream.nets import sparse_backprop
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.workers.backward import Backward
@@ -89,7 +89,15 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
     """Whether a learner of SAC has sparse layers, and what it says."""
     net = {"activation": "relu", **options.get("net", {})}
     run = run_from_dict(
-        {"env": "Pendulum-v1", "algorithm": "sac", "workers": 1, "kernels": False, **options, "net": net}
+        {
+            "env": "Pendulum-v1",
+            "algorithm": "sac",
+            "workers": 1,
+            "kernels": False,
+            "autograd": False,
+            **options,
+            "net": net,
+        }
     )
     run, said = check_run(run.as_new() if new else run), []
     policy = PolicyCopy(
@@ -103,7 +111,7 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
 
 
 @compiled
-def test_new_runs_of_relus_have_sparse_layers() -> None:
+def test_stored_runs_of_relus_have_sparse_layers() -> None:
     """Runs that were begun without keep their arithmetic, and so their records."""
     assert learning({}) == (True, [])
     assert learning({}, new=False) == (False, [])

@@ -49,7 +49,7 @@ from slipstream.watch.usage import Usage
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
-WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md")  # these pages have tests of their own
+WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md")  # they have their own tests
 STEPS = 1200
 LATER = {
     "demonstrations.npz",
@@ -171,6 +171,8 @@ def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> 
 
     def train(*args: Any, **settings: Any) -> Any:
         settings["total_steps"] = min(STEPS, settings.get("total_steps", STEPS))
+        if settings.get("algorithm") in ("sac", "td3", "tqc", "xqc"):  # each step costs an update of wide networks
+            settings["total_steps"] = 20
         return real(*args, backend="thread", show="none", **settings)
 
     monkeypatch.setattr(ss, "train", train)
@@ -198,6 +200,30 @@ def test_the_algorithms_of_the_worked_examples(
     assert max(line.get("soft_value", 0) for line in lines) > 0  # the last may tell of a moment without an update
     listed = {re.match(r"\w+", row[0])[0] for row in table(page, "The algorithm interface")}
     assert listed == {f.name for f in fields(Algorithm)} - {"name"}
+
+
+def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page, file = "docs/guides/modify-an-algorithm.md", tmp_path / "my_ppo.py"
+    monkeypatch.chdir(tmp_path)
+    exec(blocks(page, "python")[0], {})
+    for hunk in blocks(page, "diff")[0].split("@@\n"):
+        lines = [line[1:] for line in hunk.splitlines(keepends=True)]
+        file.write_text(file.read_text().replace(lines[0], "".join(lines)))
+    for command in commands(page):
+        assert cli.run([*short(command, "thread"), "--workers", "1"]) == 0
+
+    def largest(run: str) -> float:
+        lines = Path("runs", run, "metrics.jsonl").read_text().splitlines()
+        return max(json.loads(line).get("squared_logits", 0) for line in lines)
+
+    assert 0 < largest("with") < largest("without") / 2
+    assert any(b"loss/squared_logits" in events.read_bytes() for events in Path("runs/with").rglob("*tfevents*"))
+
+
+def test_the_figures_of_the_readme_are_the_headlines() -> None:
+    rows = table("README.md", "Results")
+    assert 0 < len(rows) <= 6
+    assert [row[:3] for row in rows] == [row[:3] for row in table("benchmarks/RESULTS.md", "Headlines")]
 
 
 def test_faults_are_found_as_the_page_says(
@@ -231,14 +257,16 @@ def fits(text: str, pattern: str) -> bool:
 
 def test_hyperparameters_that_every_algorithm_needs_are_named() -> None:
     text = (ROOT / "docs/guides/custom-algorithms.md").read_text()
-    sentence = text.split("Six hyperparameters are read outside the algorithm: ")[1].split(".")[0]
+    sentence = text.split("Every algorithm needs these hyperparameters: ")[1].split(".")[0]
     assert tuple(re.findall(r"`(\w+)`", sentence)) == Algorithm.REQUIRED
 
 
 # -- what is named -----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md", "benchmarks/RESULTS.md", "benchmarks/README.md"])
+@pytest.mark.parametrize(
+    "page", [*PAGES, "CHANGELOG.md", "CONTRIBUTING.md", "benchmarks/RESULTS.md", "benchmarks/README.md"]
+)
 def test_links_lead_somewhere(page: str) -> None:
     for target in re.findall(r"\]\(([^)\s]+)\)", prose(page)):
         if target.startswith(("http://", "https://")):

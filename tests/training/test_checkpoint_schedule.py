@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from slipstream.training.session import checkpointing
+from slipstream.training.session import checkpoint_pauses
 
 
 @pytest.mark.parametrize(
@@ -18,10 +18,10 @@ def test_early_checkpoints_double_their_interval(
     every: float, expected: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 1000.0
-    monkeypatch.setattr(checkpointing, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(checkpoint_pauses, "time", SimpleNamespace(monotonic=lambda: now))
     run = SimpleNamespace(watch=SimpleNamespace(checkpoint_every=every))
     context: Any = SimpleNamespace(run=run, store=None, supervisor=None, save_soon=False, directory=tmp_path)
-    schedule, times = checkpointing.Checkpointing(context), []
+    schedule, times = checkpoint_pauses.Checkpointing(context), []
     for second in range(150):
         now = 1000.0 + second
         if schedule.due():

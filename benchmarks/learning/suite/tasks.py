@@ -100,7 +100,7 @@ DEVELOPMENT = {
         "flappy_bird_gymnasium:FlappyBird-v0", 200_000, 190.8, "Stable-Baselines3's PPO, one seed", 10, use_lidar=False
     ),
     "repeat-previous": _popgym("RepeatPreviousEasy", 200_000),
-    "breakout": Task(partial(minatar, "breakout"), 300_000, 13.2, "Slipstream at commit 4956add"),
+    "breakout": Task(partial(minatar, "breakout"), 300_000, 13.2, "Slipstream 0.3"),
     "walker": _gym("BipedalWalker-v3", 300_000, 297.7, "rl-baselines3-zoo's SAC after 500,000 steps", 10),
     "mountain-car": _gym("MountainCar-v0", 120_000, -100.8, "rl-baselines3-zoo's DQN"),
     "mountain-car-continuous": _gym("MountainCarContinuous-v0", 100_000, 90.0, episodes=10),

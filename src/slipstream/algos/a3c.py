@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from slipstream.algos import impala
+from slipstream.algos import former_names, impala
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
@@ -23,9 +22,9 @@ from slipstream.schedule import Shape, scheduled
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
+DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2), "rollout_steps": [8, 16, 32, 64], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
@@ -162,30 +161,4 @@ def advantages(
     return advantage, target
 
 
-def differentiate(
-    hyper: Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int
-) -> dict[str, float]:
-    """The gradient of `loss`, derived by hand.
-
-    dL/d log pi(a|s) = -A, dL/dH = -beta, dL/dV = c_v (V - R).
-    """
-    if hyper.hindsight:
-        return impala.differentiate(hyper.corrected(), net, rollout, steps, horizon)
-    r, T = rollout, len(rollout.action)
-    params, value = net.forward(r.observations())
-    advantage, target = advantages(hyper, r, value)
-    weight = r.valid.astype(np.float32) / max(1, r.samples)
-    log_prob, entropy, grad = differentiable(net.head, params[:T], r.action, r.mask)
-    beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
-    error = value[:T] - target
-    by_log_prob, by_value = -advantage * weight, error * weight
-    net.backward(grad(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
-    policy_loss, mean_entropy = float(np.vdot(by_log_prob, log_prob)), float(np.vdot(entropy, weight))
-    value_loss = 0.5 * float(np.vdot(error, by_value))
-    return {
-        "loss": policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss,
-        "policy_loss": policy_loss,
-        "value_loss": value_loss,
-        "entropy": mean_entropy,
-        "explained_variance": explained_variance(value[:-1], target, r.valid),
-    }
+__getattr__ = former_names("a3c")

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.algos import ppo
-from slipstream.algos.ppo import BONUS, differentiate, evaluated, loss, magnet_update, minibatch, too_far
+from slipstream.algos import former_names, ppo
+from slipstream.algos.ppo import BONUS, log_probs_and_values, loss, magnet_update, minibatch, too_far
 from slipstream.config.ranges import check_ranges
 from slipstream.returns import vtrace
 from slipstream.rollout import Array, Rollout
@@ -21,9 +21,10 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
 
 __all__ = [
-    "BONUS", "SPLIT", "TURNS", "Hyperparameters", "differentiate", "loss", "magnet_update", "minibatch", "prepare",
+    "BONUS", "SPLIT", "TURNS", "Hyperparameters", "loss", "magnet_update", "minibatch", "prepare",
     "too_far",
 ]  # fmt: skip
+DEFAULTS_OF = "appo"
 SPLIT = True  # separate actors and a learner
 TURNS = True  # `vtrace` handles agents that wait for their turn
 SEARCH = {**ppo.SEARCH, "rollout_steps": [16, 32, 64], "epochs": [1, 2, 4], "minibatches": [1, 2, 4]}
@@ -61,16 +62,24 @@ def prepare(
     The advantage is delta_t + gamma lambda (v_{t+1} - V(x_{t+1})). The surrogate objective applies its importance
     weight.
     """
-    log_prob, predicted = evaluated(policy, rollout)
+    log_prob, predicted = log_probs_and_values(policy, rollout)
     trace = vtrace(
         rollout, predicted, log_prob, gamma=hyper.gamma, lam=hyper.gae_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
     )
-    found = {
+    estimates = {
         **ppo.old_policies(hyper, rollout, log_prob),
         "value": predicted[:-1],
         "advantage": trace.delta + np.float32(hyper.gae_lambda) * trace.carried,
         "target": predicted[:-1] + trace.change,
     }
-    return ppo.divided(
-        hyper, policy, rollout, found, rng, None if magnet is None else log_prob - evaluated(magnet, rollout)[0]
+    return ppo.into_minibatches(
+        hyper,
+        policy,
+        rollout,
+        estimates,
+        rng,
+        None if magnet is None else log_prob - log_probs_and_values(magnet, rollout)[0],
     )
+
+
+__getattr__ = former_names("appo")

@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.algos import former_names
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.nets.distributions import by_action, q_values
 from slipstream.returns import explained_variance
-from slipstream.rollout import Array, Batch
+from slipstream.rollout import Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
     from slipstream.rollout import Sequences
 
+DEFAULTS_OF = "dqn"
 SPLIT = True  # separate actors and a learner
 REPLAY = True  # the learner samples from a replay buffer
 ENSEMBLE = True  # supports an ensemble of Q-heads
@@ -224,41 +224,6 @@ def _in_order(
     return q[:L].flatten(0, 1), chooser, later
 
 
-def differentiate(
-    hyper: Hyperparameters, net: Derivative, batch: Batch, steps: int, horizon: int, target: Derivative
-) -> dict[str, float]:
-    """The gradient of `loss`, derived by hand.
-
-    dL/dQ(s, a) = w (Q - y), clipped to [-w, w] under the Huber loss.
-    """
-    n, rows = batch.samples, np.arange(batch.samples)
-
-    def q_of(network: Derivative, obs: Array) -> Array:
-        return q_values(*network.forward(obs), dueling=True) if hyper.dueling else network.parameters(obs)
-
-    later = q_of(target, batch.next_obs)
-    # one forward pass, as call overhead dominates
-    seen = np.concatenate([batch.obs, batch.next_obs]) if hyper.double else batch.obs
-    found = q_of(net, seen)
-    chooser = found[n:] if hyper.double else later
-    if batch.bonus is not None:
-        chooser, later = chooser + batch.bonus, later + batch.bonus
-    value = later[rows, np.where(batch.mask, chooser, NEVER).argmax(-1)]
-    y = batch.reward + np.where(batch.discount == 0, np.float32(0), batch.discount * value)
-    q = found[rows, batch.action]
-    error = q - y
-    grad = np.minimum(np.maximum(error, -1), 1) if hyper.huber else error  # `np.clip` takes three times as long
-    net.backward(*by_action(grad * batch.weight / n, batch.action, net.head.outputs, hyper.dueling))
-    batch.error[:] = error
-    total = net.dot(grad * (error - 0.5 * grad), batch.weight) / n  # Huber's, or half the square
-    return {
-        "loss": total,
-        "value_loss": total,
-        "q_value": float(q.sum()) / n,
-        "explained_variance": explained_variance(q, y),
-    }
-
-
 def values(hyper: Hyperparameters, policy: Policy, obs: Tensor) -> Tensor:
     """Values of all actions `[N, A]` for observations `[N, *shape]`; or quantiles or members of each, `[N, A, M]`."""
     import torch
@@ -277,3 +242,6 @@ def _values(hyper: Hyperparameters, policy: Policy, obs: Tensor, state: Tensor, 
     (params, value), _ = policy(obs, state, starts, carry=False, whole=True)
     params, spread = params.tensor_split([policy.head.outputs], -1)
     return heads.quantile_values(heads.q_values(params, value, hyper.dueling), spread)
+
+
+__getattr__ = former_names("dqn")

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
+from slipstream.algos import former_names
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, vtrace
 from slipstream.rollout import Rollout
 from slipstream.schedule import Shape, scheduled
@@ -21,9 +21,9 @@ from slipstream.schedule import Shape, scheduled
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
+DEFAULTS_OF = "impala"
 SPLIT = True  # separate actors and a learner
 BONUS = TURNS = True  # adds the exploration bonus to the advantage; `vtrace` handles agents that wait for their turn
 SEARCH = {  # search space: (low, high), or a list of choices
@@ -129,42 +129,15 @@ def loss(
         "value_loss": value_loss.item(),
         "entropy": mean_entropy.item(),
         "explained_variance": explained_variance(predicted[:-1], target, r.valid),
-        "approx_kl": apart(r, now),
+        "approx_kl": approximate_kl(r, now),
     }
 
 
-def apart(rollout: Rollout, log_prob: object) -> float:
+def approximate_kl(rollout: Rollout, log_prob: object) -> float:
     """Divergence of the behaviour from the target policy, estimated from the actions taken (k3 of Schulman 2020)."""
     assert rollout.log_prob is not None
     change = (log_prob - rollout.log_prob)[rollout.valid].clip(-20, 20)
     return float((np.exp(change) - 1 - change).mean()) if change.size else 0.0
 
 
-def differentiate(
-    hyper: Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int
-) -> dict[str, float]:
-    """The gradient of `loss`, derived by hand.
-
-    dL/d log pi(a|s) = -rho A, dL/dH = -beta, dL/dV = c_v (V - v).
-    """
-    r, T = rollout, len(rollout.action)
-    params, value = net.forward(r.observations())
-    log_prob, entropy, grad = differentiable(net.head, params[:T], r.action, r.mask)
-    trace = vtrace(
-        r, value, log_prob, gamma=hyper.gamma, lam=hyper.trace_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
-    )
-    weight = r.valid.astype(np.float32) / max(1, r.samples)
-    beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
-    advantage = trace.advantage if r.bonus is None else trace.advantage + r.bonus
-    by_log_prob, by_value = -trace.rho * advantage * weight, -trace.change * weight
-    net.backward(grad(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
-    policy_loss, mean_entropy = float(np.vdot(by_log_prob, log_prob)), float(np.vdot(entropy, weight))
-    value_loss = -0.5 * float(np.vdot(trace.change, by_value))
-    return {
-        "loss": policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss,
-        "policy_loss": policy_loss,
-        "value_loss": value_loss,
-        "entropy": mean_entropy,
-        "explained_variance": explained_variance(value[:-1], value[:-1] + trace.change, r.valid),
-        "approx_kl": apart(r, log_prob),
-    }
+__getattr__ = former_names("impala")

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.algos import former_names
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.nets.distributions import by_action, q_values
 from slipstream.returns import explained_variance, n_step_returns
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape
@@ -22,9 +22,9 @@ from slipstream.schedule import Shape
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
+DEFAULTS_OF = "nstep_q"
 FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # final epsilons, sec. 5.1
 OFTEN = np.array([0.4, 0.7, 1.0])  # cumulative probabilities of the three epsilons
 SEARCH = {  # search space: (low, high), or a list of choices
@@ -140,28 +140,6 @@ def loss(
     }
 
 
-def differentiate(
-    hyper: Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int, target: Derivative
-) -> dict[str, float]:
-    """The gradient of `loss`, derived by hand."""
-    r, T = rollout, len(rollout.action)
-    seen = r.observations()
-    next_value = tail_values(hyper, q_values(*target.forward(seen), hyper.dueling), r)
-    returns = n_step_returns(r, next_value, hyper.gamma)
-    q = q_values(*net.forward(seen), hyper.dueling)[:T]
-    taken = np.take_along_axis(q, r.action[..., None], -1)[..., 0]
-    weight = r.valid.astype(np.float32) / max(1, r.samples)
-    grad = (taken - returns) * weight
-    net.backward(*by_action(grad, r.action, net.head.outputs, hyper.dueling))
-    total = 0.5 * net.dot(taken - returns, grad)
-    return {
-        "loss": total,
-        "value_loss": total,
-        "q_value": net.dot(taken, weight),
-        "explained_variance": explained_variance(taken, returns, r.valid),
-    }
-
-
 def tail_values(hyper: Hyperparameters, q: Array, rollout: Rollout) -> Array:
     """State values `[T+1, B]` from Q-values `[T+1, B, A]`: the maximum, or the expectation (Sarsa)."""
     r = rollout
@@ -176,3 +154,6 @@ def tail_values(hyper: Hyperparameters, q: Array, rollout: Rollout) -> Array:
         return np.asarray(best, np.float32)
     mean = np.where(allowed, q, 0).sum(-1) / np.maximum(1, allowed.sum(-1))
     return np.asarray((1 - r.epsilon) * best + r.epsilon * mean, np.float32)
+
+
+__getattr__ = former_names("nstep_q")

@@ -12,31 +12,32 @@ towards a slowly moving copy of the policy make self-play converge in games of h
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
+from slipstream.algos import former_names
+from slipstream.algos._minibatches import advantage_sums as advantage_sums
+from slipstream.algos._minibatches import into_minibatches as into_minibatches
+from slipstream.algos._minibatches import minibatch as minibatch
+from slipstream.algos._minibatches import standardize as standardize
 from slipstream.config.ranges import check_ranges
-from slipstream.nets.distributions import differentiable
 from slipstream.returns import explained_variance, gae, normalized
-from slipstream.rollout import Array, Rollout, stacked
+from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
 
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from slipstream.nets.kernels.policy import CompiledPolicy
-    from slipstream.nets.numpy_backprop import Derivative
     from slipstream.nets.policy import Policy
 
-BONUS = True  # see `divided`
+DEFAULTS_OF = "ppo"
+BONUS = True  # see `into_minibatches`
 TURNS = True  # see `prepare`
 LOG_IMPORTANCE = math.log(100)  # the decoupled objective caps pi / mu
 LOG_RATIO = 20.0  # and keeps pi / p from overflowing, which leaves w rho = pi / mu as it is
-WHOLE = ("state", "order", "frames", "standard")  # the entries of prepared data that have no column for each sample
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-5, 3e-3), "rollout_steps": [32, 64, 128, 256, 512], "epochs": [4, 8, 16],
     "minibatches": [2, 4, 8, 16, 32], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999], "gae_lambda": [0.9, 0.95, 0.98],
@@ -126,7 +127,7 @@ def prepare(
     ...]`. `order` holds each minibatch's columns, padded with -1.
     """
     r, T = rollout, len(rollout.action)
-    log_prob, predicted = evaluated(policy, rollout)
+    log_prob, predicted = log_probs_and_values(policy, rollout)
     advantage = gae(
         r.reward,
         predicted,
@@ -140,10 +141,15 @@ def prepare(
         flip=r.flip,
         waits=r.waits,
     )
-    found = {"value": predicted[:T], "advantage": advantage, "target": advantage + predicted[:T]}
-    found |= old_policies(hyper, rollout, log_prob)
-    return divided(
-        hyper, policy, rollout, found, rng, None if magnet is None else log_prob - evaluated(magnet, rollout)[0]
+    estimates = {"value": predicted[:T], "advantage": advantage, "target": advantage + predicted[:T]}
+    estimates |= old_policies(hyper, rollout, log_prob)
+    return into_minibatches(
+        hyper,
+        policy,
+        rollout,
+        estimates,
+        rng,
+        None if magnet is None else log_prob - log_probs_and_values(magnet, rollout)[0],
     )
 
 
@@ -154,7 +160,7 @@ def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> d
     return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
 
 
-def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
+def log_probs_and_values(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
     """Log-probabilities `[T, B]` of a rollout's actions and values `[T+1, B]` under the current policy."""
     import torch
 
@@ -168,123 +174,6 @@ def evaluated(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
         mask = torch.from_numpy(r.mask) if r.mask is not None else None
         log_prob, _ = log_prob_and_entropy(policy.head, params[:-1], torch.from_numpy(r.action), mask)
     return log_prob.numpy(), value.numpy()
-
-
-def divided(
-    hyper: Hyperparameters,
-    policy: Policy | CompiledPolicy,
-    rollout: Rollout,
-    found: dict[str, Array],
-    rng: np.random.Generator,
-    beyond_magnet: Array | None = None,
-) -> dict[str, Array]:
-    """The rollout with the arrays in `found`, and the order of its minibatches.
-
-    `beyond_magnet` is log pi(a|s) - log magnet(a|s); see `penalized`.
-    """
-    r, T = rollout, len(rollout.action)
-    advantage = found["advantage"] if r.bonus is None else found["advantage"] + r.bonus
-    found = {**found, "advantage": advantage, **({} if r.weight is None else {"weight": r.weight})}
-    if hyper.normalize_advantages and hyper.normalize_over == "rollout":
-        found |= {"unscaled": advantage, "advantage": normalized(advantage, r.valid, policy.networks(r.obs), np.std)}
-    if beyond_magnet is not None and r.samples:
-        later = hyper.normalize_advantages and hyper.normalize_over == "minibatch"
-        unit = math.sqrt(np.square(advantage[r.valid], dtype=np.float64).mean()) if later else 1.0
-        found["beyond_magnet"] = np.where(r.valid, beyond_magnet, 0)
-        found["advantage"] = penalized(hyper, found, unit)
-    data = {**found, "action": r.action, "valid": r.valid, "starts": r.starts[:T]}
-    if r.mask is not None:
-        data["mask"] = r.mask
-    if r.stack == 1:
-        data["obs"] = r.obs[:T]
-    else:  # frames are not copied
-        data["places"] = r.frames()[:T] * r.obs.shape[1] + np.arange(r.obs.shape[1])[:, None]
-    if policy.state_size:
-        data = {k: v.copy() for k, v in data.items()}  # the rollout is overwritten by the next one
-        state = r.state.copy()
-    else:
-        kept = r.valid.reshape(-1) if r.valid.any() else np.ones(r.valid.size, bool)  # invalid steps get weight 0
-        data = {k: v.reshape(-1, *v.shape[2:])[kept][None] for k, v in data.items()}
-        state = np.zeros((data["valid"].shape[1], 0), np.float32)
-    columns = len(state)
-    parts = min(hyper.minibatches, columns)
-    width = -(-columns // parts)
-    order = np.full((hyper.epochs, parts, width), -1, np.int64)
-    for epoch in order:
-        for part, chosen in zip(epoch, np.array_split(rng.permutation(columns), parts), strict=True):
-            part[: len(chosen)] = chosen
-    if r.stack > 1:
-        data["frames"] = r.obs.reshape(-1, *r.obs.shape[2:])
-    return {**data, "state": state, "order": order.reshape(hyper.epochs * parts, width)}
-
-
-def penalized(hyper: Hyperparameters, data: dict[str, Array], unit: float = 1.0) -> Array:
-    """The advantages with the magnet's penalty, in the `unit` by which the loss divides them.
-
-    The gradient of KL(pi || magnet) is the policy gradient with log pi(a|s) - log magnet(a|s) as the advantage.
-    """
-    return np.asarray(data["advantage"] - data["beyond_magnet"] * np.float32(hyper.magnet * unit))
-
-
-def advantage_sums(hyper: Hyperparameters, policy: Policy | CompiledPolicy, data: dict[str, Array]) -> Array | None:
-    """Count, sum and sum of squares of the advantages, `[1 + minibatches, networks, 3]`; first those of the rollout.
-
-    Synchronous workers add these up for `standardize`. None if advantages are not standardized.
-    """
-    if not hyper.normalize_advantages:
-        return None
-    valid, order, networks = data["valid"], data["order"], policy.networks(data.get("obs"))
-    advantage = np.where(valid, data.get("unscaled", data["advantage"]), 0).astype(np.float64)
-    columns = np.stack([valid, advantage, advantage * advantage]).sum(1)
-    sums = np.zeros((1 + hyper.epochs * hyper.minibatches, len(networks), 3))
-    for network, mine in enumerate(networks):
-        own = np.zeros((3, columns.shape[1] + 1))  # the last column is that of the padding
-        own[:, :-1][:, mine] = columns[:, mine]
-        sums[0, network] = own.sum(1)
-        if hyper.normalize_over == "minibatch":
-            sums[1 : 1 + len(order), network] = own.take(order, 1).sum(2).T
-    return sums
-
-
-def standardize(hyper: Hyperparameters, policy: Policy | CompiledPolicy, data: dict[str, Array], sums: Array) -> None:
-    """Standardize a worker's advantages by the `advantage_sums` of all workers, in place of the loss.
-
-    `data["standard"]` holds the mean and the reciprocal standard deviation for each minibatch and network.
-    """
-    count, total, squares = np.moveaxis(sums, -1, 0)
-    mean = np.where(count > 1, total / np.maximum(count, 1), 0)
-    deviation = np.sqrt(np.maximum(squares / np.maximum(count, 1) - mean * mean, 0))
-    standard = np.stack([mean, np.where(count > 1, 1 / (deviation + 1e-8), 1)], -1).astype(np.float32)
-    if hyper.normalize_over == "minibatch":
-        data["standard"] = standard[1 : 1 + len(data["order"])]
-    elif "unscaled" in data:
-        data["advantage"] = _scaled(data["unscaled"], policy.networks(data.get("obs")), standard[0])
-        if "beyond_magnet" in data:
-            data["advantage"] = penalized(hyper, data)
-
-
-def _scaled(advantage: Array, networks: Sequence[slice | Array], standard: Array) -> Array:
-    scaled = advantage.copy()
-    for mine, (mean, scale) in zip(networks, standard, strict=True):
-        scaled[:, mine] = (advantage[:, mine] - mean) * scale
-    return scaled
-
-
-def minibatch(data: dict[str, Array], part: int) -> dict[str, Array]:
-    """One minibatch of what `prepare` returned: the columns in row `part` of its order."""
-    chosen = data["order"][part]
-    chosen = chosen[chosen >= 0]
-    # five times as fast as `v[:, chosen]`
-    cut = {k: v.take(chosen, 1) for k, v in data.items() if k not in WHOLE}
-    if "places" in cut:
-        cut["obs"] = stacked(data["frames"], cut.pop("places"))
-    if "standard" in data:
-        standard = data["standard"][
-            part
-        ]  # with several networks, an observation's last feature is the index of its own
-        network = cut["obs"][0, :, -1].astype(np.int64) if len(standard) > 1 else 0
-        cut["advantage"] = (cut["advantage"] - standard[network, 0]) * standard[network, 1]
-    return {**cut, "state": data["state"].take(chosen, 0)}
 
 
 def loss(
@@ -353,60 +242,9 @@ def loss(
     }  # fmt: skip
 
 
-def standardized(advantage: Array, valid: Array, samples: int) -> Array:
-    """A faster `normalized` for a single network with `samples` > 1 valid steps."""
-    whole = samples == valid.size
-    apart = advantage - np.add.reduce(advantage if whole else advantage[valid], None) / np.float32(samples)
-    seen = apart.reshape(-1) if whole else apart[valid]
-    return np.asarray(apart / np.float32(math.sqrt(float(seen @ seen) / samples) + 1e-8))
-
-
-def differentiate(
-    hyper: Hyperparameters, net: Derivative, batch: dict[str, Array], steps: int, horizon: int
-) -> dict[str, float]:
-    """The gradient of `loss` without a proximal policy or weights of samples, derived by hand.
-
-    dL/d log pi(a|s) = -rho A, or 0 where the clip is active; dL/dH = -beta; dL/dV = c_v (V - R).
-    """
-    valid = batch["valid"]
-    samples = max(1, int(np.count_nonzero(valid)))
-    weight = valid.astype(np.float32) / samples
-    end = hyper.schedule_steps or horizon
-    params, value = net.forward(batch["obs"])
-    log_prob, entropy, grad = differentiable(net.head, params, batch["action"], batch.get("mask"))
-    advantage = batch["advantage"]
-    if hyper.normalize_advantages and hyper.normalize_over == "minibatch" and samples > 1:
-        advantage = standardized(advantage, valid, samples)
-    change = np.where(valid, log_prob - batch["log_prob"], np.float32(0))
-    ratio = np.exp(change)
-    reach = scheduled(hyper.clip_range, hyper.clip_schedule, steps, end)
-    free, held = ratio * advantage, np.minimum(np.maximum(ratio, 1 - reach), 1 + reach) * advantage
-    by_log_prob = np.where(free <= held, -free, np.float32(0)) * weight
-
-    error = value - batch["target"]
-    by_value = error * weight
-    square = error * error
-    if hyper.value_clip > 0:
-        moved = value - batch["value"]
-        near = batch["value"] + np.clip(moved, -hyper.value_clip, hyper.value_clip) - batch["target"]
-        farther = near * near > square
-        by_value = np.where(farther & (np.abs(moved) > hyper.value_clip), np.float32(0), by_value)
-        square = np.where(farther, near * near, square)
-    beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, end)
-    net.backward(grad(by_log_prob, -beta * weight), hyper.value_coefficient * by_value)
-    policy_loss, value_loss = -float(np.vdot(np.minimum(free, held), weight)), 0.5 * float(np.vdot(square, weight))
-    mean_entropy = float(np.vdot(entropy, weight))
-    return {
-        "loss": policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss,
-        "policy_loss": policy_loss,
-        "value_loss": value_loss,
-        "entropy": mean_entropy,
-        "explained_variance": explained_variance(batch["value"], batch["target"], valid),
-        "approx_kl": float(np.vdot(ratio - 1 - change, weight)),
-        "clip_fraction": float(np.vdot(np.abs(ratio - 1) > reach, weight)),
-    }
-
-
 def too_far(hyper: Hyperparameters, terms: dict[str, float]) -> bool:
     """Whether the KL divergence has passed its limit, so that the remaining epochs are skipped."""
     return hyper.target_kl > 0 and terms["approx_kl"] > 1.5 * hyper.target_kl
+
+
+__getattr__ = former_names("ppo")

@@ -7,27 +7,26 @@ losses use the same version of the weights; each one's gradient reaches only its
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.algos import former_names
 from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.nets.distributions import LOG_STD
 from slipstream.returns import explained_variance
-from slipstream.rollout import Array, Batch
+from slipstream.rollout import Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
-    from slipstream.nets.critics_backprop import ActorCriticDerivative
 
+DEFAULTS_OF = "sac"
 SPLIT = True  # separate actors and a learner
 REPLAY = True  # the learner samples from a replay buffer
 TURNS = True  # the replay buffer handles agents that wait for their turn
@@ -199,10 +198,10 @@ def later_value(hyper: Hyperparameters, rng: np.random.Generator, later: Any) ->
     """The minimum over the target critics' values `[critics, N]`, or over a random subset for each target (REDQ)."""
     if hyper.chosen:
         later = later[rng.choice(len(later), hyper.chosen, replace=False)]
-    return possible(hyper, later.min(0) if isinstance(later, np.ndarray) else later.amin(0))
+    return clip_to_value_range(hyper, later.min(0) if isinstance(later, np.ndarray) else later.amin(0))
 
 
-def possible(hyper: Any, values: Any) -> Any:
+def clip_to_value_range(hyper: Any, values: Any) -> Any:
     """Clip `values` to the range of returns that the reward bounds allow, including episodes that terminate."""
     low, high = value_range(hyper)
     return values if (low, high) == (-math.inf, math.inf) else values.clip(low, high)
@@ -214,83 +213,6 @@ def value_range(hyper: Any) -> tuple[float, float]:
         return -math.inf, math.inf
     low = -math.inf if hyper.lowest_reward is None else min(hyper.lowest_reward, 0.0) / (1 - hyper.gamma)
     return low, math.inf if hyper.highest_reward is None else max(hyper.highest_reward, 0.0) / (1 - hyper.gamma)
-
-
-def differentiate(
-    hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
-    target: ActorCriticDerivative,
-) -> dict[str, float]:  # fmt: skip
-    """The gradient of `loss`, derived by hand."""
-
-    def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
-        y = batch.reward + batch.discount * (later_value(hyper, batch.rng, later[..., 0]) - cost)
-        error = q[..., 0] - y
-        weighted = error * batch.weight
-        batch.set_errors(np.abs(error).mean(0))
-        return weighted[..., None] / batch.samples, {
-            "loss": float((weighted * error).sum()) / (2 * batch.samples),
-            "q_value": float(q.mean()),
-            "explained_variance": explained_variance(q[0, :, 0], y),
-        }
-
-    return differentiate_with(hyper, net, batch, target, critics_grad)
-
-
-def differentiate_with(
-    hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, target: ActorCriticDerivative,
-    critics_grad: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]], average: bool = False,
-) -> dict[str, float]:  # fmt: skip
-    """As `differentiate`, with the critic loss given by `critics_slope`.
-
-    That function takes the Q-values `[critics, N, quantiles]`, the target critics' Q-values of the next actions, and
-    those actions' entropy cost `[N]`. It returns the gradient with respect to the Q-values, and its metrics. `average`
-    is as in `improve`.
-    """
-    alpha, n, obs, next_obs = temperature(hyper, net), batch.samples, batch.obs, batch.next_obs
-    params = net.act(np.concatenate([next_obs, obs]))
-    noise = batch.rng.standard_normal((2 * n, *batch.action.shape[1:]), dtype=np.float32)
-    drawn, log_prob, deviation = draw(params, noise)
-    later = target.q_values(next_obs, drawn[:n])
-    action, noise, deviation, cost, log_prob = drawn[n:], noise[n:], deviation[n:], log_prob[:n], log_prob[n:]
-    q_all = net.q_values(np.concatenate([obs, obs]), np.concatenate([batch.action, action]))
-    grads = np.zeros_like(q_all)
-    grads[:, :n], terms = critics_grad(q_all[:, :n], later, alpha * cost)
-
-    means, share = q_all[:, n:].mean(-1), np.float32(-1 / (n * q_all.shape[-1]))
-    if average or hyper.chosen:
-        value = means.mean(0)
-        grads[:, n:] = share / len(means)
-    else:
-        value, least = means.min(0), means.argmin(0)
-        grads[least, np.arange(n, 2 * n)] = share
-    # Through the tanh: d log pi / d raw = 2 tanh(raw), and d log pi / d log_std = -1 plus the path through raw.
-    grad = net.learn(grads, n) * (1 - action * action) + np.float32(2 * alpha / n) * action
-    log_std = params[n:, action.shape[1] :]
-    inside = (log_std >= LOG_STD[0]) & (log_std <= LOG_STD[1])
-    spread = (grad * deviation * noise - np.float32(alpha / n)) * inside
-    net.improve(np.concatenate([grad, spread], -1), n)
-    entropy = -float(log_prob.mean())
-    if not hyper.temperature and net.log_temperature is not None and net.log_temperature.grad is not None:
-        net.log_temperature.grad.fill_(entropy - wanted_entropy(hyper, action.shape[-1]))
-    return {
-        **terms,
-        "value_loss": terms["loss"],
-        "policy_loss": float((alpha * log_prob - value).mean()),
-        "entropy": entropy,
-        "temperature": alpha,
-    }
-
-
-def draw(params: Array, noise: Array) -> tuple[Array, Array, Array]:
-    """Actions in (-1, 1), log pi(a|s) and standard deviations, as `nets.actor_critic.draw` makes them."""
-    components = noise.shape[-1]
-    mean, log_std = params[..., :components], params[..., components:].clip(*LOG_STD)
-    deviation = np.exp(log_std)
-    raw = mean + deviation * noise
-    size = np.abs(raw)  # log(1 - tanh(raw)^2) is the same for -raw
-    correction = 2 * (np.float32(math.log(2)) - size - np.log(1 + np.exp(-2 * size)))
-    log_prob = -0.5 * noise * noise - log_std - np.float32(0.5 * math.log(2 * math.pi)) - correction
-    return np.tanh(raw), log_prob.sum(-1), deviation
 
 
 def improve(
@@ -311,16 +233,16 @@ def improve(
     entropy = -log_prob.detach().mean()
     total = actor_loss
     if not hyper.temperature and policy.log_temperature is not None:
-        total = total + policy.log_temperature * (entropy - wanted_entropy(hyper, action.shape[-1]))
+        total = total + policy.log_temperature * (entropy - target_entropy(hyper, action.shape[-1]))
     return total, {"policy_loss": actor_loss.item(), "entropy": entropy.item(), "temperature": alpha}
 
 
-def wanted_entropy(hyper: Hyperparameters, components: int) -> float:
+def target_entropy(hyper: Hyperparameters, components: int) -> float:
     """The target entropy for an action of this dimension."""
     return -float(components) if hyper.target_entropy is None else hyper.target_entropy
 
 
-def temperature(hyper: Hyperparameters, policy: ActorCritic | ActorCriticDerivative) -> float:
+def temperature(hyper: Hyperparameters, policy: ActorCritic) -> float:
     """The temperature alpha."""
     if hyper.temperature or policy.log_temperature is None:
         return hyper.temperature
@@ -332,3 +254,6 @@ def normal(rng: np.random.Generator, shape: tuple[int, ...]) -> Tensor:
     import torch
 
     return torch.from_numpy(rng.standard_normal(shape, dtype=np.float32))
+
+
+__getattr__ = former_names("sac")

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
+from slipstream.algos import former_names
 from slipstream.algos.sac import PRESETS as SAC
-from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, explore, normal, possible
+from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, clip_to_value_range, explore, normal
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
 from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
@@ -25,11 +26,11 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
-    from slipstream.nets.critics_backprop import ActorCriticDerivative
 
+DEFAULTS_OF = "td3"
 PRESETS: dict[str, dict[str, Any]] = SAC
 __all__ = [
-    "PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "differentiate", "explore", "loss",
+    "PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss",
     "target_update",
 ]  # fmt: skip
 SEARCH = {**SAC_SEARCH, "noise": [0.05, 0.1, 0.2], "policy_every": [1, 2]}
@@ -129,7 +130,7 @@ def loss(
         most = hyper.target_noise_clip
         noise = (hyper.target_noise * normal(batch.rng, batch.action.shape)).clamp(-most, most)
         action = (torch.tanh(target.parameters_of(next_obs).chunk(2, -1)[0]) + noise).clamp(-1, 1)
-        y = reward + discount * possible(hyper, target.q_values(next_obs, action)[..., 0].amin(0))
+        y = reward + discount * clip_to_value_range(hyper, target.q_values(next_obs, action)[..., 0].amin(0))
     q = policy.q_values(obs, torch.from_numpy(batch.action))[..., 0]
     error = q - y
     total = critic_loss = (error.square() * weight).mean(1).sum() / 2
@@ -155,40 +156,4 @@ def saturation(outputs: Array) -> float:
     return int(np.count_nonzero(np.abs(outputs) > FLAT)) / outputs.size
 
 
-def differentiate(
-    hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
-    target: ActorCriticDerivative,
-) -> dict[str, float]:  # fmt: skip
-    """The gradient of `loss`, derived by hand."""
-    n, obs, action, most = batch.samples, batch.obs, batch.action, hyper.target_noise_clip
-    noise = np.clip(hyper.target_noise * batch.rng.standard_normal(action.shape, dtype=np.float32), -most, most)
-    later = np.clip(np.tanh(target.act(batch.next_obs)) + noise, -1, 1)
-    value = target.q_values(batch.next_obs, later)[..., 0].min(0)
-    y = batch.reward + batch.discount * possible(hyper, value)
-    due = batch.version % hyper.policy_every == 0
-    if due:
-        outputs = net.act(obs)
-        chosen = np.tanh(outputs)
-        obs, action = np.concatenate([obs, obs]), np.concatenate([action, chosen])
-    q_all = net.judge_each(obs, action, n)
-    q = np.stack([values[:n, 0] for values in q_all])
-    error = q - y
-    weighted = error * batch.weight
-    batch.set_errors(np.abs(error).mean(0))
-    terms = {
-        "loss": float((weighted * error).sum()) / (2 * n),
-        "q_value": float(q.mean()),
-        "explained_variance": explained_variance(q[0], y),
-    }
-    terms["value_loss"] = terms["loss"]
-    grads = [values[:, None] / np.float32(n) for values in weighted]
-    if not due:
-        net.learn(grads, n)
-        return terms
-    grads[0] = np.concatenate([grads[0], np.full((n, 1), -1 / n, np.float32)])
-    grad, policy_loss = net.learn(grads, n) * (1 - chosen * chosen), -float(q_all[0][n:].mean())
-    if hyper.action_cost:
-        grad += np.float32(2 * hyper.action_cost / outputs.size) * outputs
-        policy_loss += hyper.action_cost * float(np.square(outputs).mean())
-    net.improve(grad, 0)
-    return {**terms, "policy_loss": policy_loss, "saturation": saturation(outputs)}
+__getattr__ = former_names("td3")

@@ -8,19 +8,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-import numpy as np
-
-from slipstream.algos import sac
+from slipstream.algos import former_names, sac
 from slipstream.algos.sac import (
     PRESETS,
     REPLAY,
     SPLIT,
     TURNS,
-    differentiate_with,
+    clip_to_value_range,
     explore,
     improve,
     normal,
-    possible,
     target_update,
     temperature,
 )  # fmt: skip
@@ -29,18 +26,18 @@ from slipstream.config.options import on_in_new_runs
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
 from slipstream.returns import explained_variance
-from slipstream.rollout import Array, Batch
+from slipstream.rollout import Batch
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
-    from slipstream.nets.critics_backprop import ActorCriticDerivative
 
 __all__ = [
-    "PRESETS", "REPLAY", "SEARCH", "SPLIT", "TURNS", "Hyperparameters", "critics", "differentiate", "explore", "loss",
+    "PRESETS", "REPLAY", "SEARCH", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss",
     "target_update",
 ]  # fmt: skip
+DEFAULTS_OF = "tqc"
 SEARCH = {**sac.SEARCH, "dropped": [0, 2, 5]}
 
 
@@ -91,7 +88,7 @@ def loss(
     with torch.no_grad():
         action, log_prob = draw(policy.parameters_of(next_obs), later)
         pooled = target.q_values(next_obs, action).transpose(0, 1).flatten(1).sort(-1).values
-        kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
+        kept = clip_to_value_range(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
         kept = kept - alpha * log_prob.unsqueeze(-1)
         y = reward.unsqueeze(-1) + discount.unsqueeze(-1) * kept
     q = policy.q_values(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))
@@ -108,42 +105,4 @@ def loss(
     }
 
 
-def differentiate(
-    hyper: Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
-    target: ActorCriticDerivative,
-) -> dict[str, float]:  # fmt: skip
-    """The gradient of `loss`, derived by hand."""
-
-    def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
-        pooled = np.sort(later.transpose(1, 0, 2).reshape(batch.samples, -1))
-        kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics]) - cost[:, None]
-        y = batch.reward[:, None] + batch.discount[:, None] * kept
-        size, grad = quantile_huber(q, y, batch.weight)
-        expected, mean = q.mean(-1), y.mean(-1)
-        batch.set_errors(np.abs(expected - mean).mean(0))
-        return grad, {
-            "loss": size,
-            "q_value": float(expected.mean()),
-            "explained_variance": explained_variance(expected[0], mean),
-        }
-
-    return differentiate_with(hyper, net, batch, target, critics_grad, bool(hyper.mean_of_critics))
-
-
-def quantile_huber(q: Array, y: Array, weight: Array) -> tuple[float, Array]:
-    """The quantile Huber loss and its gradient for quantiles `[critics, N, quantiles]` and targets `[N, M]`.
-
-    With the error e clipped to c, the Huber loss is c (e - c / 2) and its derivative c. The weight is 2 tau for e > 0,
-    else 2 (1 - tau). The batch axis is last in memory because it is the only long one.
-    """
-    import torch
-
-    quantiles = q.shape[-1]
-    tilt = (2 * torch.arange(quantiles)[:, None] + 1) / quantiles - 1
-    error = torch.from_numpy(y.T.copy())[:, None, None] - torch.from_numpy(q.swapaxes(1, 2).copy())
-    clipped = error.clamp(-1, 1)
-    error.sub_(clipped, alpha=0.5)
-    counted = clipped.addcmul_(clipped.abs(), tilt)
-    share = weight / (quantiles * y.size)
-    size = error.mul_(counted).sum((0, 1, 2)).numpy() @ share
-    return float(size), (counted.sum(0).numpy() * -share).swapaxes(1, 2)
+__getattr__ = former_names("tqc")

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from slipstream.nets.actor_critic import ActorCritic
 
 __all__ = ["PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss", "target_update"]
+DEFAULTS_OF = "xqc"
 SPLIT = True  # separate actors and a learner
 REPLAY = True  # the learner samples from a replay buffer
 TURNS = True  # the replay buffer handles agents that wait for their turn

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from slipstream.config.checks import check_run
-from slipstream.config.registry import find_algorithm, find_rule
+from slipstream.config.registry import defaults_of, find_algorithm, find_rule
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 
@@ -156,7 +156,8 @@ class Division:
         """With a learner, where that is faster and the user has not chosen how to update."""
         chosen = any(name in ("update", "compress") or name.startswith(("rule.", "split.")) for name in self.given)
         split = run.split
-        if chosen or run.population > 1 or run.algorithm not in (("ppo", "appo", "impala") if run.waits else ("ppo",)):
+        suited = ("ppo", "appo", "impala") if run.waits else ("ppo",)
+        if chosen or run.population > 1 or defaults_of(run.algorithm) not in suited:
             pass
         elif run.waits or (run.cluster and self.light):
             split = replace(split, schedule="independent")
@@ -194,7 +195,11 @@ class Division:
     def _simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
-        if workers and copies > 1 and not (self.run.algorithm == "ppo" and self.among(workers).split.schedule):
+        if (
+            workers
+            and copies > 1
+            and not (defaults_of(self.run.algorithm) == "ppo" and self.among(workers).split.schedule)
+        ):
             run, lines = self._described(self.among(workers))  # the user has chosen what each worker computes
             advice = f"workers={workers * copies} with copies=1 would step them at the same time"
             return run, [*lines, f"steps wait off the CPU, and a worker's {copies} environments take turns; {advice}"]

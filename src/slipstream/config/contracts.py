@@ -74,7 +74,7 @@ class Algorithm(Contract):
     REQUIRED: ClassVar[tuple[str, ...]] = (
         "rollout_steps", "gamma", "optimizer", "epsilon", "rmsprop_decay", "max_gradient_norm",
     )  # fmt: skip
-    """Hyperparameters that are read outside the algorithm."""
+    """Hyperparameters that every algorithm needs."""
 
     Hyperparameters: type
     """A frozen dataclass; every field has a default. A method `check()` may raise ConfigError."""
@@ -112,6 +112,8 @@ class Algorithm(Contract):
     """Its returns handle agents that wait for their turn (`rollout.waits`)."""
     ENSEMBLE: bool = False
     """Its loss trains each member of `policy.ensemble`, if there is one."""
+    DEFAULTS_OF: str = field(default="", kw_only=True)
+    """The built-in algorithm whose presets and derived configuration it gets, if it has its hyperparameters."""
     SEARCH: dict[str, Any] = field(default_factory=dict)
     """The search space of each hyperparameter (or option, as `replay.batch`): (low, high), or a list."""
     PRESETS: dict[str, dict[str, Any]] = field(default_factory=dict)

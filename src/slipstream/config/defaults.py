@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from slipstream.config.batch import REFERENCE
-from slipstream.config.registry import find_algorithm, hyperparameters
+from slipstream.config.registry import defaults_of, find_algorithm, hyperparameters
 from slipstream.config.run import Run
 
 Options = dict[str, Any]
@@ -126,10 +126,10 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
 
 
 def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derived:
-    """The options that lie under `asked`. An algorithm of the user's keeps its own hyperparameters."""
+    """The options that lie under `asked`. An algorithm without `DEFAULTS_OF` keeps its own hyperparameters."""
     if asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
         return {}, ["a hierarchical agent has the algorithm's own defaults"]
-    steps = [_agents(facts, asked)]
+    algorithm, steps = defaults_of(algorithm), [_agents(facts, asked)]
     if algorithm in POLICY_GRADIENTS:
         steps += [_memory(facts, asked, own_torso), _exploration(facts, asked), _stagger(facts, asked)]
     chosen = {name: value for found, _ in steps for name, value in found.items()} | asked

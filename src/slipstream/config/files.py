@@ -23,7 +23,7 @@ SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_sche
 FORMAT = 4
 """Of run directories; all up to it are read.
 
-1: commit b0a9f86. 2: says so in config.yaml, has given.json and environments.json, and metrics name terms of the loss.
+1: version 0.1. 2: says so in config.yaml, has given.json and environments.json, and metrics name terms of the loss.
 3: typed `env_kwargs`, and parts.json describes the environment and the machine.
 4: the recording has exchanges of statistics between workers, and config.yaml their options.
 """

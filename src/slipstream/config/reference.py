@@ -18,7 +18,7 @@ from slipstream.config.run import Run
 GROUPS = {  # of the options that are not nested; the rest of them are "general"
     "environment": (
         "env", "env_kwargs", "copies", "exclusive", "time_limit", "policies", "agent_id", "self_play",
-        "normalize_observations", "normalize_epsilon", "observation_offset", "observation_scale", "normalize_rewards",
+        "normalize_observations", "normalize_epsilon", "stagger", "autoreset", "normalize_rewards",
         "unit_invariant", "reward_scale",
     ),
     "evaluation": (
@@ -69,7 +69,7 @@ def kind_of(hint: object) -> str:
 
 
 def options_in(group: object, prefix: str = "") -> Iterator[Option]:
-    """The options of one dataclass, without nested groups and without the switches that only stored runs need."""
+    """The options of one dataclass, without nested groups, derived state, and switches that only stored runs need."""
     cls: type = type(group)
     hints, texts = typing.get_type_hints(cls), descriptions(cls)
     for field in dataclasses.fields(group):  # type: ignore[arg-type]

@@ -15,7 +15,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from hashlib import blake2b
 from pathlib import Path
 from types import ModuleType
@@ -62,6 +62,16 @@ def find_algorithm(name: str) -> Algorithm:
     """
     found: Algorithm = _found("algorithm", name)
     return found
+
+
+def defaults_of(name: str) -> str:
+    """The name under which an algorithm's defaults are looked up; raises as `find_algorithm`."""
+    if name in names("algorithm") or not (original := find_algorithm(name).DEFAULTS_OF):
+        return name
+    if original not in names("algorithm"):
+        raise ConfigError(str(unknown(f"algorithm: {name}: DEFAULTS_OF", original, names("algorithm"))))
+    theirs, own = ({field.name for field in fields(hyperparameters(each))} for each in (original, name))
+    return original if theirs <= own else name
 
 
 def spelled_out(options: Mapping[str, Any]) -> Json:

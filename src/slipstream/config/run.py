@@ -100,9 +100,9 @@ class Run:
     """Standardize observations by their running mean and standard deviation."""
     normalize_epsilon: float = field(default=0.0, kw_only=True)
     """Epsilon of observation normalization, which divides by sqrt(variance + epsilon^2)."""
-    observation_offset: tuple[float, ...] = field(default=(), kw_only=True)
+    observation_offset: tuple[float, ...] = field(default=(), kw_only=True, metadata={"documented": False})
     """Offset subtracted from each feature in float64, before the conversion to float32."""
-    observation_scale: tuple[float, ...] = field(default=(), kw_only=True)
+    observation_scale: tuple[float, ...] = field(default=(), kw_only=True, metadata={"documented": False})
     """Factor of each feature, applied after observation_offset."""
     normalize_rewards: bool = False
     """Divide rewards by the running standard deviation of the discounted return."""
@@ -129,6 +129,8 @@ class Run:
     revised_adapters: bool | None = on_in_new_runs()
     """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
     sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
+    autograd: bool | None = on_in_new_runs()
+    """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False

@@ -19,9 +19,9 @@ from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
 
 if TYPE_CHECKING:
+    from slipstream.compat.novelty_backprop import NoveltyDerivative
     from slipstream.nets.multi_policy import Network
     from slipstream.nets.novelty import Novelty
-    from slipstream.nets.novelty_backprop import NoveltyDerivative
 
 GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
 SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
@@ -65,10 +65,11 @@ class RND(Exploration):
 
     def attach(self, network: Network, autograd: bool) -> None:
         """See `Exploration.attach`."""
-        from slipstream.nets.novelty_backprop import derivative_of  # imports torch
+        self.networks = novelty = cast("Novelty", network.novelty)
+        if not autograd:
+            from slipstream.compat.novelty_backprop import derivative_of
 
-        novelty = cast("Novelty", network.novelty)
-        self.networks = novelty if autograd else derivative_of(novelty) or novelty
+            self.networks = derivative_of(novelty) or novelty
 
     def reward(self, error: Array) -> Array:
         """The intrinsic rewards of prediction errors."""

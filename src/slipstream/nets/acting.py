@@ -17,6 +17,7 @@ from slipstream.nets import blas, device
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM
+from slipstream.nets.kernels.definitions import edited
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy
 from slipstream.nets.torsos import MLP
@@ -111,7 +112,7 @@ def forward_for(policy: Policy | MultiPolicy) -> tuple[Forward, Forward]:
         return team_forward(policy)
     plain = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
     plain = plain and (policy.core is None or isinstance(policy.core, LSTM))
-    return numpy_forward(policy) if plain else torch_forward(policy)
+    return numpy_forward(policy) if plain and not edited() else torch_forward(policy)
 
 
 def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:

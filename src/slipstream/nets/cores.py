@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from slipstream.nets import lstm_backprop
+from slipstream.nets.kernels.definitions import edited
 
 LARGE = 128  # units from which on NumPy is the faster to learn with, wherever episodes begin (benchmarks/micro/lstm.py)
 
@@ -38,7 +39,7 @@ class LSTM(nn.Module):
         """`in_numpy`: compute without torch where there is no other device or precision, see lstm_backprop.py."""
         super().__init__()
         self.cell = nn.LSTM(features, size)
-        self.in_numpy = in_numpy
+        self.in_numpy = in_numpy and not edited()
         self.size = self.out_features = size
         self.state_size = 2 * size  # hidden and cell values side by side
 

@@ -128,7 +128,7 @@ def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None
 def differentiable(head: Head, params: Array, action: Array, mask: Array | None = None) -> tuple[Array, Array, Slope]:
     """log pi(a|s) and the entropy, `[...]`, and a function that backpropagates their gradients to `params`.
 
-    As `log_prob_and_entropy` of nets/heads.py, for learning without autograd (nets/numpy_backprop.py).
+    As `log_prob_and_entropy` of nets/heads.py, for learning without autograd (compat/numpy_backprop.py).
     """
     if head.kind == "gaussian":
         mean, log_std = _halves(params)

@@ -24,7 +24,7 @@ from slipstream.training.session.configure import Configuration
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.session import Session
-from slipstream.training.session.worker_count import best_workers
+from slipstream.training.session.worker_trials import best_workers
 from slipstream.training.workers.job import Job
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.algos import dqn, nstep_q
-from slipstream.algos.compiled import policy_gradient, ppo, sac, td3, tqc
+from slipstream.algos.compiled import policy_gradient, ppo, q_learning, sac, td3, tqc
 from slipstream.config.contracts import Algorithm
 
 GRADIENTS = {
@@ -13,8 +12,8 @@ GRADIENTS = {
     "impala": policy_gradient.impala,
     "ppo": ppo.differentiate,
     "appo": ppo.differentiate,
-    "dqn": dqn.differentiate,  # these two need only exact elementwise arithmetic besides the network
-    "nstep_q": nstep_q.differentiate,
+    "dqn": q_learning.of_dqn,
+    "nstep_q": q_learning.of_nstep_q,
     "sac": sac.differentiate,
     "td3": td3.differentiate,
     "tqc": tqc.differentiate,

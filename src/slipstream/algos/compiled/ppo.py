@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.algos.compiled.policy_gradient import TERMS as TERMS
 from slipstream.algos.compiled.policy_gradient import RolloutPass
 from slipstream.algos.compiled.returns import gae, vtrace
-from slipstream.algos.ppo import LOG_IMPORTANCE, LOG_RATIO, Hyperparameters, divided, old_policies
+from slipstream.algos.ppo import LOG_IMPORTANCE, LOG_RATIO, Hyperparameters, into_minibatches, old_policies
 from slipstream.nets.kernels.layers import as_inputs
 from slipstream.nets.kernels.parameters import F32
 from slipstream.nets.kernels.policy import CompiledPolicy
@@ -35,7 +35,7 @@ def prepare(
     advantage, value = gae(net.library, rollout, old.value, hyper.gamma, hyper.gae_lambda), old.value[:-1]
     found = {"value": value, "advantage": advantage, "target": advantage + value}
     found |= old_policies(hyper, rollout, old.log_prob)
-    return divided(hyper, net, rollout, found, rng, _beyond(magnet, rollout, old.log_prob))
+    return into_minibatches(hyper, net, rollout, found, rng, _beyond(magnet, rollout, old.log_prob))
 
 
 def prepare_off_policy(
@@ -48,7 +48,7 @@ def prepare_off_policy(
     advantage = trace.delta + np.float32(hyper.gae_lambda) * trace.carried
     found = {"value": value, "advantage": advantage, "target": value + trace.change}
     found |= old_policies(hyper, rollout, now.log_prob)
-    return divided(hyper, net, rollout, found, rng, _beyond(magnet, rollout, now.log_prob))
+    return into_minibatches(hyper, net, rollout, found, rng, _beyond(magnet, rollout, now.log_prob))
 
 
 def _beyond(magnet: CompiledPolicy | None, rollout: Rollout, log_prob: Array) -> Array | None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.algos.sac import Hyperparameters, value_range, wanted_entropy
+from slipstream.algos.sac import Hyperparameters, target_entropy, value_range
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.parameters import F32
 from slipstream.rollout import Array, Batch
@@ -87,7 +87,7 @@ def gradient(
     else:
         later = later[batch.rng.choice(len(later), hyper.chosen, replace=False)] if hyper.chosen else later
         td_loss(hyper, net, batch, q, later, log_prob[:n], terms)
-    wanted, by_log_temperature = wanted_entropy(hyper, net.components), net.by_log_temperature if learned else None
+    wanted, by_log_temperature = target_entropy(hyper, net.components), net.by_log_temperature if learned else None
     library.actor_loss(q, n, average or hyper.chosen > 0, log_prob[n:], wanted, by_log_temperature, terms)
     by_params = np.empty((n, params.shape[1]), F32)
     library.squash_backward(params[n:], action[n:], spread[n:], net.learn(q, n), terms[-1:], by_params)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.algos.compiled.sac import TERMS, gradient
-from slipstream.algos.sac import possible
+from slipstream.algos.sac import clip_to_value_range
 from slipstream.algos.tqc import Hyperparameters
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.rollout import Array, Batch
@@ -19,7 +19,7 @@ def differentiate(
 
     def critic_loss(q: Array, later: Array, log_prob: Array, terms: Array) -> None:
         pooled = np.sort(later.transpose(1, 0, 2).reshape(batch.samples, -1))
-        kept = possible(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
+        kept = clip_to_value_range(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
         y = batch.reward[:, None] + batch.discount[:, None] * (kept - np.float32(terms[-1]) * log_prob[:, None])
         net.library.quantile_loss(q, np.ascontiguousarray(y), batch.weight, batch.error, terms)
 

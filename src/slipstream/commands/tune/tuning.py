@@ -25,7 +25,7 @@ from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training.session.worker_count import NEAR
+from slipstream.training.session.worker_trials import NEAR
 
 COPIES = (1, 2, 4, 8, 16, 32)
 WARM_UP = 0.4  # seconds of a trial before its first metrics that count

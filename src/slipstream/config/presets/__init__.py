@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.registry import find_algorithm, names
+from slipstream.config.registry import defaults_of, find_algorithm, names
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flat
 from slipstream.config.yaml_files import read_yaml
@@ -39,7 +39,7 @@ def preset_for(env: str, algorithm: str | None = None, explore: str | None = Non
 def has_preset(env: str, algorithm: str | None = None) -> bool:
     """Whether a preset says how to train an environment. With `derived: true` only for the algorithms it names."""
     options = _matching(_presets(), env)
-    return options is not None and (not options.get("derived") or algorithm in options)
+    return options is not None and (not options.get("derived") or (algorithm and defaults_of(algorithm)) in options)
 
 
 def left_to_derive(env: str) -> Json:
@@ -68,6 +68,9 @@ def variant(env: str, kwargs: object) -> str:
 
 
 def _preset(env: str, algorithm: str | None) -> Json:
+    if algorithm and (original := defaults_of(algorithm)) != algorithm:
+        own = _own(algorithm, env)
+        return {**merged(_preset(env, original), own if own != _own(original, env) else {}), "algorithm": algorithm}
     options = _matching(_presets(), env)
     if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_own(algorithm, env), "algorithm": algorithm}

@@ -33,7 +33,6 @@ def make(
     from slipstream.envs.traffic.leaders import Leaders
     from slipstream.envs.traffic.options import options
     from slipstream.envs.traffic.signals import Signals
-    from slipstream.envs.traffic.signals_by_lane import SignalsByLane
     from slipstream.envs.traffic.simulation import Simulation
     from slipstream.envs.traffic.vehicles import Vehicles
 
@@ -44,8 +43,12 @@ def make(
     simulation = Simulation(scene, chosen, outputs)
     try:
         kind: Kind
-        if chosen.agents == "signals":
-            kind = Signals(simulation, all_controllers) if revised else SignalsByLane(simulation)
+        if chosen.agents == "signals" and revised:
+            kind = Signals(simulation, all_controllers)
+        elif chosen.agents == "signals":
+            from slipstream.compat.signals_by_lane import SignalsByLane
+
+            kind = SignalsByLane(simulation)
         else:
             kind = Leaders(simulation) if chosen.agents == "leaders" else Vehicles(simulation, seen, revised)
         return Traffic(kind, simulation, seeds, failures, seen)

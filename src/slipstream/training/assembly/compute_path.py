@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
+import sys
+
 import numpy as np
 
 from slipstream.algos.compiled import GRADIENTS
@@ -10,6 +13,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
 from slipstream.nets.images import CONVOLUTIONS, image_like
 from slipstream.nets.kernels import library
+from slipstream.nets.kernels.definitions import LOSSES, PACKAGE, edited
 from slipstream.nets.kernels.library import Library
 
 
@@ -20,13 +24,35 @@ def kernels_of(run: Run) -> Library | None:
 
 def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Library | str:
     """The kernels if they compute this run's network, or why torch does. Without `env`, by the options alone."""
+    if file := edited(run.algorithm):
+        return f"{file} has been edited"
     if not run.kernels:
         return "kernels is false" if run.kernels is False else "the run is of a format without kernels"
-    found = library.find()
-    if isinstance(found, str):
-        return f"there are no kernels: {found}"
-    uncovered = _of_options(run, objects) or ("" if env is None else _of_environment(run, env))
-    return f"the kernels do not cover {uncovered}" if uncovered else found
+    kernels = library.find()
+    if isinstance(kernels, str):
+        return f"there are no kernels: {kernels}"
+    if uncovered := _of_options(run, objects) or ("" if env is None else _of_environment(run, env)):
+        return f"the kernels do not cover {uncovered}"
+    return kernels
+
+
+def is_modified(run: Run) -> bool:
+    """Whether the run's loss or network is not one that Slipstream ships."""
+    return run.algorithm not in names("algorithm") or bool(edited(run.algorithm))
+
+
+def patches(run: Run) -> list[str]:
+    """Warnings of functions of the loss that this program has replaced in their modules."""
+    modules = (sys.modules.get(f"slipstream.{file.replace('/', '.')}") for file in LOSSES.get(run.algorithm, ()))
+    return [
+        f"{module.__name__}.{name} is replaced in this program, which workers and kernels do not see; copy the "
+        "algorithm's file and give algorithm='./its_name.py'"
+        for module in filter(None, modules)
+        for name, value in vars(module).items()
+        if inspect.isfunction(value)
+        and not value.__code__.co_filename.startswith(str(PACKAGE))
+        and f"def {name}(" in inspect.getsource(module)
+    ]
 
 
 def described(path: Library | str) -> str:

@@ -23,7 +23,7 @@ from slipstream.experience.replay_buffer.buffer import ReplayBuffer, row_of
 from slipstream.experience.replay_buffer.demonstrations import Demonstrations
 from slipstream.experience.replay_buffer.hindsight import Hindsight
 from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
-from slipstream.experience.replay_buffer.relabelling import Relabelling
+from slipstream.experience.replay_buffer.hindsight_sampling import HindsightSampling
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
@@ -100,7 +100,7 @@ def _batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuff
     """What changes the batches from the replay buffer, in order."""
     run, described = context.run, describe(env)
     if (her := make_her(run, env, buffer)) is not None:
-        yield Relabelling(her, run.replay.moved, run.replay.filtered)
+        yield HindsightSampling(her, run.replay.moved, run.replay.filtered)
     if run.replay.demonstrations:
         yield Demonstrations(
             context.home / demonstrations.FILE,

@@ -106,6 +106,8 @@ def _layout(
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
     path = compute_path.choose(run, objects, described)
+    if compute_path.is_modified(run):
+        notes.append(compute_path.described(path))
     parts: Json = {
         "environment": described.to_dict(),
         "fingerprint": _fingerprint(run, objects, env),
@@ -271,7 +273,7 @@ def check_opponents(run: Run, env: Environment) -> None:
         ConfigError: the environment is no game, the policy is recurrent, or an anchor cannot play.
     """
     algorithm = find_algorithm(run.algorithm)
-    if isinstance(env, Turns) and not (algorithm.TURNS or algorithm.REPLAY or run.algorithm == "nstep_q"):
+    if isinstance(env, Turns) and not (algorithm.TURNS or algorithm.REPLAY or algorithm.DEFAULTS_OF == "nstep_q"):
         raise ConfigError(
             f"algorithm: {run.algorithm!r} lacks `TURNS = True`, and players of {run.env} wait for their turn"
         )

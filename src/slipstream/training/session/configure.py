@@ -21,7 +21,7 @@ from slipstream.config.defaults import Facts
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.machine import free_memory, usable_cores
 from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
-from slipstream.config.registry import spec_of, spelled_out
+from slipstream.config.registry import defaults_of, spec_of, spelled_out
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json, flat, nested
 from slipstream.envs import registry
@@ -263,7 +263,7 @@ def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reason
     for algorithm, why in defaults.algorithms(facts, typed):
         values, said = defaults.derive(algorithm, facts, typed, objects.torso is not None)
         own = preset_for("", algorithm)  # what the algorithm says of any environment
-        below, above = (own, values) if algorithm in defaults.TUNED else (values, own)
+        below, above = (own, values) if defaults_of(algorithm) in defaults.TUNED else (values, own)
         run = run_from_dict({"algorithm": algorithm})
         for layer in (below, above, asked):
             run = run_from_dict(nested({k: v for k, v in flat(layer).items() if k != "algorithm"}), run)

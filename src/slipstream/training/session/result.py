@@ -16,7 +16,20 @@ from slipstream.training.session.context import Context
 
 @dataclasses.dataclass(frozen=True)
 class Result:
-    """The result of a run; `slipstream.load` and `slipstream.evaluate` accept it in the place of its directory."""
+    """The result of a run; `slipstream.load` and `slipstream.evaluate` accept it in the place of its directory.
+
+    Attributes:
+        directory: of the run.
+        steps: environment steps so far, also those before a resume.
+        updates: optimizer steps so far.
+        episodes: finished training episodes.
+        mean_return: of the last `target_window` training episodes; NaN if none has ended.
+        solved_at: the step at which that mean reached `target_return`, or None.
+        seconds: wall time of this call's training.
+        steps_per_second: environment steps of this call, divided by `seconds`.
+        interrupted: the name of the signal that stopped the run, or None.
+        summary: the contents of summary.json.
+    """
 
     directory: Path
     steps: int

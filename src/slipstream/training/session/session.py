@@ -19,11 +19,12 @@ from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word, layout_from
 from slipstream.store.run_lock import claim, note_sigterm_handler
+from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.supervisor import Supervisor
 from slipstream.training.session import resumption
-from slipstream.training.session.checkpointing import Checkpointing
+from slipstream.training.session.checkpoint_pauses import Checkpointing
 from slipstream.training.session.configure import Configuration
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 from slipstream.training.session.prepare import prepare
@@ -193,10 +194,11 @@ class Session:
             context.view.say(f"run {context.directory}")
             for text in [*made.reasons, *made.shape, *context.parts["said"]]:
                 context.say(text)
-            context.log("info", context.parts["path"])
+            if context.parts["path"] not in context.parts["said"]:
+                context.log("info", context.parts["path"])
             if context.parts["init"] and context.loaded is None:
                 context.say(context.parts["init"])
-            for text in [*made.warnings, *context.parts["ignored"]]:
+            for text in [*made.warnings, *context.parts["ignored"], *compute_path.patches(run)]:
                 context.warn(text)
         for change in self.changes:
             context.say(f"changed: {change}")

@@ -1,29 +1,41 @@
-"""The backward pass of an algorithm's loss: by autograd or by its hand-written derivative, on the CPU or a GPU."""
+"""The backward pass of an algorithm's loss: by autograd, on the CPU or a GPU."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import torch
 
+from slipstream.config.contracts import Algorithm
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.nets import critics_backprop, device, sparse_backprop
+from slipstream.nets import device
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.kernels import library
+from slipstream.nets.kernels.definitions import edited
 from slipstream.nets.multi_policy import MultiPolicy, Network
-from slipstream.nets.numpy_backprop import derivative_of
 from slipstream.nets.precision import configure
 from slipstream.rollout import Array
 from slipstream.training.assembly.torch_network import GENERATOR
 
 
+def _algorithm_of(run: Run) -> Algorithm:
+    """With the `differentiate` that the run may use: the user's own, or in a stored run the one that it began with."""
+    algorithm = find_algorithm(run.algorithm)
+    own = algorithm.differentiate
+    if run.autograd:  # one that is imported from Slipstream was written for another loss
+        return replace(algorithm, differentiate=None) if own and own.__module__.startswith("slipstream.") else algorithm
+    from slipstream.compat.algorithms import GRADIENTS
+
+    return algorithm if own or edited(run.algorithm) else replace(algorithm, differentiate=GRADIENTS.get(run.algorithm))
+
+
 class Backward:
-    """An algorithm's loss and its gradient with respect to a policy's weights, in the fastest way that policy has."""
+    """An algorithm's loss and its gradient with respect to a policy's weights."""
 
     def __init__(
         self,
@@ -35,7 +47,7 @@ class Backward:
     ) -> None:
         """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
         self.policy = policy
-        self.run, self.algorithm = run, find_algorithm(run.algorithm)
+        self.run, self.algorithm, self.log, self.batches = run, _algorithm_of(run), log, 0
         networks = [n for n in (policy, target) if n is not None]
         self.twins = [] if run.device == "cpu" else [device.DeviceCopy(n, device.there(run.device)) for n in networks]
         self.networks = [twin.network for twin in self.twins] or networks
@@ -55,27 +67,20 @@ class Backward:
         # Each network's hand-written backward pass; empty where autograd is needed.
         self.derivatives: list[list[Any]] = [[] for _ in self.each]
         plain = run.precision == "float32" and not run.compile and not self.twins
-        self.autograd = not plain or run.split.threads > 1  # for an auxiliary loss; NumPy has one thread
+        self.autograd = run.autograd or not plain or run.split.threads > 1  # for an auxiliary loss
         corrected = run.decoupled or run.split.schedule == "independent"  # the NumPy derivatives have no such weights
         if plain and self.algorithm.differentiate is not None and not corrected:
-            found = [[self._derivative(n, i == 0) for i, n in enumerate(own)] for own in self.each]
-            self.derivatives = [[] if None in own else own for own in found]
-        if self.sparse and isinstance(missing := library.find(), str) and any(self.derivatives):
-            log("info", f"no sparse matrix multiplication, which only costs time: no kernels, as {missing}")
+            from slipstream.compat import by_hand
 
-    @property
-    def sparse(self) -> bool:
-        """Whether to skip zero activations; only dense matrix multiplication uses several threads."""
-        net, threads = self.run.net, self.run.split.threads
-        return bool(self.algorithm.critics and net.sparse) and net.activation == "relu" and threads == 1
+            self.derivatives = [by_hand.derivatives(run, own, log) for own in self.each]
 
-    def _derivative(self, network: Network, learns: bool) -> Any:
-        """What takes the place of autograd for a network, if anything does."""
-        if isinstance(network, ActorCritic):
-            if self.sparse and library.loaded():
-                return critics_backprop.derivative_of(network, learns, sparse_backprop.SparseLayers)
-            return critics_backprop.derivative_of(network, learns)
-        return None if self.run.split.threads > 1 else derivative_of(network)  # NumPy has one thread
+    def _verify(self, g: int, batch: object, steps: int) -> None:
+        """Change to autograd if the user's `differentiate` is not the gradient of their `loss`."""
+        from slipstream.compat import by_hand
+
+        if how := by_hand.disagreement(self.run, self.each[g], self.derivatives[g], batch, steps):
+            self.log("warning", f"autograd takes the place of `differentiate` from batch {self.batches} on, as {how}")
+            self.derivatives[g] = []
 
     def training_mode(self, *key: int) -> AbstractContextManager[None]:
         """While a gradient is computed, a user's torso is in `train()` mode; `key` seeds its dropout."""
@@ -122,6 +127,7 @@ class Backward:
         `steps` are those of the run so far; `auxiliary()` adds the gradient of another loss and returns its terms.
         """
         self.network()
+        self.batches += 1
         terms = self._learn(0, batch, steps) if self.team is None else self._learn_each(self.team, batch, steps)
         terms |= auxiliary()
         for twin in self.twins[:1]:
@@ -131,6 +137,9 @@ class Backward:
     def _learn(self, g: int, batch: object, steps: int) -> dict[str, float]:
         """The same for one of the networks that learn by themselves."""
         run, algorithm = self.run, self.algorithm
+        # Batches 1, 2, 4, ...: a clipped objective shows nothing of its clipping on the first.
+        if self.derivatives[g] and run.autograd and self.batches.bit_count() == 1:
+            self._verify(g, batch, steps)
         if self.derivatives[g] and algorithm.differentiate is not None:
             net, *target = self.derivatives[g]
             return dict(algorithm.differentiate(run.algo, net, batch, steps, run.total_steps, *target))

@@ -12,7 +12,7 @@ from slipstream.rollout import Array, Batch
 
 
 @dataclass
-class Relabelling(Transform):
+class HindsightSampling(Transform):
     """`moved` and `filtered` are the options of `replay` with these names."""
 
     hindsight: Hindsight

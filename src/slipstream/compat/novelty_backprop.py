@@ -6,8 +6,8 @@ from typing import cast
 
 import numpy as np
 
+from slipstream.compat.numpy_backprop import Torso, linear
 from slipstream.nets.novelty import Novelty
-from slipstream.nets.numpy_backprop import Torso, linear
 from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 from torch import Tensor
 
+from slipstream.compat.critics_backprop import Gradients, Layers
 from slipstream.nets import blas
-from slipstream.nets.critics_backprop import Gradients, Layers
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.layers import ACTIVATIONS
 from slipstream.rollout import Array

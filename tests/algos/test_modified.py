@@ -1,0 +1,90 @@
+"""The loss that a file defines is the loss that runs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import slipstream as ss
+from slipstream.algos import ppo
+from slipstream.algos.compiled import GRADIENTS
+from slipstream.config.presets import preset_for
+from slipstream.config.run import Run
+from slipstream.nets.kernels import definitions
+from slipstream.training.assembly.compute_path import patches
+
+SOURCE = Path(ppo.__file__).read_text()
+TERM = '"policy_loss":', '"my_term": 1.0, "policy_loss":'
+OWN = """
+def differentiate(*arguments):
+    from slipstream.algos.ppo import differentiate
+    return differentiate(*arguments) | {"by_hand": 1.0}
+"""
+
+
+def test_the_kernels_are_those_of_the_files() -> None:
+    assert definitions.LOSSES.keys() == GRADIENTS.keys()
+    assert {definitions.edited(name) for name in GRADIENTS} == {""}, "change the kernels alike, then run `make kernels`"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "counts"),
+    [
+        ("1 + reach", "1 + 2 * reach", True),
+        ("LOG_RATIO = 20.0", "LOG_RATIO = 2.0", True),
+        ("def loss(", "@wrapped\ndef loss(", True),
+        ("from slipstream.returns", "from mine", True),
+        ("epochs: int = 4", "epochs: int = 5", False),
+        ("The loss of one minibatch", "Other words", False),
+        ("    ratio = ", "\n    # a comment\n    ratio = ", False),
+    ],
+)
+def test_what_counts_as_an_edit(old: str, new: str, counts: bool) -> None:
+    assert old in SOURCE
+    assert (definitions.checksum(SOURCE.replace(old, new)) != definitions.checksum(SOURCE)) == counts
+
+
+def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: Path) -> None:
+    shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream", ignore=shutil.ignore_patterns("compat"))
+    (tmp_path / "slipstream/algos/ppo.py").write_text(SOURCE.replace(*TERM))
+    command = "-m slipstream train CartPole-v1 --algo appo --explore rnd --total-steps 500 --workers 1 --run run"
+    env = os.environ | {"PYTHONPATH": str(tmp_path), "SLIPSTREAM_STANDBY": "0"}
+    done = subprocess.run([sys.executable, *command.split()], cwd=tmp_path, env=env, capture_output=True, text=True)
+    assert "algos/ppo.py has been edited" in done.stdout, done.stderr
+    assert "my_term" in (tmp_path / "run/metrics.jsonl").read_text()
+
+
+@pytest.mark.parametrize(
+    ("source", "by_hand", "warned"),
+    [
+        pytest.param(SOURCE + OWN, True, False, id="its own"),
+        pytest.param(SOURCE.replace("value_loss = 0.5", "value_loss = 0.6") + OWN, False, True, id="another gradient"),
+        pytest.param(SOURCE.replace(*TERM) + OWN, False, True, id="another term"),
+        pytest.param(SOURCE.replace("1 - reach, 1 + reach", "1 - 1e-5, 1 + 1e-5") + OWN, False, True, id="only later"),
+        pytest.param(SOURCE.replace(*TERM) + "from slipstream.algos.ppo import differentiate", False, False, id="ours"),
+    ],
+)
+def test_differentiate_runs_only_for_its_loss(source: str, by_hand: bool, warned: bool, tmp_path: Path) -> None:
+    (file := tmp_path / "mine.py").write_text(source)
+    run = tmp_path / "run"
+    ss.train("CartPole-v1", algorithm=str(file), total_steps=200, workers=1, backend="thread", run=run, show="none")
+    metrics = (run / "metrics.jsonl").read_text()
+    assert ("by_hand" in metrics, "my_term" in metrics) == (by_hand, "my_term" in source)
+    assert ("autograd takes the place" in (run / "log.jsonl").read_text()) == warned
+
+
+def test_a_copy_has_the_presets_of_its_original(tmp_path: Path) -> None:
+    (file := tmp_path / "mine.py").write_text(SOURCE)
+    assert preset_for("ALE/Pong-v5", str(file)) == preset_for("ALE/Pong-v5", "ppo") | {"algorithm": str(file)}
+
+
+def test_a_function_that_the_program_replaces_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert not patches(run := replace(Run(), algorithm="appo"))
+    monkeypatch.setattr(ppo, "loss", lambda *_: None)
+    assert "ppo.loss is replaced" in patches(run)[0]
