@@ -149,5 +149,8 @@ def test_what_is_missing_names_the_way() -> None:
     assert not hasattr(model, "replay_buffer")
     with pytest.raises(ValueError, match=r"slipstream\.resume"):
         model.load_replay_buffer("file")
+    theirs = pytest.importorskip("stable_baselines3.common.callbacks")
+    with pytest.raises(ValueError, match="checkpoints hold the replay buffer"):
+        model.learn(1, theirs.CallbackList([theirs.CheckpointCallback(1, "saved", save_replay_buffer=True)]))
     with pytest.raises(ValueError, match="the nearest is callback"):
         model.learn(1, callbacks=[])

@@ -18,7 +18,7 @@ Options that you leave out come from the environment's preset, or are derived fr
 
   --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or ./file.py
   --total-steps N           environment steps, over all workers
-  --workers N               worker processes; default: one for each core
+  --workers N               worker processes; default: as many as help
   --num-envs N              parallel environments in each worker
   --seed N                  the seed of the run
   --env-kwargs YAML         arguments of the environment, such as '{{gravity: 5.0}}'

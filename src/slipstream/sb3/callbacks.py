@@ -212,7 +212,6 @@ class CheckpointCallback(BaseCallback):
 
     def __post_init__(self) -> None:
         super().__init__(self.verbose)
-        refuse_any(save_replay_buffer=self.save_replay_buffer)
 
     def _on_step(self) -> bool:
         if self.save_freq > 0 and not self.n_calls % self.save_freq:
@@ -224,7 +223,7 @@ class CheckpointCallback(BaseCallback):
         return True
 
 
-def sort_out(callback: object) -> tuple[CallbackList, list[object]]:
+def sort_out(callback: object, has_replay: bool) -> tuple[CallbackList, list[object]]:
     """The argument of `learn` as the callbacks for each step, and those that are Slipstream's."""
 
     def each(one: Any) -> Iterator[Any]:
@@ -238,7 +237,13 @@ def sort_out(callback: object) -> tuple[CallbackList, list[object]]:
         elif one is not None:
             raise refuse("callback", one)
 
-    every = list(each(callback))
+    def check(one: object) -> None:  # the original's CheckpointCallback would skip the replay buffer in silence
+        refuse_any(save_replay_buffer=has_replay and getattr(one, "save_replay_buffer", False))
+        for inner in filter(None, (getattr(one, "callback", None), *getattr(one, "callbacks", ()))):
+            check(inner)
+
+    for one in (every := list(each(callback))):
+        check(one)
     return CallbackList(c for c in every if hasattr(c, "on_step")), [c for c in every if not hasattr(c, "on_step")]
 
 

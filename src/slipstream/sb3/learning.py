@@ -156,6 +156,8 @@ class Learning:
         else:
             name, objects = request_of(self.env.for_training(), torso, settings, Run())
         if model.result is not None:
+            if model.tensorboard_log and self.name and model.result.directory.name.rpartition("_")[0] != self.name:
+                warnings.warn(f"tb_log_name: this call continues the run {model.result.directory}", stacklevel=5)
             changes = {key: value for key, value in settings.items() if key not in fixed}
             objects.arguments |= model.result.given.arguments
             return Pending(self.segments.resume(model.result.directory, objects, changes))
@@ -173,6 +175,8 @@ class Learning:
         env = self.env.envs[0] if hasattr(self.env, "envs") else self.env.get_attr("unwrapped", 0)[0]
         while type(env).__name__ == "Monitor":  # it may have a file
             env = env.env
+        if self.model._last_obs is None:  # `compute_reward` may read what `reset` sets
+            self.model._last_obs = self.env.reset()
         if (copies := Instance(env)).borrowed:
             raise ArgumentError(f"HER calls compute_reward on a copy of the environment, and {copies.why_borrowed}")
         return copies

@@ -46,6 +46,15 @@ NEVER_CALLED = {"train", "collect_rollouts", "_setup_model", "_store_transition"
 Torso = Callable[..., Any] | None
 
 
+class Device(str):
+    """The name of a device, which torch accepts, with the `type` of a `torch.device`."""
+
+    @property
+    def type(self) -> str:
+        """The name without an index."""
+        return self.partition(":")[0]
+
+
 class Model:
     """A subclass is a dataclass of Stable-Baselines3's arguments, which `_options` translates.
 
@@ -103,6 +112,8 @@ class Model:
         name = "learning_rate" if name == "lr_schedule" else name
         if name == "policy":
             (value := PolicyView(policy_name(value))).model = self
+        elif name == "device":
+            value = Device("cpu" if value == "auto" else value)
         elif name == "env" and value is not None:
             value = vectorized(value)
             if "result" in vars(self) and value is not self.env:
@@ -157,7 +168,7 @@ class Model:
 
     def _settings(self, total: int) -> tuple[Json, Torso]:
         options, torso = self._options(total)
-        device = "cpu" if self.device == "auto" else str(self.device)
+        device = str(self.device)
         options |= {"algorithm": self.ALGORITHM, "total_steps": total, "seed": self.seed, "device": device}
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
         options |= {"exclusive": False, "workers": 1, "copies": self.n_envs}
@@ -314,7 +325,7 @@ class Model:
             self.ep_info_buffer.clear()
             self.ep_success_buffer.clear()
         self._total_timesteps, self._caveat = self.num_timesteps + steps, ""
-        each_step, own = callbacks.sort_out(callback)
+        each_step, own = callbacks.sort_out(callback, "buffer_size" in self._arguments())
         show = "auto" if progress_bar else "plain" if self.verbose else "none"
         if steps:
             Learning(self, each_step, own, show, tb_log_name).run(

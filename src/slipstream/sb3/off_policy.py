@@ -96,7 +96,9 @@ class OffPolicy(Model):
         algo = {"learning_rate": self.learning_rate, "tau": self.tau, "gamma": self.gamma, "n_step": self.n_steps}
         replay = {
             "kind": "uniform",
-            "capacity": max(self.buffer_size, 4 * (16 + self.n_steps) * self.n_envs),  # see `Run.least_rows`
+            "capacity": max(
+                self.buffer_size, self.learning_starts, 4 * (16 + self.n_steps) * self.n_envs
+            ),  # see `Run.least_rows`
             "start": max(1, self.learning_starts),
             "batch": self.batch_size,
             "updates_per_step": updates / steps,
@@ -147,10 +149,18 @@ class DQN(OffPolicy):
 
     @property
     def exploration_rate(self) -> float:
-        """Epsilon now; 0 before any training."""
+        """Epsilon now; 0 before any training. A value that is set holds for `predict` until training continues."""
+        if (chosen := vars(self).get("_epsilon")) and chosen[0] == (self.num_timesteps, id(self.result)):
+            return float(chosen[1])
         ends = self.exploration_initial_eps, self.exploration_final_eps
         done = 1 - self._current_progress_remaining
         return float(np.interp(done, [0, self.exploration_fraction], ends)) if self.num_timesteps else 0.0
+
+    @exploration_rate.setter
+    def exploration_rate(self, value: float) -> None:
+        if self._progress is not None:
+            raise ArgumentError("exploration_rate: during learn it follows exploration_fraction and its two ends")
+        self._epsilon = (self.num_timesteps, id(self.result)), value
 
     def _act(self, obs: Any, deterministic: bool, mask: Any) -> Any:
         greedy, space = super()._act(obs, True, mask), self.action_space

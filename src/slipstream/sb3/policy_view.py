@@ -36,6 +36,11 @@ class PolicyView(str):
     def __reduce__(self) -> Any:
         return str, (str(self),)
 
+    @classmethod
+    def load(cls, *_: object, **__: object) -> None:
+        """Refuse, as that file is a pickle."""
+        raise Unsupported("policy.load has no equivalent in Slipstream; use the model's save and load")
+
     def predict(self, *args: Any, **kwargs: Any) -> Any:
         """As the model's."""
         return self.model.predict(*args, **kwargs)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import queue
 import threading
 from collections.abc import Callable
@@ -29,6 +30,8 @@ class CallingThread:
 
     def seat(self, job: Job) -> None:
         """As `Context.local_actor`."""
+        # The session still pickles the description for the learner, while acting fills its caches.
+        job = replace(job, objects=replace(job.objects, description=copy.deepcopy(job.objects.description)))
         self.jobs.put((job, done := threading.Event()))
         done.wait()
 

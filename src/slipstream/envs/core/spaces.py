@@ -361,7 +361,9 @@ class Actions:
         return None
 
     def __getstate__(self) -> dict[str, Any]:
-        return {name: value for name, value in vars(self).items() if name != "_stretch"}  # a kernel has no pickle
+        state = vars(self).copy()  # in one operation, as another thread may be acting
+        state.pop("_stretch", None)  # a kernel has no pickle
+        return state
 
     @cached_property
     def _range(self) -> tuple[Array | None, Array, Array]:
