@@ -84,7 +84,9 @@ class Table:
             batch=batch, start=1, samples_per_insert=0.0, updates_per_step=0.0, alpha=ALPHA, beta=BETA, save_mib=0
         )
         algo = SimpleNamespace(rollout_steps=T, n_step=STEPS, gamma=GAMMA)
-        run: Any = SimpleNamespace(replay=replay, algo=algo, total_steps=10**9, chain=None, n_step=STEPS, seed=0)
+        run: Any = SimpleNamespace(
+            replay=replay, algo=algo, total_steps=10**9, chain=None, n_step=STEPS, seed=0, whole_signal=False
+        )
         self.rng = np.random.default_rng(0)
         sampler = prioritized.Sampler(self.memory.cells, replay)
         self.recall = ReplayBatches(run, self.store, self.memory, sampler, self.rng)

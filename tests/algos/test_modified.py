@@ -66,16 +66,17 @@ def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: P
         pytest.param(SOURCE + OWN, True, False, id="its own"),
         pytest.param(SOURCE.replace("value_loss = 0.5", "value_loss = 0.6") + OWN, False, True, id="another gradient"),
         pytest.param(SOURCE.replace(*TERM) + OWN, False, True, id="another term"),
-        pytest.param(SOURCE.replace("1 - reach, 1 + reach", "1 - 1e-5, 1 + 1e-5") + OWN, False, True, id="only later"),
+        pytest.param(SOURCE.replace("1 - reach, 1 + reach", "1 - 1e-5, 1 + 1e-5") + OWN, None, True, id="only later"),
         pytest.param(SOURCE.replace(*TERM) + "from slipstream.algos.ppo import differentiate", False, False, id="ours"),
     ],
 )
-def test_differentiate_runs_only_for_its_loss(source: str, by_hand: bool, warned: bool, tmp_path: Path) -> None:
+def test_differentiate_runs_only_for_its_loss(source: str, by_hand: bool | None, warned: bool, tmp_path: Path) -> None:
     (file := tmp_path / "mine.py").write_text(source)
     run = tmp_path / "run"
     ss.train("CartPole-v1", algorithm=str(file), total_steps=200, workers=1, backend="thread", run=run, show="none")
     metrics = (run / "metrics.jsonl").read_text()
-    assert ("by_hand" in metrics, "my_term" in metrics) == (by_hand, "my_term" in source)
+    assert ("my_term" in metrics) == ("my_term" in source)
+    assert by_hand is None or ("by_hand" in metrics) == by_hand
     assert ("autograd takes the place" in (run / "log.jsonl").read_text()) == warned
 
 

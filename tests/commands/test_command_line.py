@@ -261,7 +261,7 @@ FLAGS = (
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (
     "compile", "split.double-buffer", "agent-id", "replay.moved", "replay.filtered", "hierarchy.frozen",
-    "net.relative-goals", "replay.throttle",
+    "net.relative-goals", "replay.throttle", "net.orthogonal",
 )  # fmt: skip
 
 

@@ -45,7 +45,7 @@ def other(hint: Any, value: Any) -> Any:
     if origin in (typing.Union, types.UnionType):
         return other(next(a for a in reversed(args) if a is not type(None)), value)
     if origin is tuple:
-        return (*value, other(args[0], value[-1] if value else None))
+        return (*(value or ()), other(args[0], value[-1] if value else None))
     if origin is dict:
         return {"size": 3, "inner": {"a": [1, 2.5], "b": None}, "name": "x"}
     return {bool: lambda: not value, int: lambda: (value or 0) + 1, str: lambda: "other"}.get(

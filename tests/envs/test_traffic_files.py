@@ -131,7 +131,14 @@ def test_outputs_go_into_the_run_and_no_file_of_the_user_changes(
     assert ss.load(run).run.algorithm == "ppo"  # the preset of signals
     monkeypatch.chdir(tmp_path)
     found = ss.evaluate(run, 1, baselines=True).baselines
-    assert list(found) == ["trained policy", "untrained policy", "fixed plan", "actuated", "max-pressure"]
+    assert list(found) == [
+        "trained policy",
+        "untrained policy",
+        "fixed plan",
+        "retimed plan",
+        "actuated",
+        "max-pressure",
+    ]
     assert len({figures["vehicles"] for figures in found.values()}) == 1  # the same traffic
     assert found["actuated"]["delay"] != found["fixed plan"]["delay"] > found["max-pressure"]["delay"]
     assert before == {path: path.read_bytes() for path in file.parent.rglob("*") if path.is_file()}

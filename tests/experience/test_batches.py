@@ -50,7 +50,9 @@ def options(batch=32, start=1, ratio=0.0, T=4, n_step=3, total=1000, save_mib=10
     kept = Replay(batch=batch, start=start, samples_per_insert=ratio, alpha=0.6, beta=0.4, save_mib=save_mib)
     replay = SimpleNamespace(**vars(kept))  # that tests may change
     algo = SimpleNamespace(rollout_steps=T, n_step=n_step, gamma=GAMMA)
-    return SimpleNamespace(replay=replay, algo=algo, total_steps=total, chain=chain, n_step=n_step, seed=0)
+    return SimpleNamespace(
+        replay=replay, algo=algo, total_steps=total, chain=chain, n_step=n_step, seed=0, whole_signal=False
+    )
 
 
 class Table:

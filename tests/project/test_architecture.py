@@ -157,7 +157,7 @@ def test_public_functions_and_classes_in_modules_are_documented() -> None:
 # class -> (its flags begin so, names under which an object of it is known where it is read)
 OPTIONS: dict[type, tuple[str, set[str]]] = {
     Run: ("", {"run", "options", "old", "new", "ready", "base", "o", "self"}),
-    options.Net: ("net.", {"net"}),
+    options.Net: ("net.", {"net", "self"}),
     options.Rule: ("rule.", {"rule", "options", "o", "self"}),
     options.Split: ("split.", {"split", "options", "o", "s"}),
     options.Replay: ("replay.", {"replay", "options", "r", "o"}),
@@ -222,7 +222,7 @@ def test_options_reach_the_command_line() -> None:
         for name, text in fields_of(cls):
             flag = f"--{group}{name}".replace("_", "-")
             about = cls.__dataclass_fields__[name].metadata
-            if about.get("compatibility") and not about["documented"]:
+            if not about.get("documented", True):
                 assert flag not in done.stdout, f"{flag} is for stored runs, and is not hidden"
             elif name != "env" and f"{name}." not in {g for g, _ in OPTIONS.values()}:
                 assert re.search(rf"{re.escape(flag)}\b", done.stdout), flag

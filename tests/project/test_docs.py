@@ -298,7 +298,17 @@ def test_options_named_exist(page: str) -> None:
         f"--{n}"
         for n in ("config", "run", "show", "notify", "json", "help", "episodes", "sample", "until-update", "live")
     }
-    every |= {"--format", "--out", "--tolerance", "--save", "--baselines", "--deterministic"}
+    every |= {
+        "--format",
+        "--out",
+        "--tolerance",
+        "--save",
+        "--baselines",
+        "--deterministic",
+        "--opset",
+        "--host",
+        "--token",
+    }
     every |= {f"--{name.replace('_', '-')}" for name in Federation.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Searching.__dataclass_fields__}
     every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
@@ -322,12 +332,13 @@ def options() -> set[str]:
 
 @functools.cache
 def methods() -> dict[str, set[str]]:
-    """The methods of each class of the package."""
+    """The methods and fields of each class of the package."""
     classes: dict[str, set[str]] = {}
     for file in PACKAGE.rglob("*.py"):
         for node in ast.walk(ast.parse(file.read_text())):
             if isinstance(node, ast.ClassDef):
                 classes.setdefault(node.name, set()).update(n.name for n in node.body if isinstance(n, ast.FunctionDef))
+                classes[node.name] |= {ast.unparse(n.target) for n in node.body if isinstance(n, ast.AnnAssign)}
     return classes
 
 
@@ -360,7 +371,7 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     initialize(segment.path, layout, np.zeros(16, np.float32))
     store = Store(segment.path, 0)
     meter = Meter(store, 100)
-    store.rows[0, [Counter.LEARNED, Counter.READS, Counter.EPISODE_HEAD]] = 1
+    store.rows[0, [Counter.LEARNED, Counter.READS, Counter.REWARDED, Counter.EPISODE_HEAD]] = 1
     assert RING > 1
     meter.episodes.poll(store, None)
     written = set(meter.poll()) | set(

@@ -83,7 +83,7 @@ def test_returns_and_losses_of_each_worker(tmp_path: Path) -> None:
         meter = Meter(s, 100)
         for worker, totals in ((0, [1.0, 3.0]), (2, [8.0])):
             for i, total in enumerate(totals):
-                s.rings[worker, i] = total, 5, 10, time.perf_counter(), 0, float("nan")
+                s.rings[worker, i, :6] = total, 5, 10, time.perf_counter(), 0, float("nan")
             s.rows[worker, Counter.EPISODE_HEAD] = len(totals)
         s.rows[1, [Counter.LEARNED, Counter.LOSS]] = 4, 2.0
         s.rows[:, Counter.T_ENVIRONMENT] = 1e9

@@ -38,6 +38,7 @@ def examine() -> list[Json]:
         ("video", "imageio_ffmpeg", "videos of a policy at play (slipstream watch)"),
         ("export", "onnxruntime", "trained policies as ONNX files (slipstream export)"),
         ("wandb", "wandb", "metrics in Weights & Biases (--watch.wandb)"),
+        ("sb3", "stable_baselines3", "the wrappers and the logger of Stable-Baselines3 in slipstream.sb3"),
         ("mlflow", "mlflow", "metrics in MLflow (--watch.mlflow)"),
         ("notebook", "pandas", "a run's metrics as a data frame, and its curves (ss.start)"),
         ("search", "optuna", "slipstream search"),

@@ -27,11 +27,10 @@ Options that you leave out come from the environment's preset, or are derived fr
   --update RULE             lock, sync, server, gossip or hogwild
   --evaluate-every N        evaluate every N steps and keep the best policy
   --target-return X         stop at this mean return
-  --run DIR                 the run directory; default: runs/<env>-<algorithm>-<time>
+  --run DIR                 the run directory; default: runs/<env>-<algorithm>-<time>; --resume continues it
   --init RUN|FILE           start from a trained policy, or from a Stable-Baselines3 zip
   --config FILE             options from a YAML file; --no-preset derives them even where there is a preset
   --show auto|plain|none    progress display; --json prints one JSON object instead
-  --resume                  continue the run in --run if there is one, as a requeued job must
   --notify URL|COMMAND      gets the run's summary when it ends
 
 More options, with their current values: --help GROUP, or --help all

@@ -131,7 +131,7 @@ class Bursts:
         The sampled ones stay raw, as the burst may end before their turn.
         """
         arrays = {name: a for name, a in vars(source.drawn.cut(slice(None))).items() if isinstance(a, np.ndarray)}
-        if self.normalized is None:  # the same memory from now on, so its program is recorded once
+        if self.normalized is None or self.normalized.samples < source.drawn.samples:  # else its program still holds
             self.normalized = Batch(**{name: a.copy() for name, a in arrays.items()})  # type: ignore[arg-type]
         own, policy = self.normalized.cut(part), self.gradients.policy
         for name in ("obs", "following", "action", "reward", "discount", "weight"):
