@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import inspect
 import sys
+from dataclasses import replace
 
 import numpy as np
 
 from slipstream.algos.compiled import GRADIENTS
-from slipstream.config.registry import find_algorithm, names
+from slipstream.config.registry import defaults_of, find_algorithm, names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
 from slipstream.nets.images import CONVOLUTIONS, image_like
@@ -34,6 +35,11 @@ def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Li
     if uncovered := _of_options(run, objects) or ("" if env is None else _of_environment(run, env)):
         return f"the kernels do not cover {uncovered}"
     return kernels
+
+
+def covers_original(run: Run, objects: UserObjects) -> bool:
+    """Whether the kernels would compute the run if its loss were not copied or edited; that keeps its schedule."""
+    return kernels_of(run) is not None and not _of_options(replace(run, algorithm=defaults_of(run.algorithm)), objects)
 
 
 def is_modified(run: Run) -> bool:

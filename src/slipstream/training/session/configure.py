@@ -191,7 +191,7 @@ def _is_light(run: Run, facts: Facts, objects: UserObjects) -> bool:
     """Whether the network is a small MLP in kernels; larger ones learn faster when all workers compute gradients."""
     weights = sum(a * b for a, b in pairwise((facts.features, *run.net.hidden)))
     plain = run.net.torso in ("auto", "mlp") and run.net.core == "none" and run.policies == "shared"
-    compiled = not isinstance(compute_path.choose(run, objects), str)
+    compiled = compute_path.covers_original(run, objects)
     return plain and compiled and weights <= LIGHT and not (facts.images or facts.game or run.hierarchy.every)
 
 
