@@ -216,3 +216,13 @@ def test_long_episodes_of_equal_length_are_staggered(tmp_path: Path) -> None:
     assert {e.length for e in ends} == {200}
     assert len({e.steps for e in ends[:16]}) > 4  # in lockstep all end at once
     assert ss.replay(run).identical
+
+
+@pytest.mark.parametrize("support", [0.0, 5.0])
+@pytest.mark.parametrize("size", [1e-44, 1e-39, 1e-31, 1e30])
+def test_rewards_at_the_ends_of_float32_stay_finite(size: float, support: float) -> None:
+    normalizer = Normalizer((1,), False, True, 0.99, invariant=True, whole=True, support=support)
+    rewards, valid = np.float32([[0], [size], [0]]), np.ones((3, 1), bool)
+    normalizer.include(normalizer.gather(None, rewards, valid, ~valid, np.zeros(1)))
+    normalizer.rewards(rewards)
+    assert 0 == rewards[0, 0] < rewards[1, 0] < 100

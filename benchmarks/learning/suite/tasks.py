@@ -128,7 +128,7 @@ SET_ASIDE = {
     "dmc-balance": _control("cartpole", "balance", 100_000),
     "dmc-point-mass": _control("point_mass", "easy", 100_000),
     "repeat-first": _popgym("RepeatFirstEasy", 100_000),
-    "velocity-only": _popgym("VelocityOnlyCartPoleEasy", 100_000),
+    "velocity-only": _popgym("VelocityOnlyCartpoleEasy", 100_000),
     "bsuite-cartpole": _bsuite("cartpole", "Cartpole", 100_000, 1000.0),
     "bsuite-deep-sea": _bsuite("deep_sea", "DeepSea", 100_000, 0.99, size=10, mapping_seed=42),
 }

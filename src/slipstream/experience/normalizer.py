@@ -20,6 +20,7 @@ from slipstream.store.running_stats import (
 )
 
 CLIP = 10.0  # bound of normalized observations and rewards
+LARGEST = float(np.finfo(np.float32).max)  # a reward such as exp(-100) would get an infinite scale
 HEADROOM = 0.8  # the fraction of a categorical critic's support that the returns so far may fill
 
 
@@ -73,7 +74,7 @@ class Normalizer:
         if self.support and moments[2]:  # (E G^8 / E G^4)^(1/4) is near the largest return, however rare that is
             peak = (moments[2] + moments[4] / moments[0] / moments[2]) ** 0.25
             scale = min(scale or np.inf, HEADROOM * self.support / peak)
-        self.reward_scale = float(scale)
+        self.reward_scale = min(float(scale), LARGEST)
 
     def include(self, gathered: Array) -> bool:
         """Add a rollout's own moments before it is normalized; True if its observations need normalizing again.
