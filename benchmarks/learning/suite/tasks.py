@@ -34,7 +34,7 @@ class Bsuite(gym.Env):
 
     def __init__(self, module: str, name: str, **arguments: Any) -> None:
         self.build = partial(getattr(importlib.import_module(f"bsuite.environments.{module}"), name), **arguments)
-        self.inner, self.seeded = self.build(), module != "discounting_chain"
+        self.inner, self.seeded = self.build(), module not in ("discounting_chain", "bandit")
         size = int(np.prod(self.inner.observation_spec().shape))
         self.observation_space = gym.spaces.Box(-np.inf, np.inf, (size,), np.float32)
         self.action_space = gym.spaces.Discrete(self.inner.action_spec().num_values)
@@ -68,6 +68,13 @@ def minatar(game: str) -> gym.Env:
     from minatar.gym import BaseEnv
 
     return BaseEnv(game, use_minimal_action_set=True)
+
+
+def minigrid(name: str) -> gym.Env:
+    """A task of MiniGrid, without the text of its mission."""
+    from minigrid.wrappers import ImgObsWrapper
+
+    return ImgObsWrapper(gym.make(f"MiniGrid-{name}-v0"))
 
 
 def motor() -> gym.Env:
@@ -118,8 +125,6 @@ DEVELOPMENT = {
     "bsuite-umbrella": _bsuite("umbrella_chain", "UmbrellaChain", 100_000, 1.0, chain_length=10, n_distractor=20),
     "bsuite-discounting": _bsuite("discounting_chain", "DiscountingChain", 100_000, 1.1, mapping_seed=3),
     "bsuite-memory": _bsuite("memory_chain", "MemoryChain", 50_000, 1.0, memory_length=6),
-}
-SET_ASIDE = {
     "cliff": _gym("CliffWalking-v1", 100_000, -13.0, OPTIMUM, max_episode_steps=200),
     "frozen-lake-8x8": _gym("FrozenLake8x8-v1", 200_000, 0.85, episodes=200),
     "lander-continuous": _gym("LunarLanderContinuous-v3", 200_000, 200.0),
@@ -131,5 +136,23 @@ SET_ASIDE = {
     "velocity-only": _popgym("VelocityOnlyCartpoleEasy", 100_000),
     "bsuite-cartpole": _bsuite("cartpole", "Cartpole", 100_000, 1000.0),
     "bsuite-deep-sea": _bsuite("deep_sea", "DeepSea", 100_000, 0.99, size=10, mapping_seed=42),
+}
+SET_ASIDE = {
+    "blackjack": _gym("Blackjack-v1", 50_000, -0.043, OPTIMUM, 10_000),
+    "lander-wind": _gym("LunarLander-v3", 200_000, 200.0, enable_wind=True),
+    "firm-lake": _gym("FrozenLake8x8-v1", 50_000, 1.0, OPTIMUM, is_slippery=False),
+    "dmc-reacher": _control("reacher", "easy", 100_000),
+    "dmc-pendulum": _control("pendulum", "swingup", 100_000),
+    "dmc-balance-sparse": _control("cartpole", "balance_sparse", 100_000),
+    "noisy-position": _popgym("NoisyPositionOnlyCartPoleEasy", 100_000),
+    "position-pendulum": _gym("popgym:popgym-PositionOnlyPendulumEasy-v0", 100_000, 1.0, BOUND),
+    "count-recall": _popgym("CountRecallEasy", 100_000),
+    "higher-lower": _gym("popgym:popgym-HigherLowerEasy-v0", 50_000, 0.5, "guessing towards the middle rank", 100),
+    "bsuite-bandit": _bsuite("bandit", "SimpleBandit", 10_000, 1.0, mapping_seed=7),
+    "bsuite-mountain-car": _bsuite("mountain_car", "MountainCar", 100_000, -100.0),
+    "bsuite-large-catch": _bsuite("catch", "Catch", 100_000, 1.0, rows=16, columns=11),
+    "bsuite-memory-bits": _bsuite("memory_chain", "MemoryChain", 50_000, 1.0, memory_length=2, num_bits=5),
+    "lava-gap": Task(partial(minigrid, "LavaGapS5"), 40_000, 1.0, BOUND),
+    "moving-obstacles": Task(partial(minigrid, "Dynamic-Obstacles-5x5"), 40_000, 1.0, BOUND),
 }
 TASKS = DEVELOPMENT | SET_ASIDE
