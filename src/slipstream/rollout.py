@@ -147,8 +147,8 @@ class Rollout:
     @property
     def waits(self) -> Array | None:
         """The steps `[T, B]` in which the agent waited for its turn; None if there are none."""
-        found: Array = ~(self.valid | self.starts[1:])
-        return found if found.any() else None
+        waiting: Array = ~(self.valid | self.starts[1:])
+        return waiting if waiting.any() else None
 
     def frames(self) -> Array:
         """Row of `obs` of each frame of each observation, `[T+1, B, stack]`: none is of an episode before."""

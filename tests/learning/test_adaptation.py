@@ -112,6 +112,46 @@ def test_equal_returns_bring_a_bonus_that_fades_with_better_episodes() -> None:
     assert counts.bonus == pytest.approx(np.exp(-2))
 
 
+def test_a_bonus_that_no_episode_ends_falls_to_0_within_the_budget() -> None:
+    encoder = probe.opened(Run(), UserObjects(Recall))[1].encoder
+    counts, bonuses = Counts(encoder, 3, bonus=2.0, until=0, budget=800), []
+    for steps in (0, 400, 500, 600, 900):
+        counts.use(np.append(steps, np.zeros(counts.size - 1)))
+        bonuses.append(counts.bonus)
+    assert bonuses == [2, 2, 1, 0, 0]
+
+
+def test_a_few_fixed_costs_in_repeating_states_bring_a_bonus_until_the_goal_is_found() -> None:
+    def cliff() -> gym.Env:
+        return gym.make("CliffWalking-v1", max_episode_steps=100)
+
+    def noisy() -> gym.Env:
+        rng, space = np.random.default_rng(0), gym.spaces.Box(0, 1, (1,), np.float64)
+        return gym.wrappers.TransformObservation(cliff(), lambda _: rng.random(1), space)
+
+    assert facts(cliff).sparse == -100  # a walk that neither falls nor arrives
+    assert facts(noisy).sparse is None
+    assert facts(lambda: gym.wrappers.TransformReward(cliff(), lambda r: r + 2)).sparse is None
+    assert facts(Valve).sparse is None
+
+
+def test_few_expensive_discrete_steps_get_dqn() -> None:
+    few: Any = {"total_steps": 5_000, "step_cost": "expensive"}
+    run = configured(Recall, **few)
+    assert (run.algorithm, run.replay.start, run.replay.throttle) == ("dqn", 250, False)
+    for other in ({"total_steps": 50_000}, {"step_cost": "cheap"}, {"net": {"core": "lstm"}}, {"algo": {"epochs": 3}}):
+        assert configured(Recall, **few | other).algorithm == "ppo"
+
+
+@pytest.mark.parametrize(("dimensions", "deviation"), [(1, 1.0), (2, 0.71), (4, 0.5), (9, 0.5)])
+def test_the_initial_noise_has_a_norm_of_1_where_actions_are_few(dimensions: int, deviation: float) -> None:
+    def make() -> gym.Env:
+        return gym.wrappers.TransformAction(Valve(), lambda a: np.int16(a[:1]), gym.spaces.Box(-8, 8, (dimensions,)))
+
+    run = configured(make)
+    assert (np.exp(run.net.log_std), run.correlated_noise) == (pytest.approx(deviation, abs=0.01), 0.3)
+
+
 @pytest.mark.slow
 def test_mountain_car_is_solved() -> None:
     assert ss.evaluate(ss.train("MountainCar-v0", total_steps=120_000, show="none"), 20).mean > -140

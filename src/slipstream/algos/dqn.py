@@ -170,22 +170,22 @@ def loss(
             value = later[rows, heads.best_action(chooser.mean(-1) if several else chooser, mask)]
         y = reward + torch.where(discount == 0, torch.zeros(()), discount * value)
     q = q[rows, torch.from_numpy(batch.action.reshape(-1))]
-    found = q.detach()
+    predicted = q.detach()
     if hyper.quantiles:
-        part, error = heads.quantile_loss(q, y, hyper.huber), heads.distance(found, y)
-        found, y = found.mean(-1), y.mean(-1)
+        part, error = heads.quantile_loss(q, y, hyper.huber), heads.distance(predicted, y)
+        predicted, y = predicted.mean(-1), y.mean(-1)
     else:
         kind = F.huber_loss if hyper.huber else F.mse_loss
-        part, error = kind(q, y, reduction="none") * (1.0 if hyper.huber else 0.5), found - y
+        part, error = kind(q, y, reduction="none") * (1.0 if hyper.huber else 0.5), predicted - y
         if members:
-            part, error, found, y = (x.mean(-1) for x in (part, error, found, y))
+            part, error, predicted, y = (x.mean(-1) for x in (part, error, predicted, y))
     total = (part * torch.from_numpy(weight)).sum() / n
     batch.set_errors(error.numpy())
     return total, {
         "loss": total.item(),
         "value_loss": total.item(),
-        "q_value": float(found.numpy()[valid].mean()),
-        "explained_variance": explained_variance(found.numpy(), y.numpy(), valid),
+        "q_value": float(predicted.numpy()[valid].mean()),
+        "explained_variance": explained_variance(predicted.numpy(), y.numpy(), valid),
     }
 
 

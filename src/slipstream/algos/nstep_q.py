@@ -131,12 +131,12 @@ def loss(
     q = heads.q_values(params, value, hyper.dueling)[:T].gather(-1, action).squeeze(-1)
     weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples))
     total = 0.5 * ((torch.from_numpy(returns) - q).square() * weight).sum()
-    found = q.detach()
+    predicted = q.detach()
     return total, {
         "loss": total.item(),
         "value_loss": total.item(),
-        "q_value": (found * weight).sum().item(),
-        "explained_variance": explained_variance(found.numpy(), returns, r.valid),
+        "q_value": (predicted * weight).sum().item(),
+        "explained_variance": explained_variance(predicted.numpy(), returns, r.valid),
     }
 
 

@@ -73,6 +73,8 @@ def _check_exploration(run: Run) -> None:
     """`ucb` needs an algorithm with an ensemble; the other bonuses suit all algorithms."""
     if not 0 <= run.explore_bonus < float("inf"):
         raise ConfigError(f"explore_bonus: {run.explore_bonus} is not a positive number")
+    if not 0 <= run.correlated_noise < 1:
+        raise ConfigError(f"correlated_noise: {run.correlated_noise} is not a fraction from 0 to below 1")
     if run.explore != "ucb":
         return
     if not find_algorithm(run.algorithm).ENSEMBLE:
@@ -233,7 +235,8 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         "net.core_size": "net.core is none" if net.core == "none" else "",
         "net.window": "" if net.core == "attention" else "net.core is not attention",
         "net.heads": "" if net.core == "attention" else "net.core is not attention",
-        "net.log_std": "" if deviations else "actions are choices",
+        "net.log_std": "" if deviations else "actions are discrete",
+        "correlated_noise": "" if deviations and algorithm.explore is None else "it is for on-policy Gaussian policies",
         "rule.delay_lambda": "rule.delay_compensation is none" if rule.delay_compensation == "none" else "",
         "rule.delay_momentum": ""
         if rule.delay_compensation == "adaptive"

@@ -20,7 +20,6 @@ TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc", 
 POLICY_GRADIENTS = ("a3c", "appo", "impala", "ppo")
 FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
 VERY_FEW_STEPS = 20_000
-DESIRED_KL = 0.02
 GRID = 1_000  # features below which an image's CNN is small enough for an MLP's learning rate
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
 ENVIRONMENTS = 8  # of all workers together
@@ -42,7 +41,8 @@ class Facts:
         largest: absolute value among a game's observations.
         length: the mean of the episodes of random play; 0 if none ended.
         hidden: what the history predicts that the observation does not; empty if nothing was found.
-        flat: all returns of random play were equal.
+        sparse: random play found no reward to seek; the return above which an episode has found one, else None.
+        dimensions: the number of continuous actions.
         expensive: the class of `Run.step_cost`.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
         conflict: why two copies cannot be open at once; empty if nothing speaks against it.
@@ -64,7 +64,8 @@ class Facts:
     policies: str = "shared"
     two_players: bool = False
     hidden: str = ""
-    flat: bool = False
+    sparse: float | None = None
+    dimensions: int = 0
     expensive: bool = False
     offset: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
@@ -110,19 +111,21 @@ def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
     named, why = implied(asked)
     if named is not None:
         return [(named, why)]
-    found = []
+    candidates = []
     # Q-networks for continuous actions are feed-forward and separate
     on_policy = asked.get("net.core", "none") != "none" or asked.get("net.critic") in ("shared", "central")
     squashed = facts.actions == "gaussian" and facts.bounded and not (facts.images or on_policy)
-    if squashed and facts.expensive and _budget(asked) <= FEW_STEPS and facts.agents == 1 and not facts.game:
-        found.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}"))
+    if squashed and _few_steps(facts, asked, FEW_STEPS):
+        candidates.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}"))
+    if facts.actions == "categorical" and not on_policy and _few_steps(facts, asked, VERY_FEW_STEPS):
+        candidates.append(("dqn", f"as steps are expensive and the budget is at most {VERY_FEW_STEPS:,}"))
     if squashed and facts.goals:
-        found.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
+        candidates.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
     if facts.goals and not facts.images and facts.actions == "categorical":
-        found.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions"))
+        candidates.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions"))
     if asked.get("exclusive"):
-        found.append(("appo", "so that the only environment is not blocked by learning"))
-    return [*(pair for pair in found if not _lacking(pair[0], asked)), ("ppo", "the default")]
+        candidates.append(("appo", "so that the only environment is not blocked by learning"))
+    return [*(pair for pair in candidates if not _lacking(pair[0], asked)), ("ppo", "the default")]
 
 
 def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derived:
@@ -132,7 +135,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     algorithm, steps = defaults_of(algorithm), [_agents(facts, asked)]
     if algorithm in POLICY_GRADIENTS:
         steps += [_memory(facts, asked, own_torso), _exploration(facts, asked), _stagger(facts, asked)]
-    chosen = {name: value for found, _ in steps for name, value in found.items()} | asked
+    chosen = {name: value for part, _ in steps for name, value in part.items()} | asked
     steps.insert(0, _normalization(facts, chosen, own_torso or "." in asked.get("net.torso", "")))
     if algorithm in TUNED:
         steps += [_discount(facts, asked), _network(algorithm, facts, asked, own_torso)]
@@ -142,7 +145,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
             steps.append((_self_play if facts.game else _ppo)(algorithm, facts, asked))
         else:
             steps.append(_short_rollouts(algorithm, facts, asked))
-    options = {name: value for found, _ in steps for name, value in found.items()}
+    options = {name: value for part, _ in steps for name, value in part.items()}
     if facts.most_copies is not None:
         options["copies"] = min(options.get("copies", Run.copies), facts.most_copies)
     return options, [line for _, lines in steps for line in lines]
@@ -150,6 +153,11 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
 
 def _budget(asked: Options) -> int:
     return max(1, int(asked.get("total_steps", Run.total_steps)))
+
+
+def _few_steps(facts: Facts, asked: Options, most: int) -> bool:
+    """Whether many updates for each step pay: a single agent without images has a small budget of expensive steps."""
+    return facts.expensive and _budget(asked) <= most and facts.agents == 1 and not (facts.game or facts.images)
 
 
 def _power_of_two(value: float, low: int, high: int) -> int:
@@ -219,11 +227,10 @@ def _memory(facts: Facts, asked: Options, own_torso: bool) -> Derived:
 
 def _exploration(facts: Facts, asked: Options) -> Derived:
     """An exploration bonus where random play finds nothing to prefer."""
-    if not facts.flat or facts.goals or "explore" in asked:
+    if facts.sparse is None or facts.goals or "explore" in asked:
         return {}, []
-    until = max(facts.returns, default=0.0)
-    until += 1e-4 * abs(until)  # sums of the same rewards differ by their rounding
-    line = f"an exploration bonus (explore counts) until episodes do better, as random play always returned {until:.3g}"
+    until = facts.sparse + 1e-4 * abs(facts.sparse)  # sums of the same rewards differ by their rounding
+    line = f"an exploration bonus (explore counts) until returns exceed {until:.3g}, as random play found no goal"
     return {"explore": "counts", "explore_bonus": 1.0, "explore_until": until}, [line]
 
 
@@ -238,19 +245,14 @@ def _stagger(facts: Facts, asked: Options) -> Derived:
 def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
     options: Options = {}
     if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
-        replay = find_algorithm(algorithm).REPLAY
-        wide = (
-            256
-            if algorithm == "xqc" and _budget(asked) > VERY_FEW_STEPS
-            else 128
-            if replay or facts.features > 12 or facts.game
-            else 64
-        )
-        # ReLU is unreliable with few updates, and its unbounded outputs drive continuous actions to their limits.
-        smooth = algorithm in ("a3c", "impala") or (facts.actions == "gaussian" and not replay)
-        options |= {"net.hidden": (wide, wide), "net.activation": "tanh" if smooth else "relu"}
+        large = find_algorithm(algorithm).REPLAY or facts.features > 12
+        width = 256 if algorithm == "xqc" and _budget(asked) > VERY_FEW_STEPS else 128 if large or facts.game else 64
+        # ReLU is unreliable with few updates, and with few features it drives continuous actions to their limits.
+        smooth = algorithm in ("a3c", "impala") or (facts.actions == "gaussian" and not large)
+        options |= {"net.hidden": (width, width), "net.activation": "tanh" if smooth else "relu"}
     if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
-        options["net.log_std"] = -0.7
+        # the noise has a norm of about 1, and at least 0.5 in each dimension
+        options["net.log_std"] = round(math.log(1 / min(4, facts.dimensions or 4)) / 2, 2)
     return options, []
 
 
@@ -284,9 +286,12 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows * meet // 30)),
         "algo.epochs": 4 if facts.images else 10,
         "algo.learning_rate": 3e-4 if asked.get("init") else 5e-4 if facts.images and facts.features >= GRID else 3e-3,
-        "algo.desired_kl": DESIRED_KL,
+        "algo.desired_kl": 0.02 if facts.images else 0.03,
+        "algo.gae_lambda": 0.95 if facts.images else 0.9,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
+    if facts.dimensions and not facts.game:
+        options["correlated_noise"] = 0.3
     used = options | asked
     rate, kl = used["algo.learning_rate"], used["algo.desired_kl"]
     return options, [f"learning rate at most {rate:g}, lower while the KL divergence exceeds {kl:g}"] * bool(kl)
@@ -339,41 +344,56 @@ def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
     her = facts.goals and asked.get("replay.hindsight") != "none" and not recurrent and asked.get("algo.n_step", 1) == 1
     options: Options = {"replay.hindsight": "auto"} if her else {}
     if algorithm == "xqc":
-        more, lines = _xqc(facts, asked, her)
-        return options | more, lines
+        return _with_few_steps(facts, asked, options | _xqc(budget, her))
     if not facts.images and not facts.two_players:
         options |= {"algo.learning_rate": 1e-3, "replay.batch": 128}
-    if algorithm != "dqn":
-        if asked.get("normalize_rewards", True) and "reward_scale" not in asked and algorithm != "td3":
-            options["algo.initial_temperature"] = 0.05
-        return options, []
-    options |= {"algo.explore_steps": min(100_000, budget // 5), "algo.n_step": 1 if her else 3}
-    if ("replay.hindsight" in asked and asked["replay.hindsight"] != "none") or facts.two_players:
-        options["algo.n_step"] = 1
-    if not facts.images and not facts.two_players:
-        options |= {
-            "workers": 1, "replay.kind": "uniform", "replay.samples_per_insert": 16.0, "algo.huber": False,
-            "algo.learning_rate_schedule": "linear", "algo.explore_end": 0.02,
-        }  # fmt: skip
-        if not {"algo.target_every", "algo.tau"} & set(asked):
-            options |= {"algo.target_every": 1, "algo.tau": 0.02}
-        if {"replay.alpha", "replay.beta"} & set(asked):
-            del options["replay.kind"]
+    if algorithm == "dqn":
+        options |= _dqn(facts, asked, her)
+        return _with_few_steps(facts, asked, options) if _few_steps(facts, asked, VERY_FEW_STEPS) else (options, [])
+    if asked.get("normalize_rewards", True) and "reward_scale" not in asked and algorithm != "td3":
+        options["algo.initial_temperature"] = 0.05
     return options, []
 
 
-def _xqc(facts: Facts, asked: Options, her: bool) -> Derived:
+def _dqn(facts: Facts, asked: Options, her: bool) -> Options:
+    single_steps = her or asked.get("replay.hindsight", "none") != "none" or facts.two_players
+    options: Options = {
+        "algo.explore_steps": min(100_000, _budget(asked) // 5),
+        "algo.n_step": 1 if single_steps else 3,
+    }
+    if facts.images or facts.two_players:
+        return options
+    options |= {
+        "workers": 1, "replay.samples_per_insert": 16.0, "algo.huber": False, "algo.learning_rate_schedule": "linear",
+        "algo.explore_end": 0.02,
+    }  # fmt: skip
+    if not {"algo.target_every", "algo.tau"} & set(asked):
+        options |= {"algo.target_every": 1, "algo.tau": 0.02}
+    if not {"replay.alpha", "replay.beta"} & set(asked):
+        options["replay.kind"] = "uniform"
+    if _few_steps(facts, asked, VERY_FEW_STEPS):  # two updates for each step
+        options |= {"replay.samples_per_insert": 256.0, "algo.dueling": True}
+    return options
+
+
+def _xqc(budget: int, her: bool) -> Options:
     """A very small budget has few updates, so each is cheaper and goes further."""
-    options: Options = {}
+    if budget > VERY_FEW_STEPS:
+        return {}
+    return {
+        "algo.critic_hidden": (128, 128), "algo.learning_rate": 3e-3, "algo.tau": 0.03, "algo.policy_delay": 2,
+        "algo.n_step": 1 if her else 3, "algo.random_steps": budget // 20,
+    }  # fmt: skip
+
+
+def _with_few_steps(facts: Facts, asked: Options, options: Options) -> Derived:
+    """Learning starts early in a very small budget, and never holds up expensive steps."""
     lines = []
     if (budget := _budget(asked)) <= VERY_FEW_STEPS:
-        options |= {
-            "algo.critic_hidden": (128, 128), "algo.learning_rate": 3e-3, "algo.tau": 0.03, "algo.policy_delay": 2,
-            "algo.n_step": 1 if her else 3, "algo.random_steps": budget // 20, "replay.start": max(1, budget // 20),
-        }  # fmt: skip
-        lines.append(f"small networks and large steps, for a budget of at most {VERY_FEW_STEPS:,}")
+        options = options | {"replay.start": max(1, budget // 20)}
+        lines.append(f"small networks and an early start, for a budget of at most {VERY_FEW_STEPS:,}")
     if facts.expensive:
-        options |= {"replay.throttle": False, "workers": 0}
+        options = options | {"replay.throttle": False, "workers": 0}
         if not asked.get("replay.throttle"):
             lines.append("the learner makes as many updates as the time allows, and never holds up an environment")
     return options, lines

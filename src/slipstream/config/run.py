@@ -52,7 +52,7 @@ class Run:
     gets a worker of its own. Default: measured, for an environment without a preset."""
     step_cost: Literal["cheap", "expensive"] | None = field(default=None, kw_only=True)
     """The cost of an environment step, for the derived configuration. expensive: random play before training is short,
-    and a small budget of continuous actions gets xqc. Default: measured; expensive from 5 ms."""
+    and a small budget gets xqc or dqn. Default: measured; expensive from 5 ms."""
     backend: Literal["process", "thread"] = "process"
     """Whether workers are processes or threads."""
     cluster: str = field(default="", kw_only=True)
@@ -116,7 +116,11 @@ class Run:
     explore_bonus: float = field(default=0.0, kw_only=True)
     """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
     explore_until: float | None = field(default=None, kw_only=True)
-    """The bonus of counts fades as episodes exceed this return: by a factor of e for every 20. None: it stays."""
+    """The bonus of counts fades as episodes exceed this return: by a factor of e for every 20. It also falls to 0
+    in the third quarter of total_steps. None: it stays."""
+    correlated_noise: float = field(default=0.0, kw_only=True)
+    """Fraction of the variance of a Gaussian policy's action noise that is correlated over about 20 steps; for
+    on-policy algorithms."""
     hindsight_info: bool | None = on_in_new_runs()
     """HER passes each step's info to compute_reward, not an empty one."""
     revised_traffic: bool | None = on_in_new_runs()

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Any
+from zlib import crc32
 
 import numpy as np
 from gymnasium import spaces
@@ -62,6 +63,7 @@ class RandomPlay:
     Attributes:
         returns, lengths: of the episodes that ended.
         rewards: of every step.
+        states: checksums of the distinct observations.
         not_finite: what was NaN or infinite first, in words.
         largest: the largest absolute value of an encoded observation of a game.
         failures: tracebacks of steps that raised.
@@ -80,6 +82,7 @@ class RandomPlay:
     returns: list[float] = field(default_factory=list)
     lengths: list[int] = field(default_factory=list)
     rewards: list[float] = field(default_factory=list)
+    states: set[int] = field(default_factory=set)
     features: list[Feature] = field(default_factory=list)
     masks: bool = False
     not_finite: str = ""
@@ -137,15 +140,15 @@ def wrappers_of(env: object) -> tuple[type, ...]:
 
 
 def _features(described: Description) -> list[Feature]:
-    found, at = [], 0
+    boxes, at = [], 0
     for path, leaf in paths(described.observation_space) if described.team is None else ():
         if described.images_apart and fits_cnn(leaf):
             continue
         place, at = slice(at, at + width(leaf)), at + width(leaf)
         if isinstance(leaf, spaces.Box) and not is_image(leaf):
             name = "observation" + "".join(f"[{key!r}]" for key in path)
-            found.append(Feature(name, leaf, place, *np.full((2, width(leaf)), np.nan)))
-    return found
+            boxes.append(Feature(name, leaf, place, *np.full((2, width(leaf)), np.nan)))
+    return boxes
 
 
 def _clocks() -> tuple[float, float, int]:
@@ -153,16 +156,16 @@ def _clocks() -> tuple[float, float, int]:
     return time.perf_counter(), time.process_time(), usage.ru_nvcsw
 
 
-def _timed(env: Environment, action: Array, found: RandomPlay) -> Step:
+def _timed(env: Environment, action: Array, played: RandomPlay) -> Step:
     """One step. Only a voluntary context switch is a wait: on a busy machine every step loses the CPU at times."""
     before = _clocks()
     step = env.step(action)
     wall, cpu, blocked = (now - then for now, then in zip(_clocks(), before, strict=True))
-    found.cpu_seconds += cpu
+    played.cpu_seconds += cpu
     if blocked:
-        found.waited.append(max(0.0, wall - cpu))
+        played.waited.append(max(0.0, wall - cpu))
     cost = wall if blocked else min(wall, cpu)
-    found.calls, found.cost, found.costliest = found.calls + 1, found.cost + cost, max(found.costliest, cost)
+    played.calls, played.cost, played.costliest = played.calls + 1, played.cost + cost, max(played.costliest, cost)
     return step
 
 
@@ -178,56 +181,57 @@ def play(
 
     `recorded` returns the next action of random play that has already happened.
     """
-    found, rows = RandomPlay.of(env), list[tuple[Any, ...]]()
-    d = found.description
+    played, rows = RandomPlay.of(env), list[tuple[Any, ...]]()
+    d = played.description
     small = d.team is None and not d.two_players and max(math.prod(d.shape), d.head.outputs) <= history.WIDEST
-    found.features = _features(found.description)
+    played.features = _features(played.description)
     obs, mask = env.reset()
-    origin = np.zeros(env.encoder.floats if found.features else 0)
-    if found.features:  # from now on differences from the first observation, which float32 does not round away
-        for feature in found.features:
+    origin = np.zeros(env.encoder.floats if played.features else 0)
+    if played.features:  # from now on differences from the first observation, which float32 does not round away
+        for feature in played.features:
             origin[feature.place] = np.nan_to_num(env.encoder.numbers(obs).ravel()[feature.place], posinf=0, neginf=0)
         env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
     seen = obs[0].ravel() - (origin if small and len(origin) else 0)
-    while found.steps < steps and len(found.returns) < episodes and not enough(found):
+    while played.steps < steps and len(played.returns) < episodes and not enough(played):
         action = recorded() if recorded else random_actions(env.head, env.agents, rng, mask)
-        step = _timed(env, action, found)
+        step = _timed(env, action, played)
         if small:
             before, seen = seen, step.obs[0].ravel().copy()
             if step.valid[0]:
                 ends = step.terminated[0] or step.final is not None
                 rows.append((before, action[0], step.reward[0], seen, length, ends))
-        mask, found.seconds = step.mask, time.perf_counter() - begun
-        found.masks |= mask is not None
-        found.failures += step.failures
-        if found.description.turns or found.description.two_players:
-            found.largest = max(found.largest, float(np.abs(step.obs).max()))
-        found.steps += max(int(step.valid.sum()), len(step.failures))
-        found.rewards += step.reward[step.valid].tolist()
-        numbers = env.encoder.numbers(step.obs).ravel() if found.features else step.obs
-        if not found.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):
+        mask, played.seconds = step.mask, time.perf_counter() - begun
+        played.masks |= mask is not None
+        played.failures += step.failures
+        if played.description.turns or played.description.two_players:
+            played.largest = max(played.largest, float(np.abs(step.obs).max()))
+        played.steps += max(int(step.valid.sum()), len(step.failures))
+        played.rewards += step.reward[step.valid].tolist()
+        played.states.add(crc32(step.obs.tobytes()))
+        numbers = env.encoder.numbers(step.obs).ravel() if played.features else step.obs
+        if not played.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):
             what = "the observation" if np.isfinite(step.reward).all() else "the reward"
-            found.not_finite = f"{what} was NaN or infinite at step {found.steps:,} of random play"
-        if found.features and not (step.terminated[0] and step.final is None):  # that may be a placeholder
+            played.not_finite = f"{what} was NaN or infinite at step {played.steps:,} of random play"
+        if played.features and not (step.terminated[0] and step.final is None):  # that may be a placeholder
             finite = np.where(np.isfinite(numbers), numbers, np.nan)
             low, high = np.fmin(low, finite), np.fmax(high, finite)
         ended = [(returned, n) for returned, n, who, _ in step.over if not who]
-        if found.description.team is None:
+        if played.description.team is None:
             total, length = (total + float(step.reward[0]), length + 1) if step.valid[0] else (0.0, 0)
             if (step.terminated[0] or step.truncated[0]) and (step.lost is None or not step.lost[0]):
                 ended, total, length = [(total, length)], 0.0, 0
         for returned, n in ended:
-            found.returns.append(returned)
-            found.lengths.append(n)
-    for feature in found.features:
+            played.returns.append(returned)
+            played.lengths.append(n)
+    for feature in played.features:
         feature.low, feature.high = (origin + low)[feature.place], (origin + high)[feature.place]
     if rows:
         first, actions, reward, following, age, ended_early = map(np.array, zip(*rows, strict=True))
         first, following = first.astype(np.float64), following.astype(np.float64)
-        found.transitions = history.Transitions(first, _encoded(d.head, actions), reward, following, age, ended_early)
-    return found
+        played.transitions = history.Transitions(first, _encoded(d.head, actions), reward, following, age, ended_early)
+    return played
 
 
 def _encoded(head: distributions.Head, actions: Array) -> Array:
@@ -239,11 +243,11 @@ def _encoded(head: distributions.Head, actions: Array) -> Array:
 
 def timed(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
     """Only the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
-    found, (obs, mask) = RandomPlay.of(env), env.reset()
+    played, (obs, mask) = RandomPlay.of(env), env.reset()
     for _ in range(steps):
-        step = _timed(env, act(obs, mask), found)
-        obs, mask, found.steps = step.obs, step.mask, found.steps + env.agents
-    return found
+        step = _timed(env, act(obs, mask), played)
+        obs, mask, played.steps = step.obs, step.mask, played.steps + env.agents
+    return played
 
 
 def _trajectory(env: Environment) -> list[Array]:

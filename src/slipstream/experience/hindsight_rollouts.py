@@ -33,8 +33,8 @@ class HindsightRollouts:
             )
         }  # fmt: skip
         for name in ("mask", "again", "kept_info"):
-            if (found := getattr(rollout, name)) is not None:
-                joined[name] = np.concatenate([found] * len(each), axis=1)
+            if (array := getattr(rollout, name)) is not None:
+                joined[name] = np.concatenate([array] * len(each), axis=1)
         return replace(rollout, **joined, mask_after=None, samples=int(joined["valid"].sum()))
 
     def _once(self, r: Rollout, rng: np.random.Generator) -> Rollout:
@@ -60,8 +60,8 @@ class HindsightRollouts:
         flat = reached[1:].reshape(T * B, -1), wanted[:T].reshape(T * B, -1)
         info = None if r.kept_info is None else r.kept_info.reshape(T * B, -1)
         reward = self.scale * self.goals.rewards(*flat, info).reshape(T, B)
-        found = self.goals.ends(*flat, info)
-        terminated = r.terminated if found is None else found.reshape(T, B)
+        terminal = self.goals.ends(*flat, info)
+        terminated = r.terminated if terminal is None else terminal.reshape(T, B)
         for t in range(1, T):  # nothing is to be learned after the goal
             same = first[t] == first[t - 1]
             valid[t] &= ~(same & (terminated[t - 1] | ~valid[t - 1]))

@@ -68,7 +68,7 @@ class Normalizer:
         self.scale[:] = scale.reshape(self.scale.shape)
 
     def _use_returns(self, moments: Vector) -> None:
-        mean, scale = (found[0] for found in self.mean_and_scale(moments))
+        mean, scale = (each[0] for each in self.mean_and_scale(moments))
         if self.invariant and mean:  # returns that hardly vary still have a size
             scale = min(scale or np.inf, CLIP / abs(mean))
         if self.support and moments[2]:  # (E G^8 / E G^4)^(1/4) is near the largest return, however rare that is

@@ -1,14 +1,18 @@
-"""Random actions: epsilon-greedy for discrete actions, uniform samples for continuous ones."""
+"""Random actions: epsilon-greedy for discrete actions; uniform samples or correlated noise for continuous ones."""
 
 from __future__ import annotations
 
+import math
 from functools import partial
+from itertools import pairwise
 
 import numpy as np
 
 from slipstream.exploration.interface import Sample
 from slipstream.nets.distributions import Head, greedy, sample
 from slipstream.rollout import Array
+
+PERSISTENCE = 0.95  # the autocorrelation of the slow part of `CorrelatedNoise` after one step
 
 
 class ActionNoise:
@@ -38,3 +42,35 @@ class EpsilonGreedy(ActionNoise):
         if mask is not None:
             scores[~mask] = -1.0
         return np.where(rng.random(len(params)) < self.epsilon, scores.argmax(-1), best)
+
+
+class CorrelatedNoise:
+    """Samples a Gaussian policy with noise that is correlated in time (cf. Hollenstein et al. 2024, arXiv 2312.11091).
+
+    a_t = mu_t + sigma (sqrt(f) z_t + sqrt(1 - f) e_t), with white noise e and an AR(1) process z of variance 1. Each
+    action keeps the policy's mean and variance, but a slow system does not average the noise away. z restarts with
+    each rollout, so a checkpoint needs no state.
+    """
+
+    def __init__(self, head: Head, fraction: float, steps: int, policy: Sample) -> None:
+        """`fraction` is f, `steps` the length of a rollout, and `policy` samples with white noise."""
+        self.n, self.fraction, self.steps, self.policy = head.deviations, fraction, steps, policy
+        self.shifts: list[Array] = []  # of the distribution's parameters, for the rest of the rollout
+
+    def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
+        """Actions `[B, components]` from distribution parameters `[B, P]`, which end in means and log deviations."""
+        if not self.shifts:
+            self.shifts = list(self._of_rollout(params, rng)[::-1])
+        return self.policy(params + self.shifts.pop(), rng, mask)
+
+    def _of_rollout(self, params: Array, rng: np.random.Generator) -> Array:
+        n, shifts = self.n, np.zeros((self.steps, *params.shape), np.float32)
+        shifts[..., -n:] = params[:, -n:]
+        # sigma e, by the policy's own sampler: that of the kernels has the same bits on every CPU
+        slow = self.policy(shifts.reshape(-1, params.shape[1]), rng, None)[:, -n:].reshape(self.steps, -1, n)
+        slow[1:] *= np.float32(math.sqrt(1 - PERSISTENCE * PERSISTENCE))
+        for before, now in pairwise(slow):
+            now += np.float32(PERSISTENCE) * before
+        shifts[..., -2 * n : -n] = np.float32(math.sqrt(self.fraction)) * slow
+        shifts[..., -n:] = math.log(1 - self.fraction) / 2
+        return shifts

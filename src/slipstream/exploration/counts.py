@@ -24,19 +24,25 @@ class Counts(Exploration):
     """Visit counts of states, or of state-action pairs."""
 
     def __init__(
-        self, encoder: Observations, width: int, bonus: float, actions: int = 0, until: float | None = None
+        self,
+        encoder: Observations,
+        width: int,
+        bonus: float,
+        actions: int = 0,
+        until: float | None = None,
+        budget: float = math.inf,
     ) -> None:
         """`width`: see `StateHash`. `bonus`: of a first visit. `actions`: their number, if pairs are counted.
 
         Pairs share buckets where there are more of them than buckets. `until`: see `Run.explore_until`; the number of
-        episodes above it follows the counts.
+        episodes above it follows the counts. `budget`: the run's steps, within which such a bonus ends in any case.
         """
         self.bonus, self.buckets = np.float32(bonus), StateHash(encoder, width)
         self.actions, size = np.arange(actions), self.buckets.size * max(1, actions)
         self.shared = size > BUCKETS
         if self.shared:
             self.actions, size = np.random.default_rng(0).permutation(BUCKETS)[self.actions % BUCKETS], BUCKETS
-        self.initial, self.until = bonus, until
+        self.initial, self.until, self.budget = bonus, until, budget
         self.sizes = (size + size % 2 + 2 * (until is not None),)  # an even length marks plain sums
         self.counts = np.zeros(self.size)
 
@@ -44,7 +50,8 @@ class Counts(Exploration):
         """See `Exploration.use`."""
         self.counts = shared
         if self.until is not None:
-            self.bonus = np.float32(self.initial * math.exp(-min(shared[-1] / FADE, 50)))
+            left = min(1.0, max(0.0, 3 - 4 * shared[:-1].sum() / self.budget))  # 1 at half of it, 0 at three quarters
+            self.bonus = np.float32(self.initial * left * math.exp(-min(shared[-1] / FADE, 50)))
 
     def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
         """See `Exploration.selector`."""

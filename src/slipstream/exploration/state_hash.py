@@ -63,8 +63,8 @@ class StateHash:
             x = np.nan_to_num(x, posinf=0, neginf=0)  # a rollout with such numbers is not learned from
         if self.factors.size:
             whole = x if self.low is None else np.clip((x - self.low) // self.cell, 0, CELLS - 1)
-            found = (whole.astype(np.uint64) * self.factors).sum(-1, dtype=np.uint64)
-            return np.asarray(found >> np.uint64(64 - BITS) if self.mixed else found).astype(np.int64)
+            code = (whole.astype(np.uint64) * self.factors).sum(-1, dtype=np.uint64)
+            return np.asarray(code >> np.uint64(64 - BITS) if self.mixed else code).astype(np.int64)
         if x.dtype == np.uint8:
             x = x / np.float32(127.5) - 1
         sides = x.astype(np.float32, copy=False) @ self.planes > self.from_origin
@@ -83,14 +83,14 @@ class Visits:
 
     def first(self, buckets: Array, starts: Array) -> Array:
         """Whether each visit `[T, B]` is the first one of its episode; `starts` `[T, B]` says where these begin."""
-        found, rows = np.empty(buckets.shape, bool), np.arange(buckets.shape[1])
+        is_first, rows = np.empty(buckets.shape, bool), np.arange(buckets.shape[1])
         begun = set(np.flatnonzero(starts) // buckets.shape[1])
         for t, row in enumerate(buckets):
             if t in begun:
                 self.visited[starts[t]] = False
-            found[t] = ~self.visited[rows, row]
+            is_first[t] = ~self.visited[rows, row]
             self.visited[rows, row] = True
-        return found
+        return is_first
 
     def save(self) -> dict[str, Array]:
         """The state, for a checkpoint."""

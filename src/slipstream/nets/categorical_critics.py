@@ -48,7 +48,7 @@ class CategoricalCritics(nn.Module):
 
     def logits(self, layers: Layers, inputs: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
         """The logits `[critics, rows, atoms]` under the statistics of the whole batch, and those statistics."""
-        found, (weights, biases) = (
+        statistics, (weights, biases) = (
             [Statistics(*torch.zeros(2, *g.shape)) for g in self.gains],
             zip(*layers, strict=True),
         )
@@ -56,12 +56,12 @@ class CategoricalCritics(nn.Module):
         each = []
         for c in range(len(self.shift)):
             x = inputs
-            for i, ((gain, shift, w), (mean, variance)) in enumerate(zip(apart, found, strict=True)):
+            for i, ((gain, shift, w), (mean, variance)) in enumerate(zip(apart, statistics, strict=True)):
                 x = F.batch_norm(x, mean[c, 0], variance[c, 0], gain[c][0], shift[c][0], True, 1.0, EPSILON)
                 x = self.activation(x) if i else x
                 x = (x if i < len(apart) - 1 else x[rows]) @ w[c]
             each.append(x)
-        return torch.stack(each).float() + biases[-1], found
+        return torch.stack(each).float() + biases[-1], statistics
 
     def folded(self, layers: Layers, statistics: Sequence[Statistics] | None) -> Layers:
         """Plain linear layers that include the normalizations by these statistics, or by the running ones."""

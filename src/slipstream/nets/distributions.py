@@ -7,8 +7,7 @@ torch.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable
+import importlib
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -16,7 +15,6 @@ import numpy as np
 
 from slipstream.rollout import Array
 
-Slope = Callable[[Array, Array], Array]
 MASKED = -1e9  # finite, so that masked rows give no NaN
 LOG_STD = -20.0, 2.0  # bounds of the log standard deviations that a network gives (Haarnoja et al. 2018)
 
@@ -114,78 +112,15 @@ def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None
         return log_prob(choices, logits, chosen.astype(np.int64), allowed) + log_prob(numbers, *rest)
     if mask is not None:
         params = np.where(mask, params, MASKED)
-    found, at = np.zeros(params.shape[:-1], params.dtype), 0
+    joint, at = np.zeros(params.shape[:-1], params.dtype), 0
     for i, n in enumerate(head.sizes):
         logits = params[..., at : at + n]
         chosen = (action if head.kind == "categorical" else action[..., i])[..., None]
         top = logits.max(-1)
         total = np.exp(logits - top[..., None]).sum(-1)
-        found += np.take_along_axis(logits, chosen, -1)[..., 0] - top - np.log(total)
+        joint += np.take_along_axis(logits, chosen, -1)[..., 0] - top - np.log(total)
         at += n
-    return found
-
-
-def differentiable(head: Head, params: Array, action: Array, mask: Array | None = None) -> tuple[Array, Array, Slope]:
-    """log pi(a|s) and the entropy, `[...]`, and a function that backpropagates their gradients to `params`.
-
-    As `log_prob_and_entropy` of nets/heads.py, for learning without autograd (compat/numpy_backprop.py).
-    """
-    if head.kind == "gaussian":
-        mean, log_std = _halves(params)
-        inverse = np.exp(-log_std)
-        z = (action - mean) * inverse
-        log_prob = (-0.5 * z * z - log_std).sum(-1) - 0.5 * math.log(2 * math.pi) * z.shape[-1]
-
-        def gaussian(by_log_prob: Array, by_entropy: Array) -> Array:
-            g, h = by_log_prob[..., None], by_entropy[..., None]
-            return np.concatenate([g * z * inverse, g * (z * z - 1) + h], -1)
-
-        return log_prob, log_std.sum(-1) + 0.5 * math.log(2 * math.pi * math.e) * z.shape[-1], gaussian
-    if head.kind == "categorical":
-        return _choice(params, action, mask)
-    if head.kind == "mixed":
-        (choices, numbers), ((logits, chosen, allowed), rest) = head.halves, head.cut(params, action, mask)
-        one = differentiable(choices, logits, chosen.astype(np.int64), allowed)
-        other = differentiable(numbers, *rest)
-
-        def both(by_log_prob: Array, by_entropy: Array) -> Array:
-            return np.concatenate([grad(by_log_prob, by_entropy) for grad in (one[2], other[2])], -1)
-
-        return one[0] + other[0], one[1] + other[1], both
-    cuts = np.cumsum(head.sizes)[:-1]
-    masks = [None] * len(head.sizes) if mask is None else np.split(mask, cuts, -1)
-    found = [
-        _choice(p, action[..., i], m) for i, (p, m) in enumerate(zip(np.split(params, cuts, -1), masks, strict=True))
-    ]
-
-    def several(by_log_prob: Array, by_entropy: Array) -> Array:
-        return np.concatenate([grad(by_log_prob, by_entropy) for _, _, grad in found], -1)
-
-    return np.add.reduce([f[0] for f in found]), np.add.reduce([f[1] for f in found]), several
-
-
-def _choice(logits: Array, action: Array, mask: Array | None) -> tuple[Array, Array, Slope]:
-    if mask is not None:
-        logits = np.where(mask, logits, np.float32(MASKED))
-    logp = logits - logits.max(-1, keepdims=True)
-    p = np.exp(logp)
-    total = p.sum(-1, keepdims=True)
-    p /= total
-    logp -= np.log(total)
-    rows, taken = np.arange(action.size), action.reshape(-1)
-    entropy = -(p * logp).sum(-1)
-
-    def grad(by_log_prob: Array, by_entropy: Array) -> Array:
-        """d log p_a / d z_i = [i = a] - p_i; d H / d z_i = -p_i (log p_i + H)."""
-        out: Array = logp + entropy[..., None]
-        out *= by_entropy[..., None]
-        out += by_log_prob[..., None]
-        out *= p
-        np.negative(out, out=out)
-        out.reshape(len(rows), -1)[rows, taken] += by_log_prob.reshape(-1)
-        return out
-
-    return logp.reshape(len(rows), -1)[rows, taken].reshape(action.shape), entropy, grad
+    return joint
 
 
 def q_values(params: Array, value: Array, dueling: bool) -> Array:
@@ -221,3 +156,10 @@ def greedy(head: Head, scores: Array, mask: Array | None) -> Array:
         return np.asarray(scores.argmax(-1))
     parts = np.split(scores, np.cumsum(head.sizes)[:-1], -1)
     return np.stack([p.argmax(-1) for p in parts], -1)
+
+
+def __getattr__(name: str) -> object:
+    """`differentiable`, which copies of the algorithms of version 0.3 import from here."""
+    if name != "differentiable":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return importlib.import_module("slipstream.compat.distributions_backprop").differentiable

@@ -32,13 +32,13 @@ def layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
 
 def checked_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
     """As `layout`; raises ConfigError for observations that are no images."""
-    found = layout(shape)
-    if found is None:
+    known = layout(shape)
+    if known is None:
         raise ConfigError(
             f"net.torso: convolutions need images of at least {SMALLEST}x{SMALLEST} pixels and at most "
             f"{MOST_CHANNELS} channels, observations are {shape}; use --net.torso mlp"
         )
-    return found
+    return known
 
 
 def small_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:

@@ -78,19 +78,19 @@ def grads(grad: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
     through = out * (1 - seen.squashed**2)  # from an output to its cell
     by_cell = np.stack([new * i * (1 - i), seen.cell * f * (1 - f), i * (1 - new * new)], 1)
     by_output = seen.squashed * out * (1 - out)
-    found = np.empty((T, 4, H, B), np.float32)
+    by_gates = np.empty((T, 4, H, B), np.float32)
     begins, back = np.any(starts, 1).tolist(), w_rec.T
     hidden, cell = np.zeros((2, H, B), np.float32)
     for t in range(T - 1, -1, -1):
         hidden += grad[t]
         cell += hidden * through[t]
-        np.multiply(by_cell[t], cell, out=found[t, :3])
-        np.multiply(by_output[t], hidden, out=found[t, 3])
-        hidden = back @ found[t].reshape(4 * H, B)
+        np.multiply(by_cell[t], cell, out=by_gates[t, :3])
+        np.multiply(by_output[t], hidden, out=by_gates[t, 3])
+        hidden = back @ by_gates[t].reshape(4 * H, B)
         cell *= f[t]
         if begins[t]:
             hidden[:, starts[t]] = cell[:, starts[t]] = 0
-    return found.reshape(T, 4 * H, B).swapaxes(0, 1).reshape(4 * H, T * B)
+    return by_gates.reshape(T, 4 * H, B).swapaxes(0, 1).reshape(4 * H, T * B)
 
 
 class Recurrence(torch.autograd.Function):

@@ -38,8 +38,8 @@ class Piece:
 
 def placed(shapes: Iterable[tuple[str, tuple[int, ...]]]) -> tuple[list[Piece], int]:
     """The place of each parameter, and the length of the flat vector."""
-    found, offset = [], 0
+    pieces, offset = [], 0
     for name, shape in shapes:
-        found.append(Piece(name, shape, offset))
+        pieces.append(Piece(name, shape, offset))
         offset += -(-math.prod(shape) // ALIGN) * ALIGN
-    return found, offset
+    return pieces, offset

@@ -129,13 +129,13 @@ class Small(nn.Module):
 
     def __init__(self, shape: tuple[int, ...], codes: bool = False, features: int = 128) -> None:
         super().__init__()
-        found = small_layout(shape)
-        if found is None:
+        known = small_layout(shape)
+        if known is None:
             raise ConfigError(
                 f"net.torso: this one is for images of {LEAST} to {SMALLEST - 1} pixels a side, observations are "
                 f"{shape}; use --net.torso auto"
             )
-        before, height, width, self.last = found
+        before, height, width, self.last = known
         self.codes = codes
         first = before * self.BITS if codes else before
         self.layers = nn.ModuleList((nn.Conv2d(first, 16, 3), nn.Conv2d(16, 32, 3)))
@@ -224,13 +224,13 @@ class Joined(nn.Module):
 
     def cut(self, x: Tensor) -> list[Tensor]:
         """The images in a batch of observations."""
-        at, found = self.parts.numbers * (4 if x.dtype == torch.uint8 else 1), []
+        at, images = self.parts.numbers * (4 if x.dtype == torch.uint8 else 1), []
         for shape in self.parts.pictures:
             size = math.prod(shape)
             image = x[:, at : at + size].reshape(-1, *shape)
-            found.append(image if self.standardized else image.to(torch.uint8))
+            images.append(image if self.standardized else image.to(torch.uint8))
             at += size
-        return found
+        return images
 
 
 OURS = (MLP, Convolutions, Residual, Small, Board, Joined)

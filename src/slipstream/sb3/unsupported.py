@@ -15,7 +15,7 @@ BUFFER = "Slipstream's buffers lie in shared memory; options={'replay': {'kind':
 NEAREST = {
     **dict.fromkeys(
         ("use_sde", "sde_sample_freq", "use_sde_at_warmup"),
-        "gSDE is not implemented; use Gaussian noise, or an exploration bonus such as options={'explore': 'rnd'}",
+        "gSDE is not implemented; use options={'correlated_noise': 0.3} on-policy, and action_noise off-policy",
     ),
     **dict.fromkeys(("rollout_buffer_class", "rollout_buffer_kwargs", "replay_buffer_class"), BUFFER),
     "optimize_memory_usage": "leave it out, as the replay buffer always stores each observation once",

@@ -59,9 +59,9 @@ def merge_each(into: Vector, other: Vector, sizes: tuple[int, ...]) -> None:
 
 def difference_of_each(total: Vector, before: Vector, sizes: tuple[int, ...]) -> Vector:
     """What `merge_each` has added to `before` to make `total`."""
-    found, at = total - before, 0
+    difference, at = total - before, 0
     for length in sizes:
-        new, old, out = (a[at : at + length] for a in (total, before, found))
+        new, old, out = (a[at : at + length] for a in (total, before, difference))
         d, n = (length - 1) // 2, out[0]
         if length % 2 and n:
             out[1 : 1 + d] = (new[0] * new[1 : 1 + d] - old[0] * old[1 : 1 + d]) / n
@@ -70,7 +70,7 @@ def difference_of_each(total: Vector, before: Vector, sizes: tuple[int, ...]) ->
         elif length % 2:
             out[:] = 0
         at += length
-    return found
+    return difference
 
 
 def mean_and_scale(moments: Vector, floor: float = 1e-8) -> tuple[Vector, Vector]:

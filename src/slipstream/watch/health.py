@@ -238,7 +238,7 @@ class Health:
             self.recent.popleft()
         if line["wall"] - self.looked < PAUSE:
             return []
-        self.looked, found = line["wall"], []
+        self.looked, alarms = line["wall"], []
         for name, alarm in self.alarms.items():
             text = alarm(self.past, self.recent, self.run)
             if text is None:
@@ -246,6 +246,6 @@ class Health:
                     del self.unwell[name]
                 continue
             if name not in self.unwell:
-                found.append((name, text))
+                alarms.append((name, text))
             self.unwell[name] = line["wall"]
-        return found
+        return alarms

@@ -48,22 +48,22 @@ def a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: 
     """Set the gradient of A3C's loss; returns its terms."""
     if hyper.hindsight:
         return impala(hyper.corrected(), net, rollout, steps, horizon)
-    found = RolloutPass(net, rollout)
-    advantage = gae(net.library, rollout, found.value, hyper.gamma, hyper.gae_lambda)
-    target = advantage + found.value[:-1]
+    outputs = RolloutPass(net, rollout)
+    advantage = gae(net.library, rollout, outputs.value, hyper.gamma, hyper.gae_lambda)
+    target = advantage + outputs.value[:-1]
     if rollout.bonus is not None:
         advantage += rollout.bonus
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
-    return found.backward(hyper, advantage, target, beta, hyper.normalize_advantages)
+    return outputs.backward(hyper, advantage, target, beta, hyper.normalize_advantages)
 
 
 def impala(hyper: Impala, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:
     """Set the gradient of IMPALA's loss; returns its terms."""
-    found = RolloutPass(net, rollout)
+    outputs = RolloutPass(net, rollout)
     settings = hyper.gamma, hyper.trace_lambda, hyper.rho_bar, hyper.c_bar
-    trace, kl = vtrace(net.library, rollout, found.value, found.log_prob, settings)
+    trace, kl = vtrace(net.library, rollout, outputs.value, outputs.log_prob, settings)
     advantage = trace.advantage
     if rollout.bonus is not None:
         advantage += rollout.bonus
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
-    return found.backward(hyper, trace.rho * advantage, found.value[:-1] + trace.change, beta) | {"approx_kl": kl}
+    return outputs.backward(hyper, trace.rho * advantage, outputs.value[:-1] + trace.change, beta) | {"approx_kl": kl}

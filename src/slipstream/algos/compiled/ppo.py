@@ -33,9 +33,9 @@ def prepare(
     """As `ppo.prepare`."""
     old = RolloutPass(net, rollout, keep=False)
     advantage, value = gae(net.library, rollout, old.value, hyper.gamma, hyper.gae_lambda), old.value[:-1]
-    found = {"value": value, "advantage": advantage, "target": advantage + value}
-    found |= old_policies(hyper, rollout, old.log_prob)
-    return into_minibatches(hyper, net, rollout, found, rng, _beyond(magnet, rollout, old.log_prob))
+    estimates = {"value": value, "advantage": advantage, "target": advantage + value}
+    estimates |= old_policies(hyper, rollout, old.log_prob)
+    return into_minibatches(hyper, net, rollout, estimates, rng, _beyond(magnet, rollout, old.log_prob))
 
 
 def prepare_off_policy(
@@ -46,9 +46,9 @@ def prepare_off_policy(
     settings = hyper.gamma, hyper.gae_lambda, hyper.rho_bar, hyper.c_bar
     (trace, _), value = vtrace(net.library, rollout, now.value, now.log_prob, settings), now.value[:-1]
     advantage = trace.delta + np.float32(hyper.gae_lambda) * trace.carried
-    found = {"value": value, "advantage": advantage, "target": value + trace.change}
-    found |= old_policies(hyper, rollout, now.log_prob)
-    return into_minibatches(hyper, net, rollout, found, rng, _beyond(magnet, rollout, now.log_prob))
+    estimates = {"value": value, "advantage": advantage, "target": value + trace.change}
+    estimates |= old_policies(hyper, rollout, now.log_prob)
+    return into_minibatches(hyper, net, rollout, estimates, rng, _beyond(magnet, rollout, now.log_prob))
 
 
 def _beyond(magnet: CompiledPolicy | None, rollout: Rollout, log_prob: Array) -> Array | None:
@@ -63,8 +63,8 @@ def minibatch(data: Data, part: int) -> Minibatch:
 def with_float_actions(data: Data) -> Data:
     """The data with actions and vector observations as the kernels take them."""
     columns = data["valid"].shape
-    found = {"action": data["action"].astype(F32, copy=False).reshape(*columns, -1)}
-    return data | found | {"obs": as_inputs(data["obs"], data["valid"].size).reshape(*columns, -1)}
+    floats = {"action": data["action"].astype(F32, copy=False).reshape(*columns, -1)}
+    return data | floats | {"obs": as_inputs(data["obs"], data["valid"].size).reshape(*columns, -1)}
 
 
 def limits(hyper: Hyperparameters) -> Array:

@@ -33,13 +33,13 @@ def differentiate(
 
 def taken(net: CompiledActorCritic, drawn: Batch, rows: Array, like: Batch) -> Batch:
     """The transitions `rows` of `drawn`, taken by kernels so that this can be recorded; the rest is as in `like`."""
-    found = {}
+    gathered = {}
     for name in ("obs", "following", "action", "reward", "discount", "weight"):
         array = vars(drawn)[name]
         source = net.inputs(array) if name in ("obs", "following") else array.reshape(len(array), -1)
         net.library.take(source, rows, out := np.empty((len(rows), source.shape[1]), F32))
-        found[name] = out if array.ndim > 1 else out.reshape(-1)
-    return replace(like, error=np.empty(len(rows), F32), **found)  # type: ignore[arg-type]
+        gathered[name] = out if array.ndim > 1 else out.reshape(-1)
+    return replace(like, error=np.empty(len(rows), F32), **gathered)  # type: ignore[arg-type]
 
 
 def td_loss(

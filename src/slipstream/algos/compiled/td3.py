@@ -33,10 +33,10 @@ def differentiate(
     q = net.q_values(np.concatenate([pairs, np.concatenate([obs, action], 1)]), keep=True, others=n)
     td_loss(hyper, net, batch, q, later, None, terms)
     library.actor_loss(q[:1], n, False, None, 0.0, None, terms)
-    found = dict(zip(TERMS[:5], terms.tolist(), strict=False))
+    metrics = dict(zip(TERMS[:5], terms.tolist(), strict=False))
     by_outputs = net.learn(q, n, critics=1) * (1 - action * action)
     if hyper.action_cost:
         by_outputs += np.float32(2 * hyper.action_cost / outputs.size) * outputs
-        found["policy_loss"] += hyper.action_cost * library.dot(outputs, outputs) / outputs.size
+        metrics["policy_loss"] += hyper.action_cost * library.dot(outputs, outputs) / outputs.size
     net.actor.backward(by_outputs)
-    return found | {"saturation": saturation(outputs)}
+    return metrics | {"saturation": saturation(outputs)}

@@ -23,5 +23,5 @@ def differentiate(
         y = batch.reward[:, None] + batch.discount[:, None] * (kept - np.float32(terms[-1]) * log_prob[:, None])
         net.library.quantile_loss(q, np.ascontiguousarray(y), batch.weight, batch.error, terms)
 
-    found = gradient(hyper, net, batch, target, critic_loss=critic_loss, average=bool(hyper.mean_of_critics))
-    return dict(zip(TERMS, found.tolist(), strict=True))
+    values = gradient(hyper, net, batch, target, critic_loss=critic_loss, average=bool(hyper.mean_of_critics))
+    return dict(zip(TERMS, values.tolist(), strict=True))

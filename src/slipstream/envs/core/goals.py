@@ -32,25 +32,25 @@ class Batched:
         """The `n` results; raises what the function raises for a single step."""
         if self.vectorized:
             with suppress(Exception):  # whatever it makes of arrays with one dimension more
-                found = np.asarray(self.function(*batch), np.float32)
-                if found.shape == (n,) and self._agrees(found, batch):
-                    return found
+                rewards = np.asarray(self.function(*batch), np.float32)
+                if rewards.shape == (n,) and self._agrees(rewards, batch):
+                    return rewards
             self.vectorized = False
         return self._singly(n, batch)
 
     def _singly(self, n: int, batch: object) -> Array:
         return np.array([np.asarray(self.function(*_row(batch, i))).item() for i in range(n)], np.float32)
 
-    def _agrees(self, found: Array, batch: object) -> bool:
+    def _agrees(self, rewards: Array, batch: object) -> bool:
         """Compare the batched result with single calls: a wrong one can have the right shape."""
-        if not self.checks or len(found) < 2:
+        if not self.checks or len(rewards) < 2:
             return True
         self.checks -= 1
         try:
-            single = self._singly(min(len(found), CHECKED_ROWS), batch)
+            single = self._singly(min(len(rewards), CHECKED_ROWS), batch)
         except Exception:  # it takes batches only
             return True
-        return bool(np.allclose(found[: len(single)], single, rtol=1e-4, atol=1e-6))
+        return bool(np.allclose(rewards[: len(single)], single, rtol=1e-4, atol=1e-6))
 
 
 def _row(batch: Any, i: Any) -> Any:
@@ -115,10 +115,10 @@ class Goals:
         goals = self._as_observed(REACHED, reached), self._as_observed(WANTED, wanted)
         if self.kept is None:
             return function(len(reached), *goals, {})
-        found = np.zeros(len(reached), np.float32)
+        rewards = np.zeros(len(reached), np.float32)
         for rows, entries in self.kept.batches(np.zeros((len(reached), self.kept.width)) if info is None else info):
-            found[rows] = function(len(rows), *_row(goals, rows), entries)
-        return found
+            rewards[rows] = function(len(rows), *_row(goals, rows), entries)
+        return rewards
 
     def rewards(self, reached: Array, wanted: Array, info: Array | None = None) -> Array:
         """Rewards `[N]` of steps with these achieved and desired goals, and their kept `info` (default: zeros).
@@ -141,12 +141,12 @@ class Goals:
 
 def places(encoder: Observations) -> dict[str, slice]:
     """Where each part of a Dict is in its encoded observations, images left out."""
-    found, at, space = {}, 0, cast(spaces.Dict, encoder.space)
+    spans, at, space = {}, 0, cast(spaces.Dict, encoder.space)
     for name, part in space.spaces.items():
         size = sum(width(leaf) for leaf in leaves(part) if encoder.parts is None or not fits_cnn(leaf))
-        found[name] = slice(at, at + size)
+        spans[name] = slice(at, at + size)
         at += size
-    return found
+    return spans
 
 
 def has_goals(env: object) -> bool:
@@ -172,8 +172,8 @@ def goals_of(env: Any) -> Goals | None:
 def outermost(env: object, name: str) -> GoalFunction | None:
     """The method of the outermost wrapper that has it, or of the environment itself."""
     while env is not None:
-        if callable(found := getattr(env, name, None)):
-            return cast(GoalFunction, found)
+        if callable(method := getattr(env, name, None)):
+            return cast(GoalFunction, method)
         env = vars(env).get("env")
     return None
 

@@ -99,18 +99,18 @@ class Observations:
     @cached_property
     def _places(self) -> list[tuple[tuple[Any, ...], Encoding, slice, bool]]:
         """Of each part: the keys that lead to it, its encoding, where that goes, and whether it stays an image."""
-        found: list[tuple[tuple[Any, ...], Encoding, slice, bool]] = []
+        places: list[tuple[tuple[Any, ...], Encoding, slice, bool]] = []
         number, byte = 0, 0 if self.parts is None else 4 * self.parts.numbers
         for path, part in paths(self.space):
             size = width(part)
             if self.parts is not None and fits_cnn(part):
-                found.append((path, partial(_bytes, part.shape or ()), slice(byte, byte + size), True))
+                places.append((path, partial(_bytes, part.shape or ()), slice(byte, byte + size), True))
                 byte += size
             else:
                 place = slice(number, number + size)
-                found.append((path, _encoding(part, self.affine(place, (size,))), place, False))
+                places.append((path, _encoding(part, self.affine(place, (size,))), place, False))
                 number += size
-        return found
+        return places
 
     def bytes_of(self, key: object) -> Array:
         """Indices of the bytes of one entry of a Dict whose images stay apart: its floats, then its images."""
@@ -152,11 +152,11 @@ def is_text(space: Space) -> bool:
 @cache
 def words(text: str) -> Array:
     """A hashed bag of words: each word sets two of `WORDS` features."""
-    found = np.zeros(WORDS, np.float32)
+    encoded = np.zeros(WORDS, np.float32)
     for word in re.findall(r"\w+", text.lower()):
         mark = crc32(word.encode())
-        found[[mark % WORDS, (mark >> 16) % WORDS]] = 1
-    return found
+        encoded[[mark % WORDS, (mark >> 16) % WORDS]] = 1
+    return encoded
 
 
 def is_image(space: Space) -> bool:
@@ -241,14 +241,14 @@ def _words_of(value: object, lead: tuple[int, ...]) -> Array:
     return np.stack([words(str(text)) for text in np.asarray(value).ravel()]).reshape(*lead, WORDS)
 
 
-def _shaped(found: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Array:
+def _shaped(array: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Array:
     """Values in the shape of their space; axes of length 1 and flat arrays are accepted, another order is not."""
-    if found.shape == lead + shape:
-        return found
-    axes, expected = ([n for n in s if n != 1] for s in (found.shape[len(lead) :], shape))
-    if found.size != math.prod(lead + shape) or (axes != expected and min(len(axes), len(expected)) > 1):
-        raise ValueError(f"it has shape {found.shape}")
-    return found.reshape(lead + shape)
+    if array.shape == lead + shape:
+        return array
+    axes, expected = ([n for n in s if n != 1] for s in (array.shape[len(lead) :], shape))
+    if array.size != math.prod(lead + shape) or (axes != expected and min(len(axes), len(expected)) > 1):
+        raise ValueError(f"it has shape {array.shape}")
+    return array.reshape(lead + shape)
 
 
 def _numbers(shape: tuple[int, ...], affine: Affine | None, value: object, lead: tuple[int, ...]) -> Array:

@@ -284,12 +284,12 @@ class ReplayBatches:
             self.sources = self.taken = ()
             return self.rollout
         now, new, self.new = self.steps.copy(), self.new, []
-        self.sources = tuple(Source(actor, *n, early) for actor, early, found in new for n in found[:, :4].tolist())  # type: ignore[call-arg]
+        self.sources = tuple(Source(actor, *n, early) for actor, early, journal in new for n in journal[:, :4].tolist())  # type: ignore[call-arg]
         self.rollout.steps = int((now - self.counted).sum())
         if self.sizes and self.counts:
             self.rollout.moments = moments = np.zeros(sum(self.sizes))
-            for _, _, found in sorted(new, key=itemgetter(0)):  # however often it looked, the sums are the same
-                for entry in found:
+            for _, _, journal in sorted(new, key=itemgetter(0)):  # however often it looked, the sums are the same
+                for entry in journal:
                     merge_each(moments, entry[MOMENTS:].view(np.float64), self.sizes)
         self.taken = tuple((int(a), int(now[a])) for a in np.flatnonzero(now != self.counted))
         self.counted = now

@@ -162,8 +162,8 @@ class ReplayBuffer:
     def rollouts(self, actor: int, after: int, head: int) -> Array:
         """The journal `[n, numbers]` of an actor's rollouts after the first `after` that end by row `head`."""
         last = int(self.numbers[actor, 2])
-        found = self.journal[actor, np.arange(max(after, last - self.behind) + 1, last + 1) % self.behind]
-        return np.asarray(found[found[:, HEAD] <= head])
+        entries = self.journal[actor, np.arange(max(after, last - self.behind) + 1, last + 1) % self.behind]
+        return np.asarray(entries[entries[:, HEAD] <= head])
 
     def crowded(self, actor: int) -> bool:
         """Whether an actor must wait for the learner to poll its rollouts."""

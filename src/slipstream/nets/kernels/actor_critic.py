@@ -21,12 +21,12 @@ from slipstream.rollout import Array
 
 def shapes(features: int, head: Head, net: Net, critics: Critics) -> Shapes:
     """The parameters of the actor, then of the Q-networks."""
-    found: Shapes = [("log_std", (head.deviations,)) if head.deviations else ("log_temperature", ())]
+    named: Shapes = [("log_std", (head.deviations,)) if head.deviations else ("log_temperature", ())]
     actor = [features, *net.hidden]
-    found += mlp("torso", actor) + linear("pi", actor[-1], head.outputs)
+    named += mlp("torso", actor) + linear("pi", actor[-1], head.outputs)
     layers = list(enumerate(pairwise([features + head.action_shape[0], *net.critic_widths, critics.quantiles])))
-    found += [(f"weights.{i}", (critics.count, *pair)) for i, pair in layers]
-    return found + [(f"biases.{i}", (critics.count, 1, pair[1])) for i, pair in layers]
+    named += [(f"weights.{i}", (critics.count, *pair)) for i, pair in layers]
+    return named + [(f"biases.{i}", (critics.count, 1, pair[1])) for i, pair in layers]
 
 
 class CompiledActorCritic:

@@ -26,11 +26,11 @@ def shapes(shape: tuple[int, ...], torso: str, background: bool) -> Shapes:
     """The parameters of a torso of `images.CONVOLUTIONS`, with its fully connected layer."""
     channels, height, width, _ = images.checked_layout(shape)
     layers, features = images.CONVOLUTIONS[torso]
-    found: Shapes = [("torso.background", (channels, height, width))] if background else []
+    named: Shapes = [("torso.background", (channels, height, width))] if background else []
     for i, (outputs, side, stride) in enumerate(layers):
-        found += [(f"torso.layers.{i}.weight", (outputs, channels, side, side)), (f"torso.layers.{i}.bias", (outputs,))]
+        named += [(f"torso.layers.{i}.weight", (outputs, channels, side, side)), (f"torso.layers.{i}.bias", (outputs,))]
         channels, height, width = outputs, (height - side) // stride + 1, (width - side) // stride + 1
-    return found + linear("torso.fc", channels * height * width, features)
+    return named + linear("torso.fc", channels * height * width, features)
 
 
 @dataclass

@@ -29,12 +29,12 @@ class Layer(NamedTuple):
 
 def plan_of(parameters: Parameters, prefix: str, activation: str = "none") -> list[Layer]:
     """The nn.Linear layers whose names begin with `prefix`, each followed by `activation`."""
-    found = []
+    plan = []
     for name, weight in parameters.places.items():
         if name.startswith(prefix) and name.endswith(".weight"):
             bias = parameters.places[f"{name.removesuffix('weight')}bias"]
-            found.append(Layer(weight.shape[1], weight.shape[0], weight.offset, bias.offset, ACTIVATIONS[activation]))
-    return found
+            plan.append(Layer(weight.shape[1], weight.shape[0], weight.offset, bias.offset, ACTIVATIONS[activation]))
+    return plan
 
 
 def as_inputs(obs: Array, rows: int, relative: RelativeGoals | None = None) -> Array:

@@ -73,7 +73,7 @@ def _record(calls: Calls, kernel: Callable[..., float], *arguments: object) -> N
 def parameters(declaration: str) -> bytes:
     """The parameters of a kernel as `module.c` takes them; `c/kernel.h` describes the declarations."""
     *statements, sizes = declaration.split(";")
-    found = []
+    declared = []
     for statement in statements:
         match = STATEMENT.fullmatch(statement)
         assert match is not None, statement
@@ -81,14 +81,14 @@ def parameters(declaration: str) -> bytes:
         array = names.startswith("*")
         writable = (array and not constant) or kind == "Output"
         one = (ARRAYS if array else OTHERS)[kind], writable, bool(optional), re.findall(r"\w+", shape or "")
-        found += [one] * len(names.split(","))
-    first = sum(MATRIX_SLOTS if kind == "m" else 1 for kind, *_ in found)
+        declared += [one] * len(names.split(","))
+    first = sum(MATRIX_SLOTS if kind == "m" else 1 for kind, *_ in declared)
     slots = {name: first + i for i, name in enumerate(re.findall(r"\w+", sizes)[1:])}
     assert first + len(slots) <= MOST_SLOTS
-    assert sum(bool(shape) for *_, shape in found) <= MOST_ARRAYS
+    assert sum(bool(shape) for *_, shape in declared) <= MOST_ARRAYS
     return b"".join(
         PARAMETER.pack(kind.encode(), writable, optional, len(shape), bytes(slots[name] for name in shape))
-        for kind, writable, optional, shape in found
+        for kind, writable, optional, shape in declared
     )
 
 
@@ -103,8 +103,8 @@ def find() -> Library | str:
 
 def loaded() -> Library | None:
     """The library for this machine, if there is one."""
-    found = find()
-    return found if isinstance(found, Library) else None
+    library = find()
+    return library if isinstance(library, Library) else None
 
 
 @cache

@@ -20,21 +20,21 @@ from slipstream.rollout import Array
 
 def shapes(shape: tuple[int, ...], head: Head, net: Net, own: int | None) -> Shapes:
     """The parameters of a policy whose `net.torso` and `net.critic` are not `auto`."""
-    found: Shapes = [("log_std", (head.deviations,))] if head.deviations else []
+    named: Shapes = [("log_std", (head.deviations,))] if head.deviations else []
     widths = [math.prod(shape), *net.critic_widths]
     if net.torso == "mlp":
         features = (actor := [own or widths[0], *net.hidden])[-1]
-        found += mlp("torso", actor)
+        named += mlp("torso", actor)
     else:
-        found += convolutions.shapes(shape, net.torso, bool(net.background))
-        features = found[-1][1][0]
+        named += convolutions.shapes(shape, net.torso, bool(net.background))
+        features = named[-1][1][0]
     if net.critic != "shared":
-        found += mlp("value_torso", widths)
+        named += mlp("value_torso", widths)
     if net.core == "lstm":
-        found += lstm.shapes(features, net.core_size)
+        named += lstm.shapes(features, net.core_size)
         features = net.core_size
     return (
-        found
+        named
         + linear("pi", features, head.outputs)
         + linear("v", features if net.critic == "shared" else widths[-1], 1)
     )

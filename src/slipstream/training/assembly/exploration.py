@@ -13,7 +13,7 @@ from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
 from slipstream.experience.collector import stack_of
 from slipstream.experience.replay_buffer.hindsight_levels import LOWER
-from slipstream.exploration.action_noise import ActionNoise, EpsilonGreedy
+from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.interface import Exploration, Sample
 from slipstream.exploration.rnd import RND
@@ -43,7 +43,9 @@ def make_exploration(run: Run, source: Described) -> Exploration:
     width = int(np.prod(env.shape)) // stack_of(env, run.normalize_observations)
     if run.explore == "counts":
         pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
-        return Counts(env.encoder, width, run.bonus, env.head.outputs if pairs else 0, run.explore_until)
+        return Counts(
+            env.encoder, width, run.bonus, env.head.outputs if pairs else 0, run.explore_until, run.total_steps
+        )
     standardize = run.net.standardize_rnd and not run.normalize_observations
     return RND(
         run.bonus,
@@ -58,7 +60,8 @@ def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: 
     """How actions are sampled from the network's outputs."""
     sample = network.distribution.sample if isinstance(network, Compiled) else partial(distributions.sample, head)
     if find_algorithm(run.algorithm).explore is None:
-        return sample
+        correlated = run.correlated_noise and head.kind in ("gaussian", "mixed")
+        return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample) if correlated else sample
     return EpsilonGreedy(head, envs) if by_value(run) else ActionNoise(head, envs, sample)
 
 
@@ -75,7 +78,7 @@ def epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArr
     """
     shares = find_algorithm(run.algorithm).explore
     assert shares is not None
-    found = np.asarray(shares(run.algo, steps, run.total_steps, rows, total))
+    epsilon = np.asarray(shares(run.algo, steps, run.total_steps, rows, total))
     if run.hierarchy.every:
-        found = np.where((rows % 2 == LOWER) & (found < 1), np.float32(0), found)
-    return found
+        epsilon = np.where((rows % 2 == LOWER) & (epsilon < 1), np.float32(0), epsilon)
+    return epsilon

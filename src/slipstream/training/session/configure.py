@@ -208,12 +208,12 @@ def uses_preset(name: str, algorithm: object) -> bool:
 
 def _constraints(run: Run, objects: UserObjects, options: Json, asked: Json) -> tuple[Json, list[str]]:
     """The options that follow from an environment that exists once, or cannot be sent to another process."""
-    found: Json = {"exclusive": exists_once(options)}
+    forced: Json = {"exclusive": exists_once(options)}
     reasons = []
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         why = objects.env.why_borrowed or "it is an object, with workers=1 and copies=1"
         size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
-        found |= {"exclusive": size == 1, "backend": "thread", "workers": 1, "copies": size}
+        forced |= {"exclusive": size == 1, "backend": "thread", "workers": 1, "copies": size}
         fixed = {"workers": 1, "copies": size, "backend": "thread", "population": 1, "cluster": ""}
         for option, only in (fixed | ({} if size == 1 else {"evaluate_every": 0, "watch.video_every": 0})).items():
             if asked.get(option, only) != only:
@@ -222,11 +222,11 @@ def _constraints(run: Run, objects: UserObjects, options: Json, asked: Json) -> 
     elif run.backend == "process" and (why := _unsendable(objects)):
         if "backend" in asked or run.cluster:
             raise ConfigError(f"backend: process needs what can be sent to other processes, and {why}; use thread")
-        found["backend"] = "thread"
+        forced["backend"] = "thread"
         reasons.append(f"workers are threads of this process: {why}")
-    if found["exclusive"]:
-        found |= {option: 1 for option in ("workers", "copies") if option not in asked}
-    return found, reasons
+    if forced["exclusive"]:
+        forced |= {option: 1 for option in ("workers", "copies") if option not in asked}
+    return forced, reasons
 
 
 def _unsendable(objects: UserObjects) -> str:
@@ -259,7 +259,7 @@ def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reason
     typed = {name: value for name, value in flat(run_to_dict(first)).items() if name in asked} | {
         name: asked[name] for name in ("workers", "copies", "exclusive") if name in asked and facts.conflict
     }
-    found = []
+    candidates = []
     for algorithm, why in defaults.algorithms(facts, typed):
         values, said = defaults.derive(algorithm, facts, typed, objects.torso is not None)
         own = preset_for("", algorithm)  # what the algorithm says of any environment
@@ -287,8 +287,10 @@ def _derived(first: Run, facts: Facts, asked: Json, objects: UserObjects, reason
             agents=facts.agents if not facts.game else 1,
             light=_is_light(run, facts, objects),
         )
-        found.append(Configuration(run, (*reasons, *lines), tuple(warnings), facts.returns, division).on(_cores(run)))
+        candidates.append(
+            Configuration(run, (*reasons, *lines), tuple(warnings), facts.returns, division).on(_cores(run))
+        )
         with suppress(ConfigError):
-            check_run(found[-1].run)
-            return found[-1]
-    return found[0]  # whoever checks it says what is wrong
+            check_run(candidates[-1].run)
+            return candidates[-1]
+    return candidates[0]  # whoever checks it says what is wrong

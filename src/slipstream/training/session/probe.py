@@ -37,6 +37,7 @@ from slipstream.training.workers.entry_points import beat_into
 STEPS, EPISODES = 2_000, 100  # limits of random play; it also takes at most a twentieth of the budget
 ENDLESS = 10.0  # seconds for which a game that has not ended is played further
 FLAT = 100  # steps of random play from which equal returns mean sparse rewards
+COSTS = 3  # the most distinct rewards that count as fixed costs
 CHEAP = 0.25  # seconds to make an environment and step it 100 times, below which copies are compared
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
@@ -117,7 +118,8 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         largest=played.largest,
         length=float(np.mean(played.lengths or 0)),
         hidden=hidden,
-        flat=flat_returns(played),
+        sparse=return_without_goal(played),
+        dimensions=d.head.deviations,
         expensive=_is_expensive(run, played),
         offset=offset,
         scale=scale,
@@ -130,11 +132,20 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
     )
 
 
-def flat_returns(played: RandomPlay) -> bool:
-    """Whether random play found nothing to prefer: all its returns were equal, or all its rewards."""
+def return_without_goal(played: RandomPlay) -> float | None:
+    """If random play found no reward to seek, the best return that its rewards can add up to.
+
+    That is so if all its returns were equal. It is also so if it met only a few fixed costs in states that repeat, as
+    in a maze with traps: the policy would learn to avoid those costs, and never look further.
+    """
     if played.steps < FLAT or played.description.team is not None or played.description.two_players:
-        return False
-    return len(set(played.returns if len(played.returns) > 1 else played.rewards)) == 1
+        return None
+    rewards = set(played.rewards)
+    if len(set(played.returns) if len(played.returns) > 1 else rewards) == 1:
+        return max(filter(np.isfinite, played.returns), default=0.0)
+    if 0 < len(rewards) <= COSTS and all(r <= 0 for r in rewards) and 2 * len(played.states) <= played.steps:
+        return max(rewards) * max(played.lengths, default=played.steps)
+    return None
 
 
 def unsaved_statistics(played: RandomPlay) -> str:
@@ -183,8 +194,8 @@ def relabels(env: Environment) -> bool:
 def examine(run: Run, objects: UserObjects, file: Path) -> None:
     """In a worker process: write the facts, at first those of the spaces alone."""
 
-    def write(found: Facts) -> None:
-        write_file(file, json.dumps(dataclasses.asdict(found)).encode())
+    def write(known: Facts) -> None:
+        write_file(file, json.dumps(dataclasses.asdict(known)).encode())
 
     begun = time.perf_counter()
     beat_into(file.parent / "workers")
@@ -194,10 +205,10 @@ def examine(run: Run, objects: UserObjects, file: Path) -> None:
         making, goals = time.perf_counter() - begun, relabels(env)
         write(facts_of(run, RandomPlay.of(env), goals))
         played = play(run, objects, env)
-    write(found := facts_of(run, played, goals))
+    write(known := facts_of(run, played, goals))
     cheap = played.steps and making + 100 * played.seconds / played.steps < CHEAP
     if cheap and run.copies > 1 and not (run.exclusive or run.init or played.failures):
-        write(replace(found, conflict=independence(run, objects).conflict))
+        write(replace(known, conflict=independence(run, objects).conflict))
 
 
 def in_worker(

@@ -142,7 +142,7 @@ def evaluate(
     episodes = int(episodes or registry.family_of(objects.env or options.env).episodes)
     options = options if seed is None else run_from_dict({"seed": seed}, options)
     with one_thread(needs_torch=not policy.compiled):
-        found = measure(
+        evaluation = measure(
             policy,
             options,
             episodes,
@@ -158,18 +158,24 @@ def evaluate(
     if (
         env is None
         and not env_kwargs
-        and (warning := against_training(found, policy.run, policy.description, policy.training_returns))
+        and (warning := against_training(evaluation, policy.run, policy.description, policy.training_returns))
     ):
         print(f"warning: {warning}", file=sys.stderr)
-        return replace(found, warning=warning)
-    return found
+        return replace(evaluation, warning=warning)
+    return evaluation
 
 
-def against_training(found: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
+def against_training(evaluation: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
     """The warning of a deterministic evaluation that is far below the `returns` of training, if they are comparable."""
-    if not found.deterministic or run.time_limit or env.turns or env.two_players or found.cut > found.loops:
+    if (
+        not evaluation.deterministic
+        or run.time_limit
+        or env.turns
+        or env.two_players
+        or evaluation.cut > evaluation.loops
+    ):
         return None
-    return below_sampled(found.returns, returns, found.loops)
+    return below_sampled(evaluation.returns, returns, evaluation.loops)
 
 
 def measure(
@@ -236,13 +242,13 @@ def _episodes(rows: Any, env: str, file: Path) -> Episodes:
     return Episodes(rows.copies)
 
 
-def keep(run: str | os.PathLike[str], found: Evaluation) -> None:
+def keep(run: str | os.PathLike[str], evaluation: Evaluation) -> None:
     """Leave an evaluation in the run's directory, where its page finds it; on a full disk the one before stays."""
     if policy_file.is_policy_file(Path(run)):  # it has no directory
         return
     with suppress(OSError):
         file = checkpoint.home(Path(run)) / "evaluation.json"
-        checkpoint.write_file(file, json.dumps(found.to_dict(), indent=1).encode())
+        checkpoint.write_file(file, json.dumps(evaluation.to_dict(), indent=1).encode())
 
 
 # returns, lengths, episodes cut, the mean of each agent, the fraction that succeeded, loops, last infos

@@ -106,8 +106,8 @@ def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
     objects = dataclasses.replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
     options = dataclasses.replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
     seed_worker(run, objects, seeds(run, Role.EVALUATION, 1))
-    found = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
-    checkpoint.write_file(into, json.dumps(found.to_dict()).encode())
+    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
+    checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 
 KINDS = {"worker": worker, "actor": actor, "learner": learner, "inference": infer, "server": serve}

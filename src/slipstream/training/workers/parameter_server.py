@@ -103,18 +103,18 @@ class Server:
 
     def _new(self, slot: Slot, taken: list[tuple[int, int]]) -> list[Message]:
         """The messages that are not in these weights yet, their gradients unpacked."""
-        found: list[Message] = []
+        messages: list[Message] = []
         for place, (worker, number) in enumerate(taken):
             m = self.transport.receive(worker, number)
             if number <= slot.applied[worker] or any(
-                x.contribution.worker == worker and x.number >= number for x in found
+                x.contribution.worker == worker and x.number >= number for x in messages
             ):
                 self.store.row[Counter.DUPLICATES] += 1
                 continue
             if len(m.payload):
                 m.contribution.gradient = self._unpack(place, m)
-            found.append(m)
-        return found
+            messages.append(m)
+        return messages
 
     def _unpack(self, place: int, m: Message) -> NDArray[np.float32]:
         if self.decompress is None:

@@ -35,7 +35,7 @@ class Sampler:
         self, count: int, rng: np.random.Generator, beta: float, batches: int = 1
     ) -> tuple[Cells, NDArray[np.float32]]:
         """`count` cells for each of `batches`, and their weights in the loss (all 1)."""
-        found: list[Cells] = []
+        sampled: list[Cells] = []
         missing = count = count * batches
         # Each actor fills its own part of the cells, so at first nearly every random cell would be rejected.
         rejected = count * (self.filled / self.size - 1)
@@ -45,9 +45,9 @@ class Sampler:
         while missing:
             drawn = rng.integers(0, self.filled, int(1.1 * missing * self.filled / self.size) + 8)
             drawn = drawn[self.valid[drawn]][:missing]
-            found.append(drawn)
+            sampled.append(drawn)
             missing -= len(drawn)
-        return np.concatenate(found), np.ones(count, np.float32)
+        return np.concatenate(sampled), np.ones(count, np.float32)
 
     def update(self, cells: Cells, errors: NDArray[np.float32]) -> None:
         """Nothing depends on errors."""
