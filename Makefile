@@ -49,7 +49,7 @@ test: export OPENBLAS_NUM_THREADS := 1
 test: export OMP_NUM_THREADS := 1
 test: lint browser
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
-	$(PYTEST) -m "quiet and not slow"
+	$(PYTEST) -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .

@@ -17,8 +17,6 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-import numpy as np
-
 import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.learning.suite import __main__ as suite
@@ -31,11 +29,9 @@ README, RESULTS = Path(__file__).parents[1] / "README.md", Path(__file__).with_n
 Pair = tuple[float, float]  # ours and the peer's
 
 
-def scores(seed: int) -> Pair:
-    """Interquartile means on the part of the suite that is set aside."""
-    returns = [[suite.ours(name, seed), suite.peer(name, seed)] for name in suite.SET_ASIDE]
-    low, high = np.array([(suite.random_play(name), task.reference) for name, task in suite.SET_ASIDE.items()]).T
-    return tuple(float(iqm(side)) for side in (np.transpose(returns) - low) / (high - low))
+def scores(seeds: int, peer_seeds: int) -> list[list[float]]:
+    """Each side's and seed's interquartile mean on the part of the suite that is set aside; prints its table."""
+    return [[float(iqm(seed)) for seed in side.T] for side in suite.table(list(suite.SET_ASIDE), seeds, peer_seeds)]
 
 
 def simulators(seed: int) -> Pair:
@@ -78,12 +74,11 @@ def speed(env: str, algorithm: str, steps: int, their_steps: int, seed: int) -> 
         return result.steps_per_second, peer_speed(result, their_steps)
 
 
-PARTS: dict[str, tuple[str, Callable[[int], Pair], str]] = {
-    "suite": (
-        "11 environments set aside from tuning: interquartile mean, 0 is random play, 1 the reference",
-        scores,
-        ".2f",
-    ),
+SUITE = (
+    f"{len(suite.SET_ASIDE)} environments set aside from tuning: interquartile mean, 0 is random play, 1 the reference"
+)
+PARTS: dict[str, tuple[str, Callable[[int], Pair] | None, str]] = {
+    "suite": (SUITE, None, ".2f"),
     "simulators": ("PPO on eight simulators that wait: the fraction of their own speed", simulators, ".0%"),
     "ppo": ("PPO on Pendulum, steps/s", partial(speed, "Pendulum-v1", "ppo", 200_000, 30_000), ",.0f"),
     "copy": ("the same with your own copy of the loss", partial(speed, "Pendulum-v1", "copy", 200_000, 30_000), ",.0f"),
@@ -104,10 +99,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", default=list(PARTS), choices=list(PARTS))
     parser.add_argument("--seeds", type=int, default=3)
+    parser.add_argument("--peer-seeds", type=int, default=3, help="in the suite, where the peer takes longest")
     a = parser.parse_args()
     cpu = about()["machine"].partition(",")[0]
     for title, measure, form in (PARTS[part] for part in a.parts):
-        cells = [median_and_range(side, form) for side in zip(*map(measure, range(a.seeds)), strict=True)]
+        sides = zip(*map(measure, range(a.seeds)), strict=True) if measure else scores(a.seeds, a.peer_seeds)
+        cells = [median_and_range(side, form) if len(side) > 1 else f"{side[0]:{form}}, one seed" for side in sides]
         print(title, *cells, sep=" | ", flush=True)
         write(README, title, *cells)
         write(RESULTS, title, *cells, str(a.seeds), cpu)

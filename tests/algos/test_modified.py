@@ -9,6 +9,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import slipstream as ss
@@ -89,3 +90,10 @@ def test_a_function_that_the_program_replaces_is_reported(monkeypatch: pytest.Mo
     assert not patches(run := replace(Run(), algorithm="appo"))
     monkeypatch.setattr(ppo, "loss", lambda *_: None)
     assert "ppo.loss is replaced" in patches(run)[0]
+
+
+def test_a_copy_of_a_released_algorithm_finds_the_derivative_that_it_imports() -> None:
+    from slipstream.nets.distributions import Head, differentiable
+
+    log_prob, entropy, _ = differentiable(Head("categorical", (4,)), np.zeros((1, 4), np.float32), np.array([2]))
+    assert (log_prob[0], entropy[0]) == pytest.approx((-np.log(4), np.log(4)))

@@ -34,7 +34,8 @@ def test_each_action_has_the_policys_distribution_and_the_noise_is_correlated_wi
 
 def test_it_changes_a_run_and_survives_a_resume(tmp_path: Path) -> None:
     def train(name: str, steps: int, fraction: float) -> Path:
-        options = {"algorithm": "ppo", "workers": 1, "algo.schedule_steps": 4_000, "correlated_noise": fraction}
+        options = {"algorithm": "ppo", "workers": 1, "stagger": 0, "algo.schedule_steps": 4_000}
+        options["correlated_noise"] = fraction
         return ss.train("Pendulum-v1", total_steps=steps, run=tmp_path / name, show="none", **options).directory
 
     whole, white, halves = train("whole", 3_000, 0.5), train("white", 3_000, 0.0), train("halves", 1_400, 0.5)

@@ -137,7 +137,7 @@ def test_a_feature_extractor_is_trained_and_asked_for() -> None:
 @pytest.mark.parametrize(
     ("name", "arguments", "nearest"),
     [
-        ("PPO", {"use_sde": True}, "Gaussian noise"),
+        ("PPO", {"use_sde": True}, "correlated_noise"),
         ("A2C", {"policy_kwargs": {"optimizer_class": torch.optim.SGD}}, "'optimizer'"),
         ("DQN", {"train_freq": (1, "episode")}, "in steps"),
         ("DQN", {"policy_kwargs": {"activation_fn": torch.nn.PReLU}}, "without parameters"),

@@ -1,7 +1,7 @@
 """What the command with no options learns on other people's environments. 0 is random play, and 1 the reference.
 
     pip install --no-deps -r benchmarks/learning/suite/requirements.txt
-    python -m benchmarks.learning.suite [--parts development set-aside] [--seeds 3] [--only NAME ...] [--peer]
+    python -m benchmarks.learning.suite [--parts development set-aside] [--seeds 3] [--only NAME ...] [--peer 3]
 
 --peer also trains Stable-Baselines3's PPO with VecNormalize and rescaled actions, in 8 environments.
 """
@@ -85,21 +85,24 @@ def peer(name: str, seed: int) -> float:
     return mean_return(task, act)
 
 
-def table(names: list[str], seeds: int, sides: list[Callable[[str, int], float]], pool: ProcessPoolExecutor) -> None:
-    """Print every seed's score, then the interquartile mean over all runs and the worst median."""
-    lows = {name: pool.submit(random_play, name) for name in names}
-    runs = {name: [[pool.submit(side, name, seed) for seed in range(seeds)] for side in sides] for name in names}
-    titles = ["Slipstream", "Stable-Baselines3"][: len(sides)]
+def table(names: list[str], seeds: int, peer_seeds: int = 0, jobs: int = 2) -> list[np.ndarray]:
+    """Print every seed's score, the interquartile mean and the worst median; returns each side's `[tasks, seeds]`."""
+    os.environ.update(MPLBACKEND="Agg", SDL_VIDEODRIVER="dummy", MUJOCO_GL="disable")
+    sides = [(ours, seeds), (peer, peer_seeds)][: 1 + bool(peer_seeds)]
+    titles, scores = ["Slipstream", "Stable-Baselines3"][: len(sides)], []
     print(f"\n| task | steps | random play | reference | {' | '.join(titles)} |\n{'| --- ' * (4 + len(sides))}|")
-    scores = []
-    for name in names:
-        low, task = lows[name].result(), TASKS[name]
-        scores.append([[(run.result() - low) / (task.reference - low) for run in side] for side in runs[name]])
-        cells = " | ".join(" · ".join(f"{score:.2f}" for score in side) for side in scores[-1])
-        print(f"| {name} | {task.steps:,} | {low:,.4g} | {task.reference:,g} | {cells} |", flush=True)
-    each = np.array(scores).swapaxes(0, 1)
+    with ProcessPoolExecutor(jobs, initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
+        lows = {name: pool.submit(random_play, name) for name in names}
+        runs = {name: [[pool.submit(side, name, seed) for seed in range(n)] for side, n in sides] for name in names}
+        for name in names:
+            low, task = lows[name].result(), TASKS[name]
+            scores.append([[(run.result() - low) / (task.reference - low) for run in side] for side in runs[name]])
+            cells = " | ".join(" · ".join(f"{score:.2f}" for score in side) for side in scores[-1])
+            print(f"| {name} | {task.steps:,} | {low:,.4g} | {task.reference:,g} | {cells} |", flush=True)
+    each = [np.array(side) for side in zip(*scores, strict=True)]
     print(f"| interquartile mean | | | | {' | '.join(f'{float(iqm(side.ravel())):.2f}' for side in each)} |")
     print(f"| worst median | | | | {' | '.join(f'{min(map(statistics.median, side)):.2f}' for side in each)} |")
+    return each
 
 
 def main() -> None:
@@ -108,15 +111,13 @@ def main() -> None:
     parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS))
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--only", nargs="+", choices=list(TASKS), default=list(TASKS), metavar="NAME")
-    parser.add_argument("--peer", action="store_true")
+    parser.add_argument("--peer", type=int, default=0, metavar="SEEDS")
     parser.add_argument("--jobs", type=int, default=2, help="runs at the same time")
     a = parser.parse_args()
-    os.environ.update(MPLBACKEND="Agg", SDL_VIDEODRIVER="dummy", MUJOCO_GL="disable")
     print(about()["machine"])
-    with ProcessPoolExecutor(a.jobs, initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
-        for part in a.parts:
-            if names := [name for name in PARTS[part] if name in a.only]:
-                table(names, a.seeds, [ours, peer][: 1 + a.peer], pool)
+    for part in a.parts:
+        if names := [name for name in PARTS[part] if name in a.only]:
+            table(names, a.seeds, a.peer, a.jobs)
 
 
 if __name__ == "__main__":

@@ -251,8 +251,7 @@ def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> D
         smooth = algorithm in ("a3c", "impala") or (facts.actions == "gaussian" and not large)
         options |= {"net.hidden": (width, width), "net.activation": "tanh" if smooth else "relu"}
     if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
-        # the noise has a norm of about 1, and at least 0.5 in each dimension
-        options["net.log_std"] = round(math.log(1 / min(4, facts.dimensions or 4)) / 2, 2)
+        options["net.log_std"] = -0.7
     return options, []
 
 
@@ -290,8 +289,8 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.gae_lambda": 0.95 if facts.images else 0.9,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
-    if facts.dimensions and not facts.game:
-        options["correlated_noise"] = 0.3
+    if facts.dimensions and not facts.game:  # the noise has a norm of 1, but at least 0.5 in each dimension
+        options |= {"net.log_std": round(math.log(1 / min(4, facts.dimensions)) / 2, 2), "correlated_noise": 0.3}
     used = options | asked
     rate, kl = used["algo.learning_rate"], used["algo.desired_kl"]
     return options, [f"learning rate at most {rate:g}, lower while the KL divergence exceeds {kl:g}"] * bool(kl)
