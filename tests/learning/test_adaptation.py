@@ -103,7 +103,7 @@ def test_only_the_class_of_a_steps_cost_is_taken_from_the_clock() -> None:
 
 def test_equal_returns_bring_a_bonus_that_fades_with_better_episodes() -> None:
     run = configured(lambda: gym.make("MountainCar-v0"))
-    assert run.explore == "counts"
+    assert (run.explore, run.algo.gae_lambda) == ("counts", 0.95)
     assert run.explore_until == pytest.approx(-200, abs=0.1)
     assert configured(lambda: gym.make("CartPole-v1")).explore == "none"
     encoder = probe.opened(run, UserObjects(lambda: gym.make("MountainCar-v0")))[1].encoder

@@ -286,11 +286,12 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.epochs": 4 if facts.images else 10,
         "algo.learning_rate": 3e-4 if asked.get("init") else 5e-4 if facts.images and facts.features >= GRID else 3e-3,
         "algo.desired_kl": 0.02 if facts.images else 0.03,
-        "algo.gae_lambda": 0.95 if facts.images else 0.9,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
     if facts.dimensions and not facts.game:  # the noise has a norm of 1, but at least 0.5 in each dimension
         options |= {"net.log_std": round(math.log(1 / min(4, facts.dimensions)) / 2, 2), "correlated_noise": 0.3}
+        if facts.sparse is None and not facts.images:  # a distant reward needs the longer traces of the default
+            options["algo.gae_lambda"] = 0.9
     used = options | asked
     rate, kl = used["algo.learning_rate"], used["algo.desired_kl"]
     return options, [f"learning rate at most {rate:g}, lower while the KL divergence exceeds {kl:g}"] * bool(kl)
