@@ -74,7 +74,9 @@ def peer(name: str, seed: int) -> float:
 
     def make() -> gym.Env:
         unit = gym.spaces.Box(-1, 1, space.shape) if isinstance(space, gym.spaces.Box) else space
-        return gym.wrappers.TransformAction(gym.wrappers.FlattenObservation(task.make()), stretched, unit)
+        # Its rollout buffer has the space's dtype, so integers would truncate the normalized observations.
+        floats = gym.wrappers.DtypeObservation(gym.wrappers.FlattenObservation(task.make()), np.float32)
+        return gym.wrappers.TransformAction(floats, stretched, unit)
 
     def act(env: gym.Env, obs: Any, mask: Any) -> Any:
         return stretched(model.predict(envs.normalize_obs(gym.spaces.flatten(seen, obs)), deterministic=True)[0])
