@@ -198,6 +198,17 @@ def test_a_grid_of_booleans_is_an_image_everywhere() -> None:
     assert (run.algo.epochs, run.net.hidden, run.normalize_observations) == (4, Run().net.hidden, False)
 
 
+@pytest.mark.parametrize(("value", "torso"), [(10, "codes"), (200, "auto"), (0, "auto")])
+def test_a_grid_of_small_bytes_holds_categories(value: int, torso: str) -> None:
+    grid = gym.spaces.Box(0, 255, (7, 7, 3), np.uint8)
+
+    def make() -> gym.Env:
+        return gym.wrappers.TransformObservation(Recall(), lambda _: np.full(grid.shape, value, np.uint8), grid)
+
+    assert configured(make).net.torso == torso
+    assert configured(make, net={"torso": "small"}).net.torso == "small"
+
+
 def test_a_wrapper_with_statistics_of_its_own_is_named() -> None:
     def make() -> gym.Env:
         return gym.wrappers.NormalizeObservation(Valve())

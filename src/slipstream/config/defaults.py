@@ -35,6 +35,7 @@ class Facts:
         features: size of an encoded observation.
         bytes: observations need no normalization: they are bytes, or images within [-1, 1].
         images: they go through convolutions.
+        codes: they are a small grid of bytes that were all too small to be brightness.
         goals: it is goal-conditioned and has a `compute_reward`.
         policies: the parameter sharing that its agents' spaces allow.
         turns, mixed_strategies: see `Description`.
@@ -59,6 +60,7 @@ class Facts:
     features: int = 1
     bytes: bool = False
     images: bool = False
+    codes: bool = False
     goals: bool = False
     agents: int = 1
     policies: str = "shared"
@@ -252,6 +254,10 @@ def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> D
         options |= {"net.hidden": (width, width), "net.activation": "tanh" if smooth else "relu"}
     if facts.actions in ("gaussian", "mixed") and not find_algorithm(algorithm).critics:
         options["net.log_std"] = -0.7
+    if facts.codes and not (own_torso or facts.game or "net.torso" in asked):
+        return options | {"net.torso": "codes"}, [
+            "the grid's bytes are categories (net.torso codes), as all were small"
+        ]
     return options, []
 
 

@@ -65,7 +65,7 @@ class RandomPlay:
         rewards: of every step.
         states: checksums of the distinct observations.
         not_finite: what was NaN or infinite first, in words.
-        largest: the largest absolute value of an encoded observation of a game.
+        largest: the largest absolute value of an encoded observation of a game or a small grid.
         failures: tracebacks of steps that raised.
         cpu_seconds: that this process spent in the steps.
         waited: seconds off the CPU in each step that blocked.
@@ -205,7 +205,7 @@ def play(
         mask, played.seconds = step.mask, time.perf_counter() - begun
         played.masks |= mask is not None
         played.failures += step.failures
-        if played.description.turns or played.description.two_players:
+        if d.turns or d.two_players or d.torso == "small":
             played.largest = max(played.largest, float(np.abs(step.obs).max()))
         played.steps += max(int(step.valid.sum()), len(step.failures))
         played.rewards += step.reward[step.valid].tolist()

@@ -38,6 +38,7 @@ STEPS, EPISODES = 2_000, 100  # limits of random play; it also takes at most a t
 ENDLESS = 10.0  # seconds for which a game that has not ended is played further
 FLAT = 100  # steps of random play from which equal returns mean sparse rewards
 COSTS = 3  # the most distinct rewards that count as fixed costs
+CODES = 16  # the values of a byte that the torso `codes` tells apart
 CHEAP = 0.25  # seconds to make an environment and step it 100 times, below which copies are compared
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
@@ -109,6 +110,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         features=int(np.prod(d.shape)),
         bytes=d.dtype == np.uint8 or grid,
         images=d.images,
+        codes=d.torso == "small" and d.dtype == np.uint8 and 0 < played.largest < CODES,
         goals=d.relabels and relabels,
         agents=d.agents,
         policies=run.policies,
