@@ -42,7 +42,7 @@ class Counts(Exploration):
         self.shared = size > BUCKETS
         if self.shared:
             self.actions, size = np.random.default_rng(0).permutation(BUCKETS)[self.actions % BUCKETS], BUCKETS
-        self.initial, self.until, self.budget = bonus, until, budget
+        self.initial, self.until, self.budget = bonus, until, max(1, budget)
         self.sizes = (size + size % 2 + 2 * (until is not None),)  # an even length marks plain sums
         self.counts = np.zeros(self.size)
 
