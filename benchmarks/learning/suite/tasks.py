@@ -77,6 +77,13 @@ def minigrid(name: str) -> gym.Env:
     return ImgObsWrapper(gym.make(f"MiniGrid-{name}-v0"))
 
 
+def summed(name: str) -> gym.Env:
+    """A task of MO-Gymnasium, whose reward is the sum of its objectives."""
+    import mo_gymnasium
+
+    return gym.wrappers.TransformReward(mo_gymnasium.make(name), lambda rewards: float(np.sum(rewards)))
+
+
 def motor() -> gym.Env:
     """Current control of a permanent-magnet motor. An episode ends early when the current passes its limit."""
     import gym_electric_motor as gem
@@ -136,8 +143,6 @@ DEVELOPMENT = {
     "velocity-only": _popgym("VelocityOnlyCartpoleEasy", 100_000),
     "bsuite-cartpole": _bsuite("cartpole", "Cartpole", 100_000, 1000.0),
     "bsuite-deep-sea": _bsuite("deep_sea", "DeepSea", 100_000, 0.99, size=10, mapping_seed=42),
-}
-SET_ASIDE = {
     "blackjack": _gym("Blackjack-v1", 50_000, -0.043, OPTIMUM, 10_000),
     "lander-wind": _gym("LunarLander-v3", 200_000, 200.0, enable_wind=True),
     "firm-lake": _gym("FrozenLake8x8-v1", 50_000, 1.0, OPTIMUM, is_slippery=False),
@@ -154,5 +159,19 @@ SET_ASIDE = {
     "bsuite-memory-bits": _bsuite("memory_chain", "MemoryChain", 50_000, 1.0, memory_length=2, num_bits=5),
     "lava-gap": Task(partial(minigrid, "LavaGapS5"), 40_000, 1.0, BOUND),
     "moving-obstacles": Task(partial(minigrid, "Dynamic-Obstacles-5x5"), 40_000, 1.0, BOUND),
+}
+SET_ASIDE = {
+    "cartpole-failure": _gym("CartPole-v1", 50_000, 0.0, OPTIMUM, sutton_barto_reward=True),
+    "rainy-taxi": _gym("Taxi-v4", 150_000, 3.95, OPTIMUM, 100, is_rainy=True),
+    "slippery-cliff": _gym("CliffWalkingSlippery-v1", 100_000, -64.7, OPTIMUM, 100, max_episode_steps=200),
+    "door-key": Task(partial(minigrid, "DoorKey-5x5"), 40_000, 1.0, BOUND),
+    "lava-field": Task(partial(minigrid, "DistShift1"), 40_000, 1.0, BOUND),
+    "finger-spin": Task(partial(control, "finger", "spin"), 100_000, 811.0, "SAC in Laskin et al. 2020", 10),
+    "fetch-reach": _gym("gymnasium_robotics:FetchReachDense-v4", 10_000, 0.0, BOUND),
+    "noisy-pendulum": _gym("popgym:popgym-NoisyPositionOnlyPendulumEasy-v0", 100_000, 1.0, BOUND),
+    "treasure": Task(partial(summed, "deep-sea-treasure-v0"), 30_000, 7.1, OPTIMUM),
+    "fruit-tree": Task(partial(summed, "fruit-tree-v0"), 30_000, 23.73, OPTIMUM),
+    "four-room": Task(partial(summed, "four-room-v0"), 100_000, 15.0, OPTIMUM),
+    "resources": Task(partial(summed, "resource-gathering-v0"), 50_000, 2.0, OPTIMUM, 100),
 }
 TASKS = DEVELOPMENT | SET_ASIDE
