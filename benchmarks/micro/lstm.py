@@ -40,7 +40,8 @@ def sides(size: int, rate: float) -> dict[str, dict[str, Callable[[], Any]]]:
         with torch.inference_mode():
             core(x[:1], state, rollouts[0][:1])
 
-    torchs, ours = LSTM(size, size), LSTM(size, size, in_numpy=True)
+    torchs, ours = LSTM(size, size), LSTM(size, size)
+    ours.compiled = True
     return {
         "learning": {"torch": lambda: learn(torchs), "ours": lambda: learn(ours)},
         "acting": {"torch": lambda: act(torchs), "ours": lambda: act(ours)},

@@ -64,13 +64,16 @@ def plainly(torso: Any, x: Any) -> Any:
 def policy_of(torso: str, core: str, kind: str) -> tuple[Any, Any, float]:
     """A policy of a kind (now, plain, bfloat16, compiled), its flat gradient, and the seconds of its start-up."""
     from slipstream.config.run import Net
+    from slipstream.nets.cores import LSTM
     from slipstream.nets.distributions import Head
     from slipstream.nets.policy import Policy, flatten, initialize
     from slipstream.nets.precision import configure
 
-    net = Net(torso=torso, core=core, core_size=CORE_SIZE, fast_lstm=True)
+    net = Net(torso=torso, core=core, core_size=CORE_SIZE)
     policy = Policy(SHAPE, Head("categorical", (ACTIONS,)), net)
     initialize(policy, 0)
+    if isinstance(policy.core, LSTM):
+        policy.core.compiled = True
     _, gradient = flatten(policy)
     if kind == "plain":
         policy.torso.forward = partial(plainly, policy.torso)

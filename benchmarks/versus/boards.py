@@ -40,10 +40,10 @@ import slipstream as ss
 from benchmarks.common.figures import about, spread
 from slipstream.config.run import UserObjects
 from slipstream.exploration.action_noise import EpsilonGreedy
-from slipstream.nets.acting import forward_for
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
 from slipstream.training.assembly.environment import make_environment
+from slipstream.training.assembly.network import flat_network
 from slipstream.training.assembly.torch_network import make_network
 from slipstream.training.workers.backward import Backward
 
@@ -104,8 +104,7 @@ def acting(seconds: float) -> float:
     """Moves a second of games and network alone."""
     run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
     env: Any = make_environment(run, UserObjects(), COPIES, np.random.SeedSequence(0))
-    policy = make_network(run, UserObjects(), env)
-    act, _ = forward_for(policy)
+    act, _ = flat_network(run, UserObjects(), env).acting()
     choose = EpsilonGreedy(env.head, COPIES)
     choose.epsilon[:] = 0.1
     rng, state, starts = np.random.default_rng(0), np.zeros((COPIES, 0), np.float32), np.zeros(COPIES, bool)

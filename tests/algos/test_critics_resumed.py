@@ -11,7 +11,8 @@ import pytest
 from goal_envs import Reach
 
 import slipstream as ss
-from slipstream.nets.acting import numpy_forward, torch_forward
+from slipstream.compat.numpy_acting import numpy_forward
+from slipstream.nets.acting import torch_forward
 
 
 @pytest.fixture(scope="module")

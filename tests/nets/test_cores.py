@@ -16,7 +16,14 @@ from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.torsos import IMAGES, Board
 
+
+def compiled(core: LSTM) -> LSTM:
+    core.compiled = True
+    return core
+
+
 CORES = {
+    "compiled lstm": lambda: compiled(LSTM(5, 8)),
     "lstm": lambda: LSTM(5, 8),
     "lstm in numpy": lambda: LSTM(5, 8, True),
     "attention": lambda: Attention(5, 8, 4, 2),
@@ -64,12 +71,14 @@ def test_acting_equals_learning(kind: str, T: int, B: int, seed: int, rate: floa
     T=st.integers(1, 12), B=st.integers(1, 4), seed=st.integers(0, 10**6), rate=st.sampled_from([0.0, 0.1, 0.5, 1.0])
 )
 @settings(max_examples=40, deadline=None)
-def test_numpy_computes_what_torch_does(T: int, B: int, seed: int, rate: float) -> None:
+@pytest.mark.parametrize("path", ["compiled", "in_numpy"])
+def test_the_accelerated_lstm_computes_what_torch_does(path: str, T: int, B: int, seed: int, rate: float) -> None:
     """Outputs, the state after them, and gradients by the input and each parameter; acting, too."""
-    core, x, state, starts = case("lstm in numpy", T, B, seed, rate)
+    core, x, state, starts = case("lstm", T, B, seed, rate)
     assert isinstance(core, LSTM)
     weight, found = torch.randn(T, B, 8), []
-    for core.in_numpy in (True, False):
+    for accelerated in (True, False):
+        setattr(core, path, accelerated)
         given = x.clone().requires_grad_()
         outputs, _ = core(given, state, starts, carry=False)
         slopes = torch.autograd.grad((outputs * weight).sum(), [given, *core.parameters()])

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from typing import Any
 
+import helpers
 import numpy as np
 import pytest
 import torch
 from helpers import random_rollout
 
 from slipstream.algos import a3c, dqn, ppo
+from slipstream.compat.numpy_acting import numpy_forward
 from slipstream.compat.numpy_backprop import derivative_of
 from slipstream.config.run import Net
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined, kind
 from slipstream.experience.normalizer import Normalizer, Normalizers
-from slipstream.nets.acting import forward_for, numpy_forward
+from slipstream.nets.acting import forward_for
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy, flatten, initialize
@@ -77,7 +79,7 @@ def test_a_column_is_computed_by_its_network_alone(form, core):
         torch.testing.assert_close(params[:, mine][..., policy.places(one, own.shape[-1])], own)
         torch.testing.assert_close(value[:, mine], v)
         torch.testing.assert_close(after[mine, : one.state_size], state)
-    act, q_values = forward_for(policy)  # type: ignore[arg-type]
+    act, q_values = forward_for(policy, helpers.kernel_forward)
     said, kept = act(r.obs[0], r.state, r.starts[0])
     np.testing.assert_allclose(said, params[0].detach(), atol=1e-5)
     np.testing.assert_allclose(q_values(r.obs[0], r.state, r.starts[0])[0], value[0].detach(), atol=1e-5)

@@ -13,13 +13,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import nn
 
+from slipstream.compat.numpy_acting import numpy_forward
 from slipstream.compat.numpy_backprop import derivative_of
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Net, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.errors import ConfigError
 from slipstream.nets import blas
-from slipstream.nets.acting import forward_for, numpy_forward, torch_forward
+from slipstream.nets.acting import forward_for, torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.pieces import ALIGN
 from slipstream.nets.policy import Policy, flatten, initialize, pieces
@@ -27,7 +28,7 @@ from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.torch_network import make_network
 
 CATEGORICAL = helpers.HEADS["categorical"]
-PATHS = {"numpy": numpy_forward, "torch": torch_forward}
+PATHS = {"kernels": helpers.kernel_forward, "numpy": numpy_forward, "torch": torch_forward}
 
 
 def forward(policy, obs, state=None, starts=None):
@@ -317,11 +318,11 @@ def test_acting_sees_weights_copied_in_later():
         weights[:] = kept
 
 
-def test_plain_networks_act_in_numpy_and_others_in_torch():
+def test_only_an_mlp_acts_without_torch():
     plain, _, _ = helpers.network(CATEGORICAL)
     own, _, _ = helpers.network(CATEGORICAL, torso=helpers.Normed)
-    assert "numpy_forward" in forward_for(plain)[0].__qualname__
-    assert "torch_forward" in forward_for(own)[0].__qualname__
+    assert "compiled_forward" in forward_for(plain, helpers.kernel_forward)[0].__qualname__
+    assert "torch_forward" in forward_for(own, helpers.kernel_forward)[0].__qualname__
 
 
 def test_numpy_paths_warm_up_blas_once(monkeypatch):
@@ -332,10 +333,10 @@ def test_numpy_paths_warm_up_blas_once(monkeypatch):
     flatten(policy)
     blas._warm_up.cache_clear()
     derivative_of(policy)
-    forward_for(policy)
+    numpy_forward(policy)
     assert times() == 1
     monkeypatch.setattr("os.getpid", lambda: -1)  # as in a process forked from this one
-    forward_for(policy)
+    numpy_forward(policy)
     assert times() == 2
 
 

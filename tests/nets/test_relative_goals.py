@@ -6,6 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import helpers
 import numpy as np
 import pytest
 import torch
@@ -13,9 +14,10 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.compat import critics_backprop, numpy_backprop
+from slipstream.compat.numpy_acting import numpy_forward
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.nets.acting import numpy_forward, torch_forward
+from slipstream.nets.acting import torch_forward
 from slipstream.nets.policy import flatten
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.normalization import make_normalizer
@@ -36,7 +38,7 @@ def made(algorithm: str, relative: bool) -> tuple[Any, Any]:
         return policy, make_normalizer(run, env)
 
 
-@pytest.mark.parametrize("path", [numpy_forward, torch_forward])
+@pytest.mark.parametrize("path", [helpers.kernel_forward, numpy_forward, torch_forward])
 @pytest.mark.parametrize("algorithm", ["a3c", "td3"])
 def test_actions_and_values_depend_on_the_relative_goal(algorithm: str, path: Any) -> None:
     relative, plain = (path(made(algorithm, r)[0]) for r in (True, False))

@@ -23,9 +23,11 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.experience.collector import Collector
 from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.interface import Exploration
+from slipstream.nets.acting import compiled_forward
 from slipstream.nets.distributions import Head, sample
+from slipstream.nets.kernels import library
 from slipstream.nets.policy import Policy, flatten, initialize
-from slipstream.rollout import Rollout
+from slipstream.rollout import Forward, Rollout
 from slipstream.store import parameters as stores
 from slipstream.store.counters import ROW
 from slipstream.store.layout import Layout
@@ -314,3 +316,10 @@ def assert_wellformed(events: list[dict[str, Any]]) -> None:
         assert e["ph"] in "XCMi", e
         assert e["ph"] != "X" or e["dur"] >= 0, e
     assert_nested(events)
+
+
+def kernel_forward(policy: Policy) -> tuple[Forward, Forward]:
+    """`compiled_forward` over the vector that the policy's parameters are views of, which they become if need be."""
+    storages = {p.untyped_storage().data_ptr(): p.untyped_storage() for p in policy.parameters()}
+    weights = flatten(policy)[0] if len(storages) > 1 else torch.empty(0).set_(*storages.values()).numpy()
+    return compiled_forward(library.loaded(), weights, policy)

@@ -61,7 +61,7 @@ class Net:
     core_size: int = 64
     """Hidden size of the recurrent core."""
     fast_lstm: bool | None = on_in_new_runs()
-    """The LSTM is computed in NumPy where that is faster than torch."""
+    """Where autograd differentiates the network, its LSTM is still computed by the kernels."""
     window: int = 16
     """Number of timesteps that the attention core attends to, the current one included."""
     heads: int = 4

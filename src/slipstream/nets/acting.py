@@ -1,27 +1,31 @@
 """Acting: observations to actions, one step of B rows, without gradients.
 
-A plain MLP (with or without an LSTM) acts in NumPy, which for small networks takes a third of the time of
-torch; anything else in torch's inference mode. Both read the same memory the weights are pulled into
-and agree with the training forward to 1e-5.
+This is for networks that learn by autograd. An MLP, with or without an LSTM, still acts by the kernels, as torch's
+overhead would dominate such a step; any other network acts in torch. Both read the memory that weights are pulled into.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, cast
+from typing import cast
 
 import numpy as np
 import torch
 
-from slipstream.nets import blas, device
-from slipstream.nets.activations import IN_NUMPY
-from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets import device
 from slipstream.nets.cores import LSTM
+from slipstream.nets.kernels import lstm
 from slipstream.nets.kernels.definitions import edited
+from slipstream.nets.kernels.layers import Layers, as_inputs, plan_of
+from slipstream.nets.kernels.library import Library
+from slipstream.nets.kernels.parameters import Parameters
 from slipstream.nets.multi_policy import MultiPolicy
+from slipstream.nets.pieces import Piece
 from slipstream.nets.policy import Policy
 from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array, Forward
+
+Acting = Callable[[Policy], tuple[Forward, Forward]]
 
 
 def torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Forward, Forward]:
@@ -49,44 +53,38 @@ def torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Fo
     return act, value
 
 
-def numpy_forward(policy: Policy) -> tuple[Forward, Forward]:
-    """(parameters, values) of one step, computed in NumPy from views of the policy's parameters."""
-    blas.warm_up()
-    torso = _numpy_mlp(cast(MLP, policy.torso))
-    value_torso = _numpy_mlp(cast(MLP, policy.value_torso)) if policy.value_torso is not None else None
-    core = _numpy_lstm(policy) if policy.core is not None else None
-    pi_w, pi_b = _view(policy.pi.weight).T, _view(policy.pi.bias)
-    judged = isinstance(policy, ActorCritic)
-    v_w, v_b = (None, None) if judged else (_view(policy.v.weight).T, _view(policy.v.bias))
-    log_std = _view(policy.deviations) if policy.deviations is not None else None
+def compiled_forward(library: Library, weights: Array, policy: Policy) -> tuple[Forward, Forward]:
+    """The parameters of one step by the kernels, from the flat `weights` that an MLP policy's parameters are views of.
 
-    own = policy.own
-
-    def features(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        x = torso(obs if own is None else obs[:, :own])
-        return core(x, state, starts) if core is not None else (x, state)
+    Values are needed only where an episode is truncated, so torch computes them.
+    """
+    address, torso = weights.ctypes.data, cast(MLP, policy.torso)
+    pieces = [Piece(name, tuple(p.shape), (p.data_ptr() - address) // 4) for name, p in policy.named_parameters()]
+    flat = Parameters.over(library, pieces, weights)
+    hidden, head = plan_of(flat, "torso.", torso.activation_name), plan_of(flat, "pi.")
+    core = None if policy.core is None else lstm.LSTM(library, [flat.weight(name) for name in lstm.NAMES])
+    before_core = Layers(flat, hidden) if core and hidden else None
+    last = Layers(flat, head if core else hidden + head)
+    log_std = None if policy.deviations is None else policy.deviations.detach().numpy()
+    own, outputs = policy.own, last.outputs
 
     def act(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        x, state = features(obs, state, starts)
-        params = x @ pi_w
-        params += pi_b
-        if log_std is not None:
-            params = np.concatenate([params, np.broadcast_to(log_std, (len(params), len(log_std)))], -1)
+        x = as_inputs(obs if own is None else obs[:, :own], len(obs), torso.relative)
+        if core:
+            x, state = core.forward(before_core.forward(x) if before_core else x, state, starts[None])
+        if log_std is None:
+            return last.forward(x), state
+        params = np.empty((len(x), outputs + len(log_std)), np.float32)
+        last.forward(x, out=params[:, :outputs])
+        params[:, outputs:] = log_std
         return params, state
 
-    def value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        if value_torso is not None:
-            x = value_torso(obs)
-        else:
-            x, state = features(obs, state, starts)
-        return (x @ v_w + v_b)[:, 0], state
-
-    return act, torch_forward(policy)[1] if judged else value
+    return act, torch_forward(policy)[1]
 
 
-def team_forward(team: MultiPolicy) -> tuple[Forward, Forward]:
-    """(parameters, values) of one step: each row by its own network, in the fastest way that has."""
-    each = [forward_for(one) for one in team.each]
+def team_forward(team: MultiPolicy, of_mlp: Acting) -> tuple[Forward, Forward]:
+    """(parameters, values) of one step: each row by its own network."""
+    each = [forward_for(one, of_mlp) for one in team.each]
 
     def act(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         params, after = np.zeros((len(obs), team.outputs), np.float32), np.zeros_like(state)
@@ -106,13 +104,13 @@ def team_forward(team: MultiPolicy) -> tuple[Forward, Forward]:
     return act, value
 
 
-def forward_for(policy: Policy | MultiPolicy) -> tuple[Forward, Forward]:
-    """The fastest acting path this policy has."""
+def forward_for(policy: Policy | MultiPolicy, of_mlp: Acting = torch_forward) -> tuple[Forward, Forward]:
+    """(parameters, values) of one step: by `of_mlp` for an MLP whose code has not been edited, else by torch."""
     if isinstance(policy, MultiPolicy):
-        return team_forward(policy)
+        return team_forward(policy, of_mlp)
     plain = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
     plain = plain and (policy.core is None or isinstance(policy.core, LSTM))
-    return numpy_forward(policy) if plain and not edited() else torch_forward(policy)
+    return of_mlp(policy) if plain and not edited() else torch_forward(policy)
 
 
 def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:
@@ -122,44 +120,3 @@ def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callabl
     device.select(name)
     twin = device.DeviceCopy(policy, device.there(name))
     return torch_forward(twin.network)[0], twin.fill
-
-
-def _view(p: Any) -> Array:
-    return cast(Array, p.detach().numpy())  # shares memory: sees every pull
-
-
-def _numpy_mlp(mlp: MLP) -> Callable[[Array], Array]:
-    layers = [(_view(layer.weight).T, _view(layer.bias)) for layer in cast(Any, mlp.layers)]
-    inputs, activation = mlp.numpy_inputs, IN_NUMPY[mlp.activation_name]
-
-    def forward(x: Array) -> Array:
-        x = inputs(x)
-        for w, b in layers:
-            x = x @ w
-            x += b
-            x = activation(x)
-        return x
-
-    return forward
-
-
-def _numpy_lstm(policy: Policy) -> Callable[[Array, Array, Array], tuple[Array, Array]]:
-    core = cast(LSTM, policy.core).cell
-    w_in, w_rec = _view(core.weight_ih_l0).T, _view(core.weight_hh_l0).T
-    b_in, b_rec = _view(core.bias_ih_l0), _view(core.bias_hh_l0)
-    n = core.hidden_size
-
-    def forward(x: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        if starts.any():
-            state = np.where(starts[:, None], np.float32(0), state)
-        h, c = state[:, :n], state[:, n:]
-        gates = x @ w_in
-        gates += b_in
-        gates += h @ w_rec
-        gates += b_rec
-        sig = np.float32(0.5) * (np.tanh(np.float32(0.5) * gates) + np.float32(1))  # i, f, (g), o; no overflow
-        c = sig[:, n : 2 * n] * c + sig[:, :n] * np.tanh(gates[:, 2 * n : 3 * n])
-        h = sig[:, 3 * n :] * np.tanh(c)
-        return h, np.concatenate([h, c], -1)
-
-    return forward

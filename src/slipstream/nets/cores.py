@@ -15,10 +15,8 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from slipstream.nets import lstm_backprop
+from slipstream.nets import compiled_lstm
 from slipstream.nets.kernels.definitions import edited
-
-LARGE = 128  # units from which on NumPy is the faster to learn with, wherever episodes begin (benchmarks/micro/lstm.py)
 
 
 @functools.cache
@@ -36,18 +34,27 @@ class LSTM(nn.Module):
     """Long short-term memory (Hochreiter and Schmidhuber 1997)."""
 
     def __init__(self, features: int, size: int, in_numpy: bool = False) -> None:
-        """`in_numpy`: compute without torch where there is no other device or precision, see lstm_backprop.py."""
+        """`in_numpy`: as runs of formats 2 and 3 did. `compiled` may be set instead; both are for float32 on a CPU."""
         super().__init__()
         self.cell = nn.LSTM(features, size)
         self.in_numpy = in_numpy and not edited()
+        self.compiled = False
         self.size = self.out_features = size
         self.state_size = 2 * size  # hidden and cell values side by side
 
     def forward(self, x: Tensor, state: Tensor, starts: Tensor, carry: bool = True) -> tuple[Tensor, Tensor]:
         """Outputs `[T, B, size]` and the state after the last step."""
         inside = len(starts) > 1 and bool(starts[1:].any())
-        if self.in_numpy and x.device.type == "cpu" and x.dtype == torch.float32:
-            if not carry and (inside or self.size >= LARGE):
+        plain = x.device.type == "cpu" and x.dtype == torch.float32
+        if plain and self.compiled:
+            if not carry:
+                return compiled_lstm.learn(self.cell, x, state, starts), state
+            if not torch.is_grad_enabled():
+                return compiled_lstm.act(self.cell, x, state, starts)
+        elif plain and self.in_numpy:
+            from slipstream.compat import lstm_backprop
+
+            if not carry and (inside or self.size >= lstm_backprop.LARGE):
                 return lstm_backprop.learn(self.cell, x, state, starts), state
             if carry and not torch.is_grad_enabled():
                 return lstm_backprop.act(self.cell, x, state, starts)

@@ -28,7 +28,7 @@ FLAT = ""  # the name of the whole flat vector, in a policy that was copied out 
 OPTIONS = (
     "algorithm", "algo", "net", "policies", "agent_id", "hierarchy", "explore", "kernels", "seed", "copies",
     "exclusive", "normalize_observations", "normalize_rewards", "normalize_epsilon", "unit_invariant", "reward_scale",
-    "observation_offset", "observation_scale", "revised_traffic", "revised_adapters",
+    "observation_offset", "observation_scale", "revised_traffic", "revised_adapters", "autograd",
 )  # fmt: skip
 
 

@@ -129,7 +129,7 @@ class Standalone(nn.Module):
         self.network.spread = None  # for learning only
         for part in self.network.modules():
             if isinstance(part, LSTM):
-                part.in_numpy = False  # only torch operations can be exported
+                part.in_numpy = part.compiled = False  # only torch operations can be exported
         if self.encoder.parts is not None:  # see `encode`
             self.network.shape = (width(self.space),)
         self.masks, self.memory = masks, self.network.state_size > 0

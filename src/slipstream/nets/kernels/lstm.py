@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 
-from slipstream.nets.kernels.parameters import F32, Parameters, Shapes
+from slipstream.nets.kernels.library import Library
+from slipstream.nets.kernels.parameters import F32, Shapes
 from slipstream.rollout import Array
 
 NAMES = [f"core.cell.{name}_l0" for name in ("weight_ih", "weight_hh", "bias_ih", "bias_hh")]
@@ -18,10 +21,10 @@ def shapes(inputs: int, size: int) -> Shapes:
 class LSTM:
     """The input projections of all steps are one matrix multiplication; the recurrence is one kernel."""
 
-    def __init__(self, parameters: Parameters) -> None:
-        self.library = parameters.library
-        self.w_in, self.w_rec, self.b_in, self.b_rec = map(parameters.weight, NAMES)
-        self.grads = [parameters.grad(name) for name in NAMES]
+    def __init__(self, library: Library, weights: Sequence[Array], grads: Sequence[Array] = ()) -> None:
+        """`weights`, and the `grads` that `backward` sets, are in the order of `NAMES`."""
+        self.library, self.grads = library, grads
+        self.w_in, self.w_rec, self.b_in, self.b_rec = weights
         self.size = self.w_rec.shape[1]
         self.kept: tuple[Array, ...] = ()
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 import numpy as np
 
 from slipstream.nets.kernels.library import Library
-from slipstream.nets.pieces import GAINS, placed
+from slipstream.nets.pieces import GAINS, Piece, placed
 from slipstream.rollout import Array, aligned
 
 Shapes = list[tuple[str, tuple[int, ...]]]
@@ -35,6 +35,13 @@ class Parameters:
         self.pieces, size = placed(shapes)
         self.places = {piece.name: piece for piece in self.pieces}
         self.weights, self.gradient = aligned((size,), F32), aligned((size,), F32)
+
+    @classmethod
+    def over(cls, library: Library, pieces: list[Piece], weights: Array) -> Parameters:
+        """Views of the weights of a torch module, for forward passes."""
+        views = cls(library, [])
+        views.pieces, views.places, views.weights = pieces, {piece.name: piece for piece in pieces}, weights
+        return views
 
     def weight(self, name: str) -> Array:
         """The values of a parameter."""

@@ -61,7 +61,9 @@ class CompiledPolicy:
         self.outputs, self.width = head.outputs, head.parameters
         images = net.torso != "mlp"
         self.convolutions = convolutions.Convolutions(flat, shape, net.torso, net.centre) if images else None
-        self.lstm = lstm.LSTM(flat) if net.core == "lstm" else None
+        self.lstm = None
+        if net.core == "lstm":
+            self.lstm = lstm.LSTM(library, [*map(flat.weight, lstm.NAMES)], [*map(flat.grad, lstm.NAMES)])
         self.state_size = 2 * net.core_size if self.lstm else 0
         hidden = plan_of(flat, "torso.fc", "relu") if images else plan_of(flat, "torso.", net.activation)
         joined = not self.shared and self.lstm is None  # only the policy head reads the torso, so they are one chain

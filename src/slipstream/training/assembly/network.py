@@ -38,13 +38,20 @@ class FlatNetwork:
     weights: Array
     gradient: Array
     pieces: list[Piece]
+    run: Run
 
     def acting(self) -> tuple[Forward, Forward]:
         """The functions for the distribution parameters and for the values of one step."""
         if isinstance(self.network, Compiled):
             return self.network.act, self.network.value
-        from slipstream.nets.acting import forward_for
+        from slipstream.nets.acting import compiled_forward, forward_for
 
+        if not self.run.autograd:
+            from slipstream.compat.numpy_acting import numpy_forward
+
+            return forward_for(self.network, numpy_forward)
+        if kernels := compute_path.kernels_of(self.run):
+            return forward_for(self.network, partial(compiled_forward, kernels, self.weights))
         return forward_for(self.network)
 
 
@@ -54,13 +61,13 @@ def flat_network(run: Run, objects: UserObjects, source: Described, on_device: b
     path = compute_path.choose(run, objects, env)
     if isinstance(path, Library):
         network = compiled_network(path, run, env)
-        return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces)
+        return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
     from slipstream.nets.device import select
     from slipstream.nets.policy import flatten, pieces
     from slipstream.training.assembly.torch_network import make_network
 
     module = make_network(run, objects, env)
-    return FlatNetwork(module, *flatten(module, on_device and select(run.device)), pieces(module)[0])
+    return FlatNetwork(module, *flatten(module, on_device and select(run.device)), pieces(module)[0], run)
 
 
 def compiled_network(library: Library, run: Run, env: Description) -> Compiled:

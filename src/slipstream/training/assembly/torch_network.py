@@ -10,11 +10,13 @@ import torch
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description, describe
 from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.cores import LSTM
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.torsos import MLP, remember_background
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import architecture, by_value, relative_goals, weights_seed
+from slipstream.training.assembly.compute_path import kernels_of
 from slipstream.training.assembly.environment import Described, critics_of
 
 GENERATOR = threading.RLock()  # torch has one for all threads
@@ -53,6 +55,9 @@ def _seeded(run: Run, objects: UserObjects, env: Description) -> Network:
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
         one.learning(False)
+        for core in one.modules() if run.autograd else ():
+            if isinstance(core, LSTM):  # `in_numpy` is whether it is to be accelerated
+                core.compiled, core.in_numpy = core.in_numpy and kernels_of(run) is not None, False
         if net.relative_goals:
             for torso in (one.torso, one.value_torso or one.torso):
                 torso.relative = relative_goals(env, isinstance(torso, MLP))

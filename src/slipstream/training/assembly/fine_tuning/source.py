@@ -18,7 +18,7 @@ from slipstream.training.assembly.policy_contents import contents
 FILE = "init.safetensors"  # in a run's directory
 NOT_INHERITED = (
     "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.orthogonal", "net.sparse", "net.fast_lstm",
-    "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen", "revised_adapters",
+    "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen", "revised_adapters", "autograd",
 )  # fmt: skip
 # With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
 OF_ALGORITHM = (

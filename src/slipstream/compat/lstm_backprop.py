@@ -1,4 +1,4 @@
-"""An LSTM over whole rollouts with a hand-written backward pass, in NumPy.
+"""An LSTM over whole rollouts with a hand-written backward pass, in NumPy, for runs of formats 2 and 3.
 
 torch's LSTM cannot reset its state within a sequence, so it needs one call per episode fragment; this one takes half
 the time when episodes are short. Arrays are `[T, units, B]`, which is faster for small batches.
@@ -14,6 +14,8 @@ from torch import Tensor, nn
 
 from slipstream.nets import blas
 from slipstream.rollout import Array
+
+LARGE = 128  # units from which it learns every rollout, not only those within which an episode begins
 
 
 class Seen(NamedTuple):

@@ -1,0 +1,59 @@
+"""The kernels' LSTM as one operation of autograd.
+
+torch's LSTM cannot reset its state within a sequence, so it needs a call for each length of episode fragments.
+"""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from slipstream.nets.kernels import library, lstm
+from slipstream.rollout import Array
+
+
+def _forward(
+    weights: list[Tensor], x: Tensor, state: Tensor, starts: Tensor, keep: bool
+) -> tuple[lstm.LSTM, Tensor, Array]:
+    kernels = library.loaded()
+    assert kernels is not None
+    core = lstm.LSTM(kernels, [w.detach().numpy() for w in weights])
+    rows = x.detach().flatten(0, 1).contiguous().numpy()
+    outputs, after = core.forward(rows, state.detach().numpy(), starts.numpy(), keep)
+    return core, torch.from_numpy(outputs.reshape(*starts.shape, -1)), after
+
+
+class Recurrence(torch.autograd.Function):
+    """`(x, state, starts, *weights) -> outputs [T, B, H]`, differentiable with respect to x and the weights."""
+
+    @staticmethod
+    def forward(ctx: Any, x: Tensor, state: Tensor, starts: Tensor, *weights: Tensor) -> Tensor:
+        """The outputs."""
+        ctx.core, outputs, _ = _forward(list(weights), x, state, starts, keep=True)
+        return outputs
+
+    @staticmethod
+    @torch.autograd.function.once_differentiable  # type: ignore[untyped-decorator]
+    def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
+        """The gradients. The kernels overwrite the gates and `grad`, and a graph may be differentiated again."""
+        core: lstm.LSTM = ctx.core
+        x, starts, gates, before = kept = core.kept
+        core.kept = x, starts, gates.copy(), before
+        core.grads = [np.empty_like(w) for w in (core.w_in, core.w_rec, core.b_in, core.b_rec)]
+        by_inputs = core.backward(np.array(grad.flatten(0, 1).numpy(), order="C"))
+        core.kept = kept
+        return torch.from_numpy(by_inputs).unflatten(0, grad.shape[:2]), None, None, *map(torch.from_numpy, core.grads)
+
+
+def learn(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:
+    """Outputs `[T, B, H]` of a rollout, for autograd."""
+    return cast(Tensor, cast(Any, Recurrence).apply(x, state, starts, *cell.parameters()))
+
+
+def act(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:
+    """Outputs `[T, B, H]` and the state `[B, 2 H]` after the last step, without gradients."""
+    _, outputs, after = _forward(list(cell.parameters()), x, state, starts, keep=False)
+    return outputs, torch.from_numpy(after)
