@@ -10,12 +10,15 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 import pytest
+import torch
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.counts import Counts
+from slipstream.exploration.state_hash import StateHash
+from slipstream.nets.torsos import Small
 from slipstream.store import checkpoint
 from slipstream.training.session import probe
 from slipstream.training.session.configure import configure
@@ -277,3 +280,105 @@ def test_rewards_at_the_ends_of_float32_stay_finite(size: float, support: float)
     normalizer.include(normalizer.gather(None, rewards, valid, ~valid, np.zeros(1)))
     normalizer.rewards(rewards)
     assert 0 == rewards[0, 0] < rewards[1, 0] < 100
+
+
+class Parity(gym.Env):
+    """Four bits are shown once; after two blank steps, the parity of all of them is the right action."""
+
+    observation_space, action_space = gym.spaces.Box(-1.0, 1.0, (5,), np.float32), gym.spaces.Discrete(2)
+
+    def __init__(self, lottery: bool = False) -> None:
+        self.lottery = lottery
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.bits, self.time = self.np_random.choice([-1, 1], 4), 0
+        return np.float32([*self.bits, 0]), {}
+
+    def step(self, action: int) -> Any:
+        self.time += 1
+        right = self.np_random.integers(2) if self.lottery else self.bits.prod() > 0
+        reward = (1.0 if action == right else -1.0) * (self.time == 3)
+        return np.float32([0, 0, 0, 0, self.time / 3]), reward, self.time == 3, False, {}
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_reward_that_an_earlier_step_determines_is_told_from_a_random_one(seed: int) -> None:
+    assert "reward" in facts(Parity, seed=seed).hidden
+    assert not facts(lambda: Parity(lottery=True), seed=seed).hidden
+
+
+class Drift(gym.Env):
+    """Three features revert slowly to 0, with noise of the process and noise of the sensor."""
+
+    observation_space, action_space = gym.spaces.Box(-np.inf, np.inf, (3,), np.float64), gym.spaces.Discrete(2)
+
+    def __init__(self, process: float, sensor: float) -> None:
+        self.process, self.sensor = process, sensor
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.state, self.time = self.np_random.normal(size=3), 0
+        return self.np_random.normal(self.state, self.sensor), {}
+
+    def step(self, action: int) -> Any:
+        self.state, self.time = self.np_random.normal(0.95 * self.state, self.process), self.time + 1
+        return self.np_random.normal(self.state, self.sensor), self.np_random.normal(), False, self.time == 50, {}
+
+
+@pytest.mark.parametrize(("process", "sensor", "lstm"), [(0.3, 1.0, True), (0.3, 0.05, False), (3.0, 0.0, False)])
+def test_only_strong_measurement_noise_brings_an_lstm(process: float, sensor: float, lstm: bool) -> None:
+    assert bool(facts(lambda: Drift(process, sensor)).hidden) == lstm
+
+
+class Lottery(gym.Env):
+    """Episodes have five steps, and every `period`-th one earns 1."""
+
+    observation_space = action_space = gym.spaces.Discrete(2)
+
+    def __init__(self, period: int) -> None:
+        self.period, self.time = period, 0
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return 0, {}
+
+    def step(self, action: int) -> Any:
+        self.time += 1
+        return 0, float(self.time % (5 * self.period) == 0), self.time % 5 == 0, False, {}
+
+
+@pytest.mark.parametrize(("period", "sparse"), [(50, 0.0), (5, None)])
+def test_a_rare_success_of_random_play_leaves_the_reward_sparse(period: int, sparse: float | None) -> None:
+    assert facts(lambda: Lottery(period)).sparse == sparse
+
+
+@pytest.mark.parametrize("repeats", [1, 6], ids=["binned", "hashed"])
+def test_counts_tell_states_apart_whatever_their_units_and_bounds(repeats: int) -> None:
+    states = np.random.default_rng(0).uniform([-1.2, -0.07], [0.6, 0.07], (500, 2))
+
+    def buckets(unit: float) -> Any:
+        def convert(obs: Any) -> Any:
+            return np.float32(np.tile(obs * [unit, 1 / unit], repeats))
+
+        def make() -> gym.Env:
+            space = gym.spaces.Box(-np.inf, np.inf, (2 * repeats,), np.float32)
+            return gym.wrappers.TransformObservation(gym.make("MountainCar-v0"), convert, space)
+
+        run = configured(make)
+        return StateHash(probe.opened(run, UserObjects(make))[1].encoder, 2 * repeats, run.explore_ranges)(
+            convert(states)
+        )
+
+    assert len(set(buckets(1))) > 20
+    assert np.mean(buckets(1) == buckets(1024)) > 0.99
+
+
+def test_the_entropy_bonus_of_discrete_actions_decays() -> None:
+    discrete, continuous = configured(Recall).algo, configured(Valve).algo
+    assert (discrete.entropy, discrete.entropy_schedule, continuous.entropy) == (0.05, "linear", 0)
+
+
+def test_the_torso_for_codes_tells_every_byte_apart() -> None:
+    grids = torch.arange(256, dtype=torch.uint8).view(-1, 1, 1, 1).expand(-1, 5, 5, 1).contiguous()
+    torch.manual_seed(0)
+    assert len(Small((5, 5, 1), codes=True)(grids).unique(dim=0)) == 256

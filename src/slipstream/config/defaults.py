@@ -43,6 +43,7 @@ class Facts:
         length: the mean of the episodes of random play; 0 if none ended.
         hidden: what the history predicts that the observation does not; empty if nothing was found.
         sparse: random play found no reward to seek; the return above which an episode has found one, else None.
+        ranges: `Run.explore_ranges`.
         dimensions: the number of continuous actions.
         expensive: the class of `Run.step_cost`.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
@@ -67,6 +68,7 @@ class Facts:
     two_players: bool = False
     hidden: str = ""
     sparse: float | None = None
+    ranges: tuple[float, ...] = ()
     dimensions: int = 0
     expensive: bool = False
     offset: tuple[float, ...] = ()
@@ -233,7 +235,7 @@ def _exploration(facts: Facts, asked: Options) -> Derived:
         return {}, []
     until = facts.sparse + 1e-4 * abs(facts.sparse)  # sums of the same rewards differ by their rounding
     line = f"an exploration bonus (explore counts) until returns exceed {until:.3g}, as random play found no goal"
-    return {"explore": "counts", "explore_bonus": 1.0, "explore_until": until}, [line]
+    return {"explore": "counts", "explore_bonus": 1.0, "explore_until": until, "explore_ranges": facts.ranges}, [line]
 
 
 def _stagger(facts: Facts, asked: Options) -> Derived:
@@ -294,6 +296,9 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.desired_kl": 0.02 if facts.images else 0.03,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }
+    if not (facts.dimensions or facts.game or facts.images or asked.get("init")):
+        # At this learning rate a discrete policy would otherwise be deterministic before its critic is accurate.
+        options |= {"algo.entropy": 0.05, "algo.entropy_schedule": "linear"}
     if facts.dimensions and not facts.game:  # the noise has a norm of 1, but at least 0.5 in each dimension
         options |= {"net.log_std": round(math.log(1 / min(4, facts.dimensions)) / 2, 2), "correlated_noise": 0.3}
         if facts.sparse is None and not facts.images:  # a distant reward needs the longer traces of the default

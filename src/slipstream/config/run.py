@@ -118,6 +118,8 @@ class Run:
     explore_until: float | None = field(default=None, kw_only=True)
     """The bonus of counts fades as episodes exceed this return: by a factor of e for every 20. It also falls to 0
     in the third quarter of total_steps. None: it stays."""
+    explore_ranges: tuple[float, ...] = field(default=(), kw_only=True, metadata={"documented": False})
+    """The lowest value of each feature in random play, then the highest; counts tells states apart on that scale."""
     correlated_noise: float = field(default=0.0, kw_only=True)
     """Fraction of the variance of a Gaussian policy's action noise that is correlated over about 20 steps; for
     on-policy algorithms."""

@@ -2,6 +2,7 @@
 
 Ridge regression predicts the reward and the change of the observation from the observation and the action, with random
 nonlinear features. It is then given one earlier step too. Both are judged on steps that they were not fitted to.
+Where observations repeat exactly, steps are also compared in pairs, which finds any dependence, however nonlinear.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ RANDOM_FEATURES = 128
 FOLDS = 4
 GAIN = 0.3  # the fraction of a target's variance that history must explain in addition
 LEFT = 0.25  # and the largest fraction of the error that it may leave
+DISAGREEMENTS = 10  # that chance must predict among pairs of steps before their absence is evidence
+NOISE = 0.2  # the fraction of a feature's variance from which its noise is worth filtering
 
 
 @dataclass(frozen=True)
@@ -43,24 +46,70 @@ def hidden_state(steps: Transitions) -> str:
     change = _standard((steps.next_obs - steps.obs)[moving])
     if change.size and _explained(steps, moving, change, [moving - 1]).mean() >= 0.5:
         return "the previous step predicts the next observation"
+    if change.size and _noisy(steps, moving).mean() >= 0.5:
+        return "earlier steps average out the noise of the observation"
     rewarded = rows[steps.reward != 0]  # of sparse rewards, which one comes may be predicted, if not when
     for chosen in [rows, rewarded][: 1 + (len(rewarded) < len(rows) / 2)]:
         age, reward = steps.age[chosen], _standard(steps.reward[chosen, None])
         earlier = [chosen - np.minimum(lag, age) for lag in range(1, LAGS + 1)] + [chosen - age]
-        if reward.size and _explained(steps, chosen, reward, earlier).any():
+        if reward.size and (_explained(steps, chosen, reward, earlier).any() or _agree(steps, chosen, earlier)):
             return "earlier steps predict the reward"
     return ""
+
+
+def _noisy(steps: Transitions, rows: Array) -> Array:
+    """Which features have much measurement noise.
+
+    It enters the errors of two successive predictions with opposite signs. Noise of the process itself leaves them
+    uncorrelated, and dynamics that the regression cannot fit correlate them positively.
+    """
+    following = _standard(steps.next_obs[rows])
+    successive = np.flatnonzero(np.diff(rows) == 1)
+    if len(successive) < FEWEST or not following.size:
+        return np.zeros(1, bool)
+    errors = _residuals(_present(steps, rows), following)
+    variance, covariance = np.square(errors).mean(0), (errors[successive] * errors[successive + 1]).mean(0)
+    return np.asarray((variance > NOISE) & (covariance < -variance * 4 / np.sqrt(len(successive))))
+
+
+def _agree(steps: Transitions, rows: Array, earlier: list[Array]) -> bool:
+    """Whether steps of equal observation and action differ in their rewards, unless an earlier step is equal too."""
+    now, reward = _classes(steps.obs[rows], steps.action[rows]), steps.reward[rows]
+    outcome = _classes(now, reward)
+    others = np.bincount(now)[now]
+    chance = (others - np.bincount(outcome)[outcome]) / np.maximum(others - 1, 1)  # that another such step disagrees
+    for past in earlier:
+        alike = _classes(now, steps.obs[past])
+        order = np.argsort(alike, kind="stable")
+        pairs = np.flatnonzero(np.diff(alike[order]) == 0)
+        first, second = order[pairs], order[pairs + 1]
+        expected = float((chance[first] + chance[second]).sum()) / 2
+        differing = np.count_nonzero(reward[first] != reward[second])
+        if expected >= max(DISAGREEMENTS, GAIN * len(pairs) / 2) and differing < LEFT * expected:
+            return True
+    return False
+
+
+def _classes(*columns: Array) -> Array:
+    """For each row a number that equal rows share."""
+    rows = np.ascontiguousarray(np.column_stack(columns), np.float64)
+    return np.unique(rows.view(f"V{rows.strides[0]}").ravel(), return_inverse=True)[1]
+
+
+def _present(steps: Transitions, rows: Array) -> Array:
+    """The features of a regression on the observation and the action."""
+    obs, action, rng = steps.obs[rows], steps.action[rows], np.random.default_rng(0)
+    now = _standard(np.hstack([obs, action]))
+    planes = rng.standard_normal((now.shape[1], min(RANDOM_FEATURES, len(rows) // 8))) / np.sqrt(now.shape[1] or 1)
+    bent = np.cos(np.float32(now @ planes + rng.uniform(0, 2 * np.pi, planes.shape[1])))
+    return np.hstack([now, _standard(np.hstack([*_products(obs, action, len(rows)), bent]))])
 
 
 def _explained(steps: Transitions, rows: Array, targets: Array, earlier: list[Array]) -> Array:
     """Which of the targets `[len(rows), K]` the most promising choice of earlier steps explains."""
     if len(rows) < FEWEST:
         return np.zeros(1, bool)
-    obs, action, rng = steps.obs[rows], steps.action[rows], np.random.default_rng(0)
-    now = _standard(np.hstack([obs, action]))
-    planes = rng.standard_normal((now.shape[1], min(RANDOM_FEATURES, len(rows) // 8))) / np.sqrt(now.shape[1] or 1)
-    bent = np.cos(np.float32(now @ planes + rng.uniform(0, 2 * np.pi, planes.shape[1])))
-    present = np.hstack([now, _standard(np.hstack([*_products(obs, action, len(rows)), bent]))])
+    obs, action, present = steps.obs[rows], steps.action[rows], _present(steps, rows)
     residuals = _residuals(present, targets)
     without = np.square(residuals).mean(0)
     if without.max() < GAIN:

@@ -31,13 +31,14 @@ class Counts(Exploration):
         actions: int = 0,
         until: float | None = None,
         budget: float = math.inf,
+        ranges: tuple[float, ...] = (),
     ) -> None:
-        """`width`: see `StateHash`. `bonus`: of a first visit. `actions`: their number, if pairs are counted.
+        """`width`, `ranges`: see `StateHash`. `bonus`: of a first visit. `actions`: their number, to count pairs.
 
         Pairs share buckets where there are more of them than buckets. `until`: see `Run.explore_until`; the number of
         episodes above it follows the counts. `budget`: the run's steps, within which such a bonus ends in any case.
         """
-        self.bonus, self.buckets = np.float32(bonus), StateHash(encoder, width)
+        self.bonus, self.buckets = np.float32(bonus), StateHash(encoder, width, ranges)
         self.actions, size = np.arange(actions), self.buckets.size * max(1, actions)
         self.shared = size > BUCKETS
         if self.shared:

@@ -21,17 +21,19 @@ BITS = 14
 BUCKETS = 1 << BITS  # states that share a bucket count as one
 BIT = (1 << np.arange(BITS)).astype(np.float32)  # a product of such numbers is quicker, and exact
 CELLS = 16  # bins per bounded feature
+PLAYED_CELLS = 5  # bins across the range of random play; a policy that explores goes far beyond it
 FEW = 8  # the most features that are binned; with more, every state would be new
 
 
 class StateHash:
     """Maps each observation to a bucket."""
 
-    def __init__(self, encoder: Observations, width: int) -> None:
+    def __init__(self, encoder: Observations, width: int, ranges: tuple[float, ...] = ()) -> None:
         """`width`: the features of an encoded observation, or of one frame of a stack.
 
         Discrete features and a few bounded ones are indexed directly, with collisions if there are many combinations.
-        Others are hashed by random hyperplanes (SimHash), so that similar states share buckets.
+        Others are hashed by random hyperplanes (SimHash), so that similar states share buckets. With `ranges`,
+        which are `Run.explore_ranges`, neither the units of the features nor the bounds of their space matter.
         """
         self.encoder, space = encoder, encoder.space
         if encoder.parts is not None:  # numbers as their bytes, then images
@@ -40,12 +42,22 @@ class StateHash:
         planes = rng.standard_normal((width + 1, BITS)).astype(np.float32)
         self.planes, self.from_origin = planes[:-1], -planes[-1]
         self.low: Array | None = None
-        if isinstance(space, spaces.Box) and width <= FEW and space.is_bounded() and space.dtype != np.uint8:
+        self.binned = len(ranges) == 2 * width <= 2 * FEW and any_box(space)
+        if len(ranges) == 2 * width:
+            low, high = np.split(np.array(ranges), 2)
+            extent = np.where(high > low, high - low, np.where(low, np.abs(low), 1))
+            self.planes = (self.planes / extent[:, None]).astype(np.float32)
+            self.from_origin = (self.from_origin + np.clip(0, low, high) @ self.planes).astype(np.float32)
+        if self.binned:  # the lowest value lies in the middle of a bin, where rounding cannot move it to another
+            self.cell = (extent / PLAYED_CELLS).astype(np.float32)
+            self.low = (low - self.cell / 2).astype(np.float32)
+        elif isinstance(space, spaces.Box) and width <= FEW and space.is_bounded() and space.dtype != np.uint8:
             self.low = space.low.reshape(-1).astype(np.float32)
             self.cell = np.maximum(space.high.reshape(-1).astype(np.float32) - self.low, 1e-8) / CELLS
-        factors, states = number(space) if self.low is not None or not any_box(space) else ([], BUCKETS)
+        indexed = not self.binned and (self.low is not None or not any_box(space))
+        factors, states = number(space) if indexed else ([], BUCKETS)
         self.whole = not factors and is_discrete(space)  # bytes, too
-        self.mixed = states > BUCKETS or self.whole
+        self.mixed = states > BUCKETS or self.whole or self.binned
         if self.mixed:
             factors = [int(f) | 1 for f in rng.integers(1, 2**63, width)]
         self.factors = np.array(factors, np.uint64)
@@ -62,7 +74,10 @@ class StateHash:
         if x.dtype != np.uint8 and not math.isfinite(np.add.reduce(x, None)):
             x = np.nan_to_num(x, posinf=0, neginf=0)  # a rollout with such numbers is not learned from
         if self.factors.size:
-            whole = x if self.low is None else np.clip((x - self.low) // self.cell, 0, CELLS - 1)
+            whole = x
+            if self.low is not None:
+                cells = (x - self.low) // self.cell
+                whole = np.clip(cells, -BUCKETS, BUCKETS) + BUCKETS if self.binned else np.clip(cells, 0, CELLS - 1)
             code = (whole.astype(np.uint64) * self.factors).sum(-1, dtype=np.uint64)
             return np.asarray(code >> np.uint64(64 - BITS) if self.mixed else code).astype(np.int64)
         if x.dtype == np.uint8:

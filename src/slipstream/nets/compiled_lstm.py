@@ -45,7 +45,7 @@ class Recurrence(torch.autograd.Function):
         core.grads = [np.empty_like(w) for w in (core.w_in, core.w_rec, core.b_in, core.b_rec)]
         by_inputs = core.backward(np.array(grad.flatten(0, 1).numpy(), order="C"))
         core.kept = kept
-        return torch.from_numpy(by_inputs).unflatten(0, grad.shape[:2]), None, None, *map(torch.from_numpy, core.grads)
+        return torch.from_numpy(by_inputs).view(*grad.shape[:2], -1), None, None, *map(torch.from_numpy, core.grads)
 
 
 def learn(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:

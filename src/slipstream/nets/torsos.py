@@ -125,7 +125,7 @@ class Small(nn.Module):
     With `codes`, bytes are categories rather than brightness, and each bit becomes a channel.
     """
 
-    BITS = 4  # of a code
+    BITS = 8  # of a code: all, as a large one may appear only late in training
 
     def __init__(self, shape: tuple[int, ...], codes: bool = False, features: int = 128) -> None:
         super().__init__()

@@ -43,9 +43,8 @@ def make_exploration(run: Run, source: Described) -> Exploration:
     width = int(np.prod(env.shape)) // stack_of(env, run.normalize_observations)
     if run.explore == "counts":
         pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
-        return Counts(
-            env.encoder, width, run.bonus, env.head.outputs if pairs else 0, run.explore_until, run.total_steps
-        )
+        actions = env.head.outputs if pairs else 0
+        return Counts(env.encoder, width, run.bonus, actions, run.explore_until, run.total_steps, run.explore_ranges)
     standardize = run.net.standardize_rnd and not run.normalize_observations
     return RND(
         run.bonus,

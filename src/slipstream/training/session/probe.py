@@ -34,11 +34,13 @@ from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
 from slipstream.training.workers.entry_points import beat_into
 
-STEPS, EPISODES = 2_000, 100  # limits of random play; it also takes at most a twentieth of the budget
+STEPS, EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
 ENDLESS = 10.0  # seconds for which a game that has not ended is played further
 FLAT = 100  # steps of random play from which equal returns mean sparse rewards
+RARE = 20  # episodes for each one that finds a goal, from which that is luck
+RANGES = 512  # the most features whose ranges the configuration stores
 COSTS = 3  # the most distinct rewards that count as fixed costs
-CODES = 16  # the values of a byte that the torso `codes` tells apart
+CODES = 16  # bytes below it would be nearly black as brightness
 CHEAP = 0.25  # seconds to make an environment and step it 100 times, below which copies are compared
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
@@ -121,6 +123,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         length=float(np.mean(played.lengths or 0)),
         hidden=hidden,
         sparse=return_without_goal(played),
+        ranges=_ranges(played),
         dimensions=d.head.deviations,
         expensive=_is_expensive(run, played),
         offset=offset,
@@ -137,17 +140,32 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
 def return_without_goal(played: RandomPlay) -> float | None:
     """If random play found no reward to seek, the best return that its rewards can add up to.
 
-    That is so if all its returns were equal. It is also so if it met only a few fixed costs in states that repeat, as
-    in a maze with traps: the policy would learn to avoid those costs, and never look further.
+    That is so if its returns were equal. It is also so if it met only a few fixed costs in states that repeat, as in a
+    maze with traps: the policy would learn to avoid those costs, and never look further. A rare success does not count.
     """
     if played.steps < FLAT or played.description.team is not None or played.description.two_players:
         return None
-    rewards = set(played.rewards)
-    if len(set(played.returns) if len(played.returns) > 1 else rewards) == 1:
-        return max(filter(np.isfinite, played.returns), default=0.0)
+    lucky = len(played.returns) // RARE
+    returns, rewards = sorted(played.returns)[: len(played.returns) - lucky], set(played.rewards)
+    if sum(r > 0 for r in played.rewards) <= lucky:
+        rewards = {r for r in rewards if r <= 0}
+    if len(set(returns) if len(returns) > 1 else rewards) == 1:
+        return max(filter(np.isfinite, returns), default=0.0)
     if 0 < len(rewards) <= COSTS and all(r <= 0 for r in rewards) and 2 * len(played.states) <= played.steps:
         return max(rewards) * max(played.lengths, default=played.steps)
     return None
+
+
+def _ranges(played: RandomPlay) -> tuple[float, ...]:
+    """`Run.explore_ranges`; one-hot features have 0 and 1."""
+    if not played.features or not played.steps or played.description.images:
+        return ()
+    if (floats := played.description.encoder.floats) > RANGES:
+        return ()
+    low, high = np.zeros(floats), np.ones(floats)
+    for feature in played.features:
+        low[feature.place], high[feature.place] = np.nan_to_num(feature.low), np.nan_to_num(feature.high)
+    return (*low.tolist(), *high.tolist())
 
 
 def unsaved_statistics(played: RandomPlay) -> str:
