@@ -42,14 +42,14 @@ lint: $(VENV)/.dev
 	MYPY_NUM_WORKERS=2 $(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/lint-imports
 
-# One process more than there are cores, as tests wait, too. Tests that measure time run alone afterwards.
+# One process more than there are cores, as tests wait, too. Tests that measure time follow, two at a time: they mostly wait.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
 test: export OPENBLAS_NUM_THREADS := 1
 test: export OMP_NUM_THREADS := 1
 test: lint browser
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
-	$(PYTEST) -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
+	$(PYTEST) -n 2 --dist worksteal -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .

@@ -192,6 +192,7 @@ def test_a_batch_system_checkpoints_and_requeues_an_endless_episode(tmp_path: Pa
         )
         endless = ["--env-kwargs", "{max_episode_steps: 1000000000}"]
         options: Any = {"cwd": tmp_path, "stdout": subprocess.PIPE, "text": True, "start_new_session": True}
+        options["preexec_fn"] = lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
         variables = os.environ | variables | {"SLIPSTREAM_STANDBY": "0"}
         return subprocess.Popen([sys.executable, *command.split(), *endless, *more], env=variables, **options)
 

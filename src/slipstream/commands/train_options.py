@@ -22,7 +22,7 @@ from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.presets import has_preset, preset_for
 from slipstream.config.registry import hyperparameters, names, spelled_out
 from slipstream.config.run import Run
-from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, Json, flat
+from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, Json, flat, option_types
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError, nearest
 
@@ -80,7 +80,7 @@ def _options_class(hyper: type) -> type:
     class Options(Run):
         pass
 
-    hints = typing.get_type_hints(Run)
+    hints = option_types(Run)
     Options.__annotations__ = {
         **hints, "env": OptionalEnvName, "env_kwargs": Mapping, "evaluate_env_kwargs": Mapping, "algo": hyper,
         "preset": bool, "run": str | None, "config": str | None, "show": typing.Literal["auto", "plain", "none"],
@@ -97,7 +97,7 @@ def _options_class(hyper: type) -> type:
 def options_of(cls: type, where: str = "") -> Json:
     """Every option by its name on the command line, without dashes, and its type."""
     found: Json = {}
-    hints = typing.get_type_hints(cls)
+    hints = option_types(cls)
     for f in dataclasses.fields(cls):
         name, hint = f"{where}{f.name}".replace("_", "-"), hints[f.name]
         if dataclasses.is_dataclass(hint):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import numbers
 import types
 import typing
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Literal
 
@@ -50,13 +52,20 @@ def without_aliases(settings: Json) -> Json:
     return nested(out)
 
 
+@functools.lru_cache(maxsize=64)
+def option_types(cls: type) -> Mapping[str, Any]:
+    """The types of a dataclass's fields; evaluating its annotations takes milliseconds."""
+    return typing.get_type_hints(cls)
+
+
 def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
     """A copy of the dataclass `base` with `values` in place of its own; `where` is what its options begin with.
 
     Raises:
         ConfigError: an unknown key (with the nearest valid one) or a value of the wrong type.
     """
-    hints = typing.get_type_hints(type(base))
+    cls: type = type(base)
+    hints = option_types(cls)
     changes: dict[str, Any] = {}
     for raw_key, value in values.items():
         key = str(raw_key).replace("-", "_")
