@@ -39,12 +39,12 @@ def environments() -> list[Json]:
     from slipstream.envs.traffic import scenes
     from slipstream.envs.turn_based import spiel
 
-    found = []
+    listed = []
     families.load_all()
     for start, package in families.FAMILIES.items():
         if not installed(package):
             needs = f"needs {package}: pip install 'slipstream-rl[{EXTRAS[package]}]'"
-            found.append({"id": f"{start}*", "preset": False, "vector": package == "ale_py", "needs": needs})
+            listed.append({"id": f"{start}*", "preset": False, "vector": package == "ale_py", "needs": needs})
     for name, spec in sorted(gym.registry.items()):
         if str(spec.entry_point).startswith("ale_py") and not atari.owns(name):
             continue  # the same games without the usual preprocessing
@@ -53,31 +53,31 @@ def environments() -> list[Json]:
             if str(spec.entry_point or spec.vector_entry_point).startswith(module) and not installed(package):
                 needs = f"needs {package}" + (f": pip install 'slipstream-rl[{extra}]'" if extra else "")
         vector = spec.vector_entry_point is not None or atari.owns(name)
-        found.append({"id": name, "preset": bool(preset_for(name)), "vector": vector, "needs": needs})
+        listed.append({"id": name, "preset": bool(preset_for(name)), "vector": vector, "needs": needs})
     for name in pettingzoo_envs.names():
         lacks = next((p for start, p in ZOO_NEEDS.items() if name.startswith(start) and not installed(p)), "")
         needs, name = f"needs {lacks}: pip install {lacks}" if lacks else "", f"{pettingzoo_envs.PREFIX}{name}"
-        found.append({"id": name, "preset": bool(preset_for(name)), "vector": False, "needs": needs})
+        listed.append({"id": name, "preset": bool(preset_for(name)), "vector": False, "needs": needs})
     games = dict.fromkeys(spiel.names(), "")
     games = games or {"openspiel:*": "needs OpenSpiel: pip install 'slipstream-rl[openspiel]'"}
-    found += [{"id": n, "preset": bool(preset_for(n)), "vector": False, "needs": needs} for n, needs in games.items()]
+    listed += [{"id": n, "preset": bool(preset_for(n)), "vector": False, "needs": needs} for n, needs in games.items()]
     needs = "" if installed("libsumo") else "needs SUMO: pip install 'slipstream-rl[sumo]'"
     ours = (f"{scenes.PREFIX}{scene}" for scene in scenes.SCENES)
-    found += [{"id": name, "preset": bool(preset_for(name)), "vector": True, "needs": needs} for name in ours]
+    listed += [{"id": name, "preset": bool(preset_for(name)), "vector": True, "needs": needs} for name in ours]
     for library in jax_envs.LIBRARIES:  # their names are known only to JAX, which takes seconds to import
         needs = "" if installed(library) else f"needs {library}: pip install 'slipstream-rl[jax]'"
-        found.append({"id": f"{library}:*", "preset": False, "vector": True, "needs": needs})
-    return found
+        listed.append({"id": f"{library}:*", "preset": False, "vector": True, "needs": needs})
+    return listed
 
 
 def parts() -> dict[str, dict[str, str]]:
     """Algorithms, rules, samplers and compressions, each with the first line of its documentation."""
-    found: dict[str, dict[str, str]] = {}
+    by_kind: dict[str, dict[str, str]] = {}
     for option, kind in KINDS.items():
         ours = {name: _first_line(kind.folder / f"{name}.py") for name in names(option)}
         others = {name: _announced_line(module) for name, module in announced(option).items()}
-        found[kind.what] = ours | others
-    return found
+        by_kind[kind.what] = ours | others
+    return by_kind
 
 
 def _first_line(file: Path) -> str:
@@ -109,15 +109,15 @@ def envs_command(arguments: list[str]) -> int:
     """`slipstream envs`."""
     a = tyro.cli(Envs, args=arguments, prog="slipstream envs")
     word = a.word.lower()  # "fetchreach" finds "Fetch*" where that family is not installed
-    found = [e for e in environments() if word in e["id"].lower() or fnmatchcase(word, e["id"].lower())]
+    matches = [e for e in environments() if word in e["id"].lower() or fnmatchcase(word, e["id"].lower())]
     if a.json:
-        put({"environments": found})
+        put({"environments": matches})
         return 0
-    for e in found:
+    for e in matches:
         marks = ", ".join(w for w in ("preset" if e["preset"] else "", "vector form" if e["vector"] else "") if w)
         note = e["needs"] or marks
         print(f"{e['id']:<36} {note}".rstrip())
-    if not found:
+    if not matches:
         print(f"no environment has {a.word!r} in its id")
     return 0
 
@@ -137,13 +137,13 @@ def algos_command(arguments: list[str]) -> int:
     a = tyro.cli(Algos, args=arguments, prog="slipstream algos")
     if a.name:
         return _one(a.name, a.json)
-    found = parts()
+    by_kind = parts()
     if a.json:
-        put(found)
+        put(by_kind)
         return 0
     for option, kind in KINDS.items():
         print(f"{kind.title} (--{option})")
-        for name, text in found[kind.what].items():
+        for name, text in by_kind[kind.what].items():
             print(f"  {name:<12} {text}")
     print("\nName a custom algorithm by its file or module: --algorithm ./myalgo.py")
     return 0

@@ -104,16 +104,16 @@ def check_env(env: object, *, preset: bool = True, options: Run | None = None, *
         ConfigError: there is no such environment or option. What is wrong with the environment is in the result.
     """
     name, objects = request_of(env, None, settings, options)
-    found, examined = EnvCheck(name), list[Facts]()
+    outcome, examined = EnvCheck(name), list[Facts]()
 
     def examine(run: Run, objects: UserObjects) -> Facts:
         try:
-            examined.append(_examine(run, objects, found))
+            examined.append(_examine(run, objects, outcome))
         except SlipstreamError as e:
-            found.problems.append(_unusable(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e))
+            outcome.problems.append(_unusable(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e))
             raise _Unusable from e
         except Exception as e:
-            found.problems.append(_unusable(e))
+            outcome.problems.append(_unusable(e))
             raise _Unusable from e
         return examined[0]
 
@@ -128,12 +128,12 @@ def check_env(env: object, *, preset: bool = True, options: Run | None = None, *
     else:
         run = check_run(made.run)
         source = "the given configuration" if options is not None else f"the preset of {run.env}"
-        found.config = run_to_dict(run)
+        outcome.config = run_to_dict(run)
         derived = any("derived" in line for line in made.reasons)
-        found.reasons = [*([] if derived else [f"configuration: {run.algorithm}, from {source}"]), *made.reasons]
-        found.reasons += made.shape
-    found.problems.sort(key=lambda problem: problem.severity != "error")
-    return found
+        outcome.reasons = [*([] if derived else [f"configuration: {run.algorithm}, from {source}"]), *made.reasons]
+        outcome.reasons += made.shape
+    outcome.problems.sort(key=lambda problem: problem.severity != "error")
+    return outcome
 
 
 class _Unusable(Exception):
@@ -292,9 +292,9 @@ def command(arguments: list[str]) -> int:
         print(USAGE, end="", file=sys.stdout if arguments else sys.stderr)
         return 0 if arguments else 2
     asked = asked_for(arguments, "slipstream check")
-    found = check_env(asked.env, preset=asked.preset, options=asked.base, **asked.settings)
+    outcome = check_env(asked.env, preset=asked.preset, options=asked.base, **asked.settings)
     if asked.parsed.json:
-        put(found.to_dict())
+        put(outcome.to_dict())
     else:
-        print(found)
-    return 0 if found.ok else 1
+        print(outcome)
+    return 0 if outcome.ok else 1

@@ -378,9 +378,9 @@ def _tune_workers(arguments: list[str]) -> int:
 
     options, rest = tuning.parse(arguments)
     tell = (lambda line: None) if options.json else (lambda line: print(line, flush=True))
-    found = tuning.command(options, train, check_run(train_options(rest)[0]), tell)
+    tuned = tuning.command(options, train, check_run(train_options(rest)[0]), tell)
     if options.json:
-        put(found)
+        put(tuned)
     return 0
 
 

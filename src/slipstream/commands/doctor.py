@@ -88,12 +88,12 @@ def _bfloat16() -> Json:
 def _kernels() -> Json:
     from slipstream.nets.kernels import library
 
-    found = library.find()
-    if isinstance(found, str):
-        text = f"none, so torch and NumPy compute everything, which is slower: {found}"
+    kernels = library.find()
+    if isinstance(kernels, str):
+        text = f"none, so torch and NumPy compute everything, which is slower: {kernels}"
     else:
-        text = f"{found.name}; they compute MLPs, LSTMs, the plain CNNs and the optimizers"
-    return {"name": "compiled kernels", "ok": not isinstance(found, str), "text": text, "needed": False}
+        text = f"{kernels.name}; they compute MLPs, LSTMs, the plain CNNs and the optimizers"
+    return {"name": "compiled kernels", "ok": not isinstance(kernels, str), "text": text, "needed": False}
 
 
 def _gpu() -> Json:

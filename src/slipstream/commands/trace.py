@@ -53,12 +53,12 @@ class TraceOptions:
 def trace_command(arguments: list[str]) -> int:
     """`slipstream trace RUN`; returns the exit code."""
     a = tyro.cli(TraceOptions, args=arguments, prog="slipstream trace")
-    found = budget(a.run)
+    spent = budget(a.run)
     made = write(Path(a.run), Path(a.out) if a.out else None, a.last)
     if a.json:
-        put({**found, "timeline": made})
+        put({**spent, "timeline": made})
         return 0
-    print(f"{table(found['workers'])}\n\n{found['bottleneck']['text']}\n")
+    print(f"{table(spent['workers'])}\n\n{spent['bottleneck']['text']}\n")
     if made is None:
         print("no timeline: this run was not trained with --trace")
         return 0
@@ -84,15 +84,15 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
 
     It is None where the run was not traced. `last`: only so many seconds before the end; 0: all that is kept.
     """
-    found = traced(directory)
-    if not found:
+    by_worker = traced(directory)
+    if not by_worker:
         return None
-    lives = [kept for incarnations in found.values() for kept, _ in incarnations.values()]
+    lives = [kept for incarnations in by_worker.values() for kept, _ in incarnations.values()]
     end = max(float(kept["ended"].max()) for kept in lives)
     begin = max(min(float(kept["begun"].min()) for kept in lives), end - last if last else 0.0)
     tracks = {
         index: {i: kept[kept["begun"] >= begin] for i, (kept, _) in incarnations.items()}
-        for index, incarnations in found.items()
+        for index, incarnations in by_worker.items()
     }
     run = load_config(directory / "config.yaml")
     title = f"{run.env} {run.algorithm} ({run.update})"
@@ -105,7 +105,7 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     os.replace(part, out)
     return {
         "file": str(out), "spans": sum(e["ph"] == "X" for e in events), "seconds": end - begin,
-        "lost": sum(lost for incarnations in found.values() for _, lost in incarnations.values()),
+        "lost": sum(lost for incarnations in by_worker.values() for _, lost in incarnations.values()),
     }  # fmt: skip
 
 
@@ -172,11 +172,11 @@ def _counters(tracks: list[Spans], begin: float, most: int = 500) -> Iterator[Js
         return np.bincount(((spans["ended"] - begin) / width).astype(np.int64), weights, int((end - begin) / width) + 1)
 
     made = binned(updates)
-    found = {
+    series = {
         "steps/s": binned(rollouts, rollouts["amount"]) / width, "updates/s": made / width,
         "staleness": binned(updates, updates["amount"]) / np.maximum(1, made),
     }  # fmt: skip
-    for name, values in found.items():
+    for name, values in series.items():
         for i, value in enumerate(values.tolist()):
             at = round(i * width * 1e6, 3)
             yield {"ph": "C", "name": name, "pid": 1, "tid": 0, "ts": at, "args": {name: round(value, 3)}}

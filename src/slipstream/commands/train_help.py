@@ -44,13 +44,13 @@ def help_text(run: Run, prog: str, group: str | None) -> str:
     Raises:
         ConfigError: there is no such group.
     """
-    found = groups(run)
+    by_group = groups(run)
     if group is None:
-        return COMMON.format(usage=prog if prog.endswith("RUN") else f"{prog} ENV", groups=", ".join(found))
-    if group != "all" and group not in found:
-        raise unknown("--help", group, [*found, "all"])
+        return COMMON.format(usage=prog if prog.endswith("RUN") else f"{prog} ENV", groups=", ".join(by_group))
+    if group != "all" and group not in by_group:
+        raise unknown("--help", group, [*by_group, "all"])
     lines = []
-    for name, (title, options) in found.items():
+    for name, (title, options) in by_group.items():
         if group in (name, "all"):
             lines.append(f"{name}: {title}" + (f" ({short_name(run.algorithm)})" if name == "algo" else ""))
             lines += [line for option in options if option.name != "env" for line in _described(option)] + [""]

@@ -96,15 +96,15 @@ def _options_class(hyper: type) -> type:
 
 def options_of(cls: type, where: str = "") -> Json:
     """Every option by its name on the command line, without dashes, and its type."""
-    found: Json = {}
+    kinds: Json = {}
     hints = option_types(cls)
     for f in dataclasses.fields(cls):
         name, hint = f"{where}{f.name}".replace("_", "-"), hints[f.name]
         if dataclasses.is_dataclass(hint):
-            found |= options_of(typing.cast(type, hint), f"{name}.")
+            kinds |= options_of(typing.cast(type, hint), f"{name}.")
         else:
-            found[name] = hint
-    return found
+            kinds[name] = hint
+    return kinds
 
 
 def _check_names(arguments: list[str], cls: type, prog: str) -> None:
@@ -138,16 +138,16 @@ def _check_names(arguments: list[str], cls: type, prog: str) -> None:
 
 def flags(cls: type) -> set[str]:
     """Every boolean option, by its name on the command line, also those of all algorithms."""
-    found = options_of(cls) | {"json": bool, "preset": bool, "resume": bool}
+    kinds = options_of(cls) | {"json": bool, "preset": bool, "resume": bool}
     for algorithm in names("algorithm"):
-        found |= {n: kind for n, kind in options_of(hyperparameters(algorithm), "algo.").items() if kind is bool}
-    return {f"--{name}" for name, kind in found.items() if kind is bool}
+        kinds |= {n: kind for n, kind in options_of(hyperparameters(algorithm), "algo.").items() if kind is bool}
+    return {f"--{name}" for name, kind in kinds.items() if kind is bool}
 
 
 def _plain_values(arguments: list[str]) -> list[str]:
     """`none` and `null`, as files have it, where a number may be None."""
     kinds = {name: typing.get_args(hint) for name, hint in options_of(Run).items()}
-    known = {f"--{name}" for name, found in kinds.items() if type(None) in found and str not in found}
+    known = {f"--{name}" for name, union in kinds.items() if type(None) in union and str not in union}
     out = list(arguments)
     for i, argument in enumerate(arguments):
         name, equals, value = argument.partition("=")
@@ -212,8 +212,8 @@ class Asked:
 def option_names(arguments: list[str]) -> list[str]:
     """The options of a run that a command line gives, by their dotted names."""
     words = (a[2:].partition("=")[0].replace("_", "-") for a in arguments if a.startswith("--"))
-    found = (re.sub(r"(^|\.)no-", r"\1", word).replace("-", "_") for word in words)
-    return [name for name in found if name not in (*OF_THE_COMMAND, "help")]
+    dotted = (re.sub(r"(^|\.)no-", r"\1", word).replace("-", "_") for word in words)
+    return [name for name in dotted if name not in (*OF_THE_COMMAND, "help")]
 
 
 def named(arguments: list[str], parsed: object) -> Json:

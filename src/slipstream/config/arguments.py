@@ -316,10 +316,10 @@ def read(directory: Path, kwargs: dict[str, Any]) -> Json:
     Raises:
         ConfigError: a file is damaged.
     """
-    found = {}
+    stored = {}
     for value in kwargs.values():
         if isinstance(value, External) and (file := directory / FOLDER / f"{value.key}.npz").is_file():
             with reading(f"{file}: damaged"), open_zip(file, ratio=1) as archive:
                 arrays = read_arrays(archive)
-                found[value.key] = decode(json.loads(arrays["value"].tobytes()), arrays)
-    return found
+                stored[value.key] = decode(json.loads(arrays["value"].tobytes()), arrays)
+    return stored

@@ -172,17 +172,17 @@ def this_machine() -> dict[str, str]:
     if "cpu family" in said:  # virtual machines have one name for several generations
         cpu += f", family {said['cpu family']} model {said.get('model')}"
     vectors = [flag for flag in VECTORS if flag in said.get("flags", said.get("Features", "")).split()]
-    found = {"CPU": f"{cpu} ({' '.join(vectors)})" if vectors else cpu, "Python": platform.python_version()}
-    return found | _versions()
+    machine = {"CPU": f"{cpu} ({' '.join(vectors)})" if vectors else cpu, "Python": platform.python_version()}
+    return machine | _versions()
 
 
 @functools.cache
 def _versions() -> dict[str, str]:
-    found = {}
+    versions = {}
     for package in LIBRARIES:
         with suppress(metadata.PackageNotFoundError):
-            found[package] = metadata.version(package)
-    return found
+            versions[package] = metadata.version(package)
+    return versions
 
 
 def native_bfloat16() -> tuple[str, ...] | None:

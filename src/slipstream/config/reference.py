@@ -46,14 +46,14 @@ class Option:
 @functools.cache
 def descriptions(cls: type) -> dict[str, str]:
     """The string under each field of a dataclass and of its bases."""
-    found: dict[str, str] = {}
+    texts: dict[str, str] = {}
     for base in reversed(cls.__mro__[:-1]):
         with suppress(OSError, TypeError):  # a class without a source file
             (definition,) = ast.parse(textwrap.dedent(inspect.getsource(base))).body
             for field, below in itertools.pairwise(typing.cast(ast.ClassDef, definition).body):
                 if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
-                    found[ast.unparse(field.target)] = " ".join(ast.literal_eval(below.value).split())
-    return found
+                    texts[ast.unparse(field.target)] = " ".join(ast.literal_eval(below.value).split())
+    return texts
 
 
 def kind_of(hint: object) -> str:
@@ -81,10 +81,10 @@ def options_in(group: object, prefix: str = "") -> Iterator[Option]:
 def groups(run: Run) -> dict[str, tuple[str, list[Option]]]:
     """Each group's title and options."""
     home = {name: group for group, names in GROUPS.items() for name in names}
-    found = {
+    by_group = {
         g: (title, [o for o in options_in(run) if home.get(o.name, "general") == g]) for g, title in TITLES.items()
     }
     for name, value in vars(run).items():
         if dataclasses.is_dataclass(value):
-            found[name] = descriptions(Run)[name], list(options_in(value, f"{name}."))
-    return found
+            by_group[name] = descriptions(Run)[name], list(options_in(value, f"{name}."))
+    return by_group

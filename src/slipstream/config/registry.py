@@ -60,8 +60,8 @@ def find_algorithm(name: str) -> Algorithm:
     Raises:
         ConfigError: there is none, or it lacks something.
     """
-    found: Algorithm = _found("algorithm", name)
-    return found
+    algorithm: Algorithm = _found("algorithm", name)
+    return algorithm
 
 
 def defaults_of(name: str) -> str:
@@ -95,20 +95,20 @@ def hyperparameters(name: str) -> type:
 
 def find_rule(name: str) -> UpdateRule:
     """The update rule of a name; raises as `find_algorithm`."""
-    found: UpdateRule = _found("update", name)
-    return found
+    rule: UpdateRule = _found("update", name)
+    return rule
 
 
 def find_sampler(name: str) -> ReplaySampler:
     """The sampler of a name; raises as `find_algorithm`."""
-    found: ReplaySampler = _found("replay.kind", name)
-    return found
+    sampler: ReplaySampler = _found("replay.kind", name)
+    return sampler
 
 
 def find_compression(name: str) -> Compression:
     """The compression of a name, without its options; raises as `find_algorithm`."""
-    found: Compression = _found("compress", name)
-    return found
+    compression: Compression = _found("compress", name)
+    return compression
 
 
 def parse_compression(spec: str) -> Callable[..., Any]:
@@ -169,8 +169,8 @@ def spec_of(module: ModuleType) -> str:
             f"algorithm: module {module.__name__!r} cannot be imported by the processes of a run; put the algorithm "
             "into a file of its own, such as myalgo.py, and import that"
         )
-    found = importlib.util.find_spec(module.__name__)
-    return module.__name__ if found is not None and found.origin == file else str(Path(file).resolve())
+    module_spec = importlib.util.find_spec(module.__name__)
+    return module.__name__ if module_spec is not None and module_spec.origin == file else str(Path(file).resolve())
 
 
 def _found(option: str, name: str) -> Any:

@@ -118,7 +118,7 @@ def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[st
             f"ranges: {run.algorithm!r} has no search space (SEARCH); give some with --ranges, each {FORM}"
         )
     options = flat(run_to_dict(run))
-    found: dict[str, Range | Choice] = {}
+    ranges: dict[str, Range | Choice] = {}
     for name, value in stated.items():
         name = name.replace("-", "_")
         whole = name if name in options else f"algo.{name}"
@@ -127,8 +127,8 @@ def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[st
         # as the option has them (0..1 of a float is no choice of two); says what is wrong with a name or a value
         ends = [flat(run_to_dict(run_from_dict(nested({whole: end}), run)))[whole] for end in ends]
         range_ = Range(*ends) if isinstance(range_, Range) else Choice(tuple(ends))
-        found[whole] = range_.with_value(options[whole]) if widen and not provided else range_
-    return found
+        ranges[whole] = range_.with_value(options[whole]) if widen and not provided else range_
+    return ranges
 
 
 def changeable(run: Run) -> dict[str, Range | Choice]:
@@ -137,7 +137,7 @@ def changeable(run: Run) -> dict[str, Range | Choice]:
     Raises:
         ConfigError: there is none.
     """
-    found = {}
+    space = {}
     for name, range_ in ranges_of(run, {}, widen=False).items():
         values = [range_.low, range_.high] if isinstance(range_, Range) else range_.values
         try:
@@ -145,12 +145,12 @@ def changeable(run: Run) -> dict[str, Range | Choice]:
                 check_resumed(run, run_from_dict(nested({name: value}), run))
         except ConfigError:
             continue
-        found[name] = range_
-    if not found:
+        space[name] = range_
+    if not space:
         raise ConfigError(
             f"population: {run.algorithm!r} has no search range for an option that can change during a run (SEARCH)"
         )
-    return found
+    return space
 
 
 def parsed(name: str, value: object) -> Range | Choice:

@@ -122,9 +122,9 @@ class Named:
 
         module, name = module_of(shown or self.place, self.text), self.__name__
         with suppress(AttributeError):
-            found = functools.reduce(getattr, name.split("."), module)
-            if callable(found) or instances.is_instance(found):
-                return found
+            named = functools.reduce(getattr, name.split("."), module)
+            if callable(named) or instances.is_instance(named):
+                return named
             raise ConfigError(f"env: {name} of {self.place} is no class, function or environment")
         if name in gym.registry:
             return EnvFactory(name)
@@ -135,8 +135,8 @@ class Named:
 
     def __call__(self, **kwargs: object) -> Any:
         """One environment."""
-        found = self.target()
-        return instances.Instance(found)(**kwargs) if instances.is_instance(found) else found(**kwargs)
+        factory = self.target()
+        return instances.Instance(factory)(**kwargs) if instances.is_instance(factory) else factory(**kwargs)
 
     def __str__(self) -> str:
         return self.text

@@ -199,9 +199,9 @@ class Ring:
         """A message that has arrived."""
         i = number % self.depth
         memory, at = self.store.memory, self.heads[i]
-        found, sent = HEAD.unpack_from(memory, at)
-        if found != number:
-            raise ConfigError(f"message {number} of a worker is not where it was sent to (found {found})")
+        header, sent = HEAD.unpack_from(memory, at)
+        if header != number:
+            raise ConfigError(f"message {number} of a worker is not where it was sent to (found {header})")
         read = self.reads[i] if len(self.reads[i]) else None
         c = Contribution.unpack(memory, at + HEAD.size, NOTHING, self.moments[i], read, at + self.to_sums)
         return Message(number, c, self.payloads[i][:sent])

@@ -289,8 +289,8 @@ def _left(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
     s = json.loads((place / "summary.json").read_text(encoding="utf-8"))
     result = from_summary(s | {"run": str(place)}, objects)
     file = place / SLICE
-    found = json.loads(file.read_text(encoding="utf-8")) if file.exists() else [0, None]
-    return result, found if found[0] == s["steps"] else [s["steps"], s["mean_return"]]  # if killed before that
+    stored = json.loads(file.read_text(encoding="utf-8")) if file.exists() else [0, None]
+    return result, stored if stored[0] == s["steps"] else [s["steps"], s["mean_return"]]  # if killed before that
 
 
 @contextmanager

@@ -84,21 +84,21 @@ def seats(run: Run) -> list[str]:
 
 def traced(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
     """Of each worker of a run the spans of each incarnation, and how many are lost; empty where nothing was traced."""
-    found: dict[int, dict[int, tuple[Any, int]]] = {}
+    by_worker: dict[int, dict[int, tuple[Any, int]]] = {}
     for file in sorted((directory / "workers").glob("*-*.spans")):
         index, incarnation = (int(n) for n in file.stem.split("-"))
         kept = timing.read(file)
         if len(kept[0]):
-            found.setdefault(index, {})[incarnation] = kept
-    return found
+            by_worker.setdefault(index, {})[incarnation] = kept
+    return by_worker
 
 
 def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
     """Seconds of each worker: of the spans kept if the run is traced (it may still continue), else of its summary."""
-    found, hub = traced(directory), run.worker_count
-    if found:
+    by_worker, hub = traced(directory), run.worker_count
+    if by_worker:
         sums = np.zeros((hub + len(run.hubs), ROW))
-        for index, lives in found.items():
+        for index, lives in by_worker.items():
             for kept, _ in lives.values():
                 sums[index] += np.bincount(kept["what"], kept["ended"] - kept["begun"], ROW)
         sums[:, Counter.T_WAIT] += sums[:, Counter.T_BLOCKED]

@@ -184,9 +184,9 @@ class Sender:
     def _read(self) -> None:
         """New whole lines; those at or before the last step sent are of a stretch that a resume does again."""
         while (line := self.lines.readline()).endswith(b"\n"):
-            found = json.loads(line)
-            if found["steps"] > self.known.get("steps", -1):
-                self.waiting.append(found)
+            metrics = json.loads(line)
+            if metrics["steps"] > self.known.get("steps", -1):
+                self.waiting.append(metrics)
         self.lines.seek(-len(line), os.SEEK_CUR)
 
     def _remember(self) -> None:

@@ -25,16 +25,16 @@ def pss_mib(pids: Iterable[int]) -> float | None:
 
 def _pss(pids: Iterable[int]) -> tuple[float, float]:
     """The same, 0 where unknown; and what of it is in mapped files, which other programs may share."""
-    found = {"Pss:": 0, "Pss_File:": 0}
+    sizes = {"Pss:": 0, "Pss_File:": 0}
     for pid in pids:
         try:
             for line in Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="utf-8").splitlines():
                 name, *rest = line.split()
-                if name in found:
-                    found[name] += int(rest[0]) * 1024
+                if name in sizes:
+                    sizes[name] += int(rest[0]) * 1024
         except (OSError, ValueError):
             continue  # it has just ended
-    return found["Pss:"] / MIB, found["Pss_File:"] / MIB
+    return sizes["Pss:"] / MIB, sizes["Pss_File:"] / MIB
 
 
 def _rss_mib(pids: Iterable[int]) -> float | None:
@@ -64,10 +64,10 @@ class Usage:
         for pid, seat in pids.items():
             name = "parent" if seat is None else self.hubs.get(seat, "workers")
             groups.setdefault(name, []).append(pid)
-        found = {name: _pss(members) for name, members in groups.items()}
-        sizes = {name: mib or _rss_mib(groups[name]) for name, (mib, _) in found.items()}
+        measured = {name: _pss(members) for name, members in groups.items()}
+        sizes = {name: mib or _rss_mib(groups[name]) for name, (mib, _) in measured.items()}
         self.groups = {name: mib for name, mib in sizes.items() if mib is not None}
-        self.files = sum(files for _, files in found.values())
+        self.files = sum(files for _, files in measured.values())
         now = sum(self.groups.values())
         self.peak = max(self.peak, now)
         return now or None

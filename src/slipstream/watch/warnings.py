@@ -20,7 +20,7 @@ class Warnings:
 
     def new(self) -> list[str]:
         """The lines to show since the last call."""
-        found = []
+        lines = []
         for line in self._read():
             with suppress(ValueError, KeyError):  # cut off by a full disk
                 entry = json.loads(line)
@@ -28,8 +28,8 @@ class Warnings:
                 kind = re.sub(r"\d+", "", text)
                 if entry["level"] == "warning" and kind not in self.shown and len(self.shown) < MOST:
                     self.shown.add(kind)
-                    found.append(text)
-        return found
+                    lines.append(text)
+        return lines
 
     def _read(self) -> list[bytes]:
         with suppress(OSError), self.log.open("rb") as file:

@@ -44,11 +44,11 @@ def arena_command(arguments: list[str]) -> int:
     from slipstream.commands.arena.tournament import arena
 
     tell = lambda line: print(line, file=sys.stderr, flush=True)  # noqa: E731
-    found = arena(a.players, a.games, a.env, a.seed, a.opening, tell)
+    standings = arena(a.players, a.games, a.env, a.seed, a.opening, tell)
     if a.json:
-        put(found.to_dict())
+        put(standings.to_dict())
     else:
-        print(f"\n{found.table()}")
+        print(f"\n{standings.table()}")
     return 0
 
 

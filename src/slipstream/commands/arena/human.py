@@ -125,9 +125,9 @@ def _called(position: Position, game: Game, action: int) -> str:
 
 def _hints(opponent: Player, game: Game, position: Position) -> str:
     assert opponent.policy is not None
-    kind, found = preferences(opponent.policy, game, position)
-    best = sorted(found, key=lambda a: -found[a])
-    lines = [f"  {found[a]:>7.3f}  {_called(position, game, a)}" for a in best[:MOST_HINTS]]
+    kind, scores = preferences(opponent.policy, game, position)
+    best = sorted(scores, key=lambda a: -scores[a])
+    lines = [f"  {scores[a]:>7.3f}  {_called(position, game, a)}" for a in best[:MOST_HINTS]]
     if len(best) > MOST_HINTS:
         lines.append(f"  and {len(best) - MOST_HINTS} more")
     return "\n".join([f"{kind} of your moves, as {opponent.name} sees it:", *lines])

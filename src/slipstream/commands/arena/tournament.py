@@ -252,12 +252,12 @@ def _env(known: Sequence[str | Policy], env: str | None) -> str:
 
 def _nash(rules: Rules, players: Sequence[Player | seats.Seat]) -> tuple[dict[int, float], list[str]]:
     """NashConv of the trained players, and why it is not known of others."""
-    found: dict[int, float] = {}
+    nash_conv: dict[int, float] = {}
     reasons: list[str] = []
     for i, p in enumerate(players):
         if p.policy is not None:
             try:
-                found[i] = rules.nash_conv(p)
+                nash_conv[i] = rules.nash_conv(p)
             except ConfigError as e:
                 reasons.append(f"NashConv is not known: {str(e).partition(': ')[2]}.")
-    return found, list(dict.fromkeys(reasons))
+    return nash_conv, list(dict.fromkeys(reasons))

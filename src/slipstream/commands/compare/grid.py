@@ -140,15 +140,15 @@ def entries(option: str, text: str) -> list[str]:
     Raises:
         ConfigError: the list is empty.
     """
-    found: list[str] = []
+    items: list[str] = []
     for piece in (p.strip() for p in text.split(",")):
-        if found and re.match(r"\w+=", piece):
-            found[-1] += ("," if ":" in found[-1] else ":") + piece
+        if items and re.match(r"\w+=", piece):
+            items[-1] += ("," if ":" in items[-1] else ":") + piece
         elif piece:
-            found.append(piece.replace("+", ","))
-    if not found:
+            items.append(piece.replace("+", ","))
+    if not items:
         raise ConfigError(f"{option}: the list is empty")
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(items))
 
 
 def _update(entry: str) -> tuple[str, tuple[tuple[str, str], ...]]:
@@ -448,8 +448,8 @@ def _measure(job: Job, mark: str, aim: bool, say: Callable[[str], None]) -> Meas
 
 def _machines(records: list[Json]) -> list[Json]:
     """The machines and versions the runs were made with, each with the first and last date."""
-    found: dict[str, Json] = {}
+    distinct: dict[str, Json] = {}
     for r in sorted(records, key=lambda r: r["date"]):
-        entry = found.setdefault(json.dumps(r["machine"], sort_keys=True), {**r["machine"], "first": r["date"]})
+        entry = distinct.setdefault(json.dumps(r["machine"], sort_keys=True), {**r["machine"], "first": r["date"]})
         entry["last"] = r["date"]
-    return list(found.values())
+    return list(distinct.values())

@@ -126,8 +126,8 @@ def machine() -> Json:
     """What the figures depend on: cores, CPU, system and versions."""
     cpu = platform.processor() or platform.machine()
     with suppress(OSError):
-        found = re.search(r"^model name\s*:\s*(.+)$", Path("/proc/cpuinfo").read_text(encoding="utf-8"), re.MULTILINE)
-        cpu = found.group(1) if found else cpu
+        match = re.search(r"^model name\s*:\s*(.+)$", Path("/proc/cpuinfo").read_text(encoding="utf-8"), re.MULTILINE)
+        cpu = match.group(1) if match else cpu
     versions = {"slipstream": __version__, "python": platform.python_version()}
     for package in ("torch", "gymnasium", "numpy", "scipy"):
         with suppress(PackageNotFoundError):
@@ -141,19 +141,19 @@ def machine() -> Json:
 def read_json(path: Path) -> Json:
     """A JSON object, or an empty one where there is none."""
     with suppress(OSError, ValueError):
-        found = json.loads(path.read_text(encoding="utf-8"))
-        return found if isinstance(found, dict) else {}
+        content = json.loads(path.read_text(encoding="utf-8"))
+        return content if isinstance(content, dict) else {}
     return {}
 
 
 def read_lines(path: Path) -> list[Json]:
     """The objects of a JSON Lines file; skips a truncated last line."""
-    found = []
+    objects = []
     with suppress(OSError):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
             with suppress(ValueError):
-                found.append(json.loads(line))
-    return found
+                objects.append(json.loads(line))
+    return objects
 
 
 def collect(directory: Path, record: Json) -> Measured:

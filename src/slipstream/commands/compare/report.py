@@ -60,13 +60,13 @@ PARTS = (  # the table's parts after those to the target: figures of each, and w
 def tables(c: Comparison) -> list[Table]:
     """The parts of the table: one row a cell."""
     seeds = ", ".join(str(s) for s in sorted({r.seed for r in c.runs}))
-    found = {cell: statistics(c, cell) for cell in c.cells}
+    by_cell = {cell: statistics(c, cell) for cell in c.cells}
     out: list[Table] = []
     for key, what in TO_TARGET.items() if c.target is not None else ():
         shape = TO_TARGET_FORMAT[key].format
         rows = [["", "reached", "failed", "median", "IQM", "95 % interval", f"seeds {seeds}"]]
         for cell in c.cells:
-            runs, s = c.of(cell), found[cell][f"{key}_to_target"]
+            runs, s = c.of(cell), by_cell[cell][f"{key}_to_target"]
             reached = "-" if s is None else f"{sum(r.reached for r in runs)}/{len(runs)}"
             failed = str(sum(r.failure is not None for r in runs))
             rows.append([cell, reached, failed, *_spread(s, shape), " · ".join(_seed(r, key) for r in runs)])
@@ -74,7 +74,7 @@ def tables(c: Comparison) -> list[Table]:
     for title, keys, wide in PARTS:
         rows = [["", *(FIGURE_FORMAT[k][0] for k in keys)]]
         for cell in c.cells:
-            rows.append([cell, *(_figure(k, found[cell][k], len(c.of(cell)), wide) for k in keys)])
+            rows.append([cell, *(_figure(k, by_cell[cell][k], len(c.of(cell)), wide) for k in keys)])
         out.append((title, rows))
     failed_runs = [[f"{r.cell}, seed {r.seed}", " ".join(str(r.failure).split())[-300:]] for r in c.runs if r.failure]
     return [*out, ("Failures", [["run", "why"], *failed_runs])] if failed_runs else out

@@ -127,10 +127,10 @@ def interval(x: Array) -> tuple[Any, Any] | None:
 
     if len(x) < 2:
         return None
-    found = stats.bootstrap(
+    resampled = stats.bootstrap(
         (x,), iqm, n_resamples=RESAMPLES, vectorized=True, axis=0, method="percentile", rng=np.random.default_rng(0)
     ).confidence_interval
-    return found.low, found.high
+    return resampled.low, resampled.high
 
 
 def statistic(values: Sequence[float], censored: Sequence[bool] = ()) -> Statistic | None:

@@ -140,7 +140,7 @@ def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float,
 
     kind, played = formats.FORMATS[format], verify.experience(policy, policy.objects, OBSERVATIONS)
     made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
-    found: dict[str, float] = {}
+    deviations: dict[str, float] = {}
     try:
         for i, subject in enumerate(subjects(policy)):
             label = re.sub(r"[^A-Za-z0-9_-]+", "-", subject.name)
@@ -160,11 +160,11 @@ def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float,
             formats.write(kind, format, standalone, temporary, about)
             theirs = verify.exported(standalone, kind.read(temporary, standalone), seen)
             for name, gap in verify.differences(subject.head, verify.original(policy, subject, seen), theirs).items():
-                found[name] = max(gap, found.get(name, 0.0))
-        worst = max(found, key=lambda name: found[name])
-        if not found[worst] <= tolerance:
+                deviations[name] = max(gap, deviations.get(name, 0.0))
+        worst = max(deviations, key=lambda name: deviations[name])
+        if not deviations[worst] <= tolerance:
             raise RunFailed(
-                f"the exported policy differs from the original by {found[worst]:.2g} ({worst}), more than the "
+                f"the exported policy differs from the original by {deviations[worst]:.2g} ({worst}), more than the "
                 f"tolerance of {tolerance:g}; no file was written"
             )
         for own, (temporary, *_) in made.items():
@@ -183,8 +183,8 @@ def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float,
         outputs=standalone.outputs,
         observations=played.starts.size,
         episodes=int(played.starts.sum()),
-        difference=found[worst],
-        differences=found,
+        difference=deviations[worst],
+        differences=deviations,
         tolerance=tolerance,
         bytes=first.stat().st_size,
         files={str(own): agents for own, (*_, agents) in made.items() if agents},

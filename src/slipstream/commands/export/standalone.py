@@ -47,7 +47,7 @@ def observed(space: Space, name: str = "observation") -> list[Input]:
     """The arrays that make up an observation: one, or one for each part of a Dict or Tuple, in the space's order."""
     if isinstance(space, (spaces.Dict, spaces.Tuple)):  # tuples: torch 2.4 cannot export a union of types
         parts: Any = space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces)
-        return [found for key, part in parts for found in observed(part, f"{name}.{key}")]
+        return [array for key, part in parts for array in observed(part, f"{name}.{key}")]
     if isinstance(space, (spaces.Discrete, spaces.MultiDiscrete)):
         return [Input(name, space.shape or (), "int64")]
     return [Input(name, space.shape or (), "uint8" if is_image(space) else "float32")]
@@ -92,12 +92,12 @@ def apart(encoder: Observations, encoded: Array) -> Iterator[Array]:
 
 def affines(encoder: Observations) -> list[Affine | None]:
     """The run's `observation_offset` and `observation_scale` of each input; None where they change nothing."""
-    found, at = [], 0
+    pairs, at = [], 0
     for leaf in leaves(encoder.space):
         size = 0 if encoder.parts is not None and fits_cnn(leaf) else width(leaf)
-        found.append(encoder.affine(slice(at, at + size), leaf.shape or ()) if isinstance(leaf, spaces.Box) else None)
+        pairs.append(encoder.affine(slice(at, at + size), leaf.shape or ()) if isinstance(leaf, spaces.Box) else None)
         at += size
-    return found
+    return pairs
 
 
 class Standalone(nn.Module):

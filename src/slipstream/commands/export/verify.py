@@ -131,10 +131,10 @@ def raw(standalone: Standalone, encoded: Array) -> list[Array]:
     """
     space, types = standalone.space, [i.dtype for i in standalone.inputs]
     encoder = standalone.encoder
-    found = decoded(space, encoded) if encoder.parts is None else apart(encoder, encoded)
+    arrays = decoded(space, encoded) if encoder.parts is None else apart(encoder, encoded)
     if isinstance(space, spaces.Box):
-        found = iter([encoded.reshape(-1, *space.shape)])
-    restored = (p if a is None else p / a[1] + a[0] for p, a in zip(found, affines(encoder), strict=True))
+        arrays = iter([encoded.reshape(-1, *space.shape)])
+    restored = (p if a is None else p / a[1] + a[0] for p, a in zip(arrays, affines(encoder), strict=True))
     parts = [p.astype(dtype) for p, dtype in zip(restored, types, strict=False)]
     if isinstance(space, spaces.Box) or encoder.offset:  # nothing to tell apart, or not exactly
         return parts
@@ -149,20 +149,20 @@ def differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[
     Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
     shape or dtype counts as infinite.
     """
-    found = {}
+    largest = {}
     for output, b in other.items():
         name, a = output.removesuffix("_after"), one[output]
         if a.shape != b.shape or (name == "action" and a.dtype != b.dtype):
-            found[name] = float("inf")
+            largest[name] = float("inf")
         elif name == "action" and head.choices:
-            found[name] = _preference(head, one["parameters"], a != b)
+            largest[name] = _preference(head, one["parameters"], a != b)
         elif name == "action" and a.dtype.kind != "f":  # rounding differs only on the boundary between two integers
             apart = np.abs(a.astype(np.int64) - b.astype(np.int64))
-            found[name] = 0.0 if apart.max(initial=0) <= 1 and apart.sum() <= 1 + 0.01 * apart.size else float("inf")
+            largest[name] = 0.0 if apart.max(initial=0) <= 1 and apart.sum() <= 1 + 0.01 * apart.size else float("inf")
         elif a.size:
             gap = np.abs(a - b) / np.maximum(1, np.abs(a))
-            found[name] = float("inf") if np.isnan(gap).any() else float(gap.max())
-    return found
+            largest[name] = float("inf") if np.isnan(gap).any() else float(gap.max())
+    return largest
 
 
 def _preference(head: distributions.Head, params: Array, differ: Array) -> float:

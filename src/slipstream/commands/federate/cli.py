@@ -38,14 +38,14 @@ def main(arguments: list[str]) -> int:
     quiet = parsed.json or parsed.show == "none"
     settings = {f.name: getattr(asked, f.name) for f in dataclasses.fields(Federation)}
     settings |= {**training.settings, "say": _nothing if quiet else _say}
-    found = federate(training.env, options=training.base, preset=training.preset, run=parsed.run, **settings)
+    outcome = federate(training.env, options=training.base, preset=training.preset, run=parsed.run, **settings)
     if parsed.json:
-        put({name: value for name, value in vars(found).items() if name != "given"})
+        put({name: value for name, value in vars(outcome).items() if name != "given"})
         return 0
-    for device, mean in found.devices.items():
+    for device, mean in outcome.devices.items():
         print(f"device {device}  mean return {figure(mean)}")
-    run = shell_word(found.run)
-    print(f"\nrun: {found.run}\nnext:\n  slipstream eval {run}\n  slipstream report {run}")
+    run = shell_word(outcome.run)
+    print(f"\nrun: {outcome.run}\nnext:\n  slipstream eval {run}\n  slipstream report {run}")
     return 0
 
 

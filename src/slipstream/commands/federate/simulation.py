@@ -97,14 +97,14 @@ def federate(
     local(made)
     directory = make_directory(made, run)
     write_user_objects(directory, objects, made)
-    server, found = ServerApp(), {}
+    server, outcome = ServerApp(), {}
 
     @server.main()  # type: ignore[untyped-decorator]
     def main(grid: object, context: object) -> None:
         try:
-            found.update(Rounds(made, objects, asked, directory, say).play(grid))
+            outcome.update(Rounds(made, objects, asked, directory, say).play(grid))
         except SlipstreamError as e:
-            found["error"] = e
+            outcome["error"] = e
 
     cores = usable_cores()
     say(f"run {directory}")
@@ -119,8 +119,8 @@ def federate(
             },
         },
     )  # fmt: skip
-    if "error" in found:
-        raise found["error"]
-    if not found:
+    if "error" in outcome:
+        raise outcome["error"]
+    if not outcome:
         raise RunFailed(f"the federation ended early; what is kept is in {directory}")
-    return Federated(**found, given=objects)
+    return Federated(**outcome, given=objects)

@@ -152,8 +152,8 @@ def _cause(one: Entries, two: Entries, same: int) -> Event | None:
         theirs[_key(e)].append(e)
     parted: set[int] = set()
     for e in one[one["pulled"] <= ticks]:
-        found = theirs.get(_key(e))
-        other = found.pop(0) if found else None
+        counterpart = theirs.get(_key(e))
+        other = counterpart.pop(0) if counterpart else None
         if other is None or other["pulled"] != e["pulled"]:
             parted.add(int(e["worker"]))  # from here on it had other weights
         if other is None or int(e["worker"]) in parted:

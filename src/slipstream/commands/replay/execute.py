@@ -408,7 +408,7 @@ class _Replayer:
                 if s[:3] in self.collected:  # by a learner before, too, that was killed
                     continue
                 self.collected.add(s[:3])
-                found = self.workers.collect(s, poll)
+                collected = self.workers.collect(s, poll)
                 c = None
             elif self.learner:
                 sources = self._sources(i)
@@ -426,7 +426,7 @@ class _Replayer:
                 place = None if aim.place is None else str(one_update.write(aim.place, arrays, told))
                 return {**told, "files": place}
             if c is None:
-                self._same_rollout(e, found)
+                self._same_rollout(e, collected)
             else:
                 self.ready[i] = c
                 self._same(e, c)

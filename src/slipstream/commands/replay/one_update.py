@@ -70,15 +70,17 @@ class Look:
         return call()  # nothing is done with this worker afterwards
 
     def _loss(self, function: Callable[..., Any], *arguments: object) -> Any:
-        found = self._stop(function, *arguments)
-        self.terms = found if isinstance(found, dict) else found[1]  # with autograd the loss itself comes first
-        return found
+        returned = self._stop(function, *arguments)
+        self.terms = (
+            returned if isinstance(returned, dict) else returned[1]
+        )  # with autograd the loss itself comes first
+        return returned
 
     def _stop(self, function: Callable[..., Any], *arguments: object) -> Any:
-        found = pdb.Pdb().runcall(function, *arguments) if self.debug else function(*arguments)
-        if found is None:  # `runcall` returns None when the user quits the debugger
+        returned = pdb.Pdb().runcall(function, *arguments) if self.debug else function(*arguments)
+        if returned is None:  # `runcall` returns None when the user quits the debugger
             raise BdbQuit
-        return found
+        return returned
 
     def arrays(self, pieces: list[Any], c: Contribution | None) -> dict[str, Array]:
         """`rollout.*`, and `weights.*` and `gradient.*` by parameter."""

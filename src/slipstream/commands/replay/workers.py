@@ -85,30 +85,30 @@ class Workers:
         Raises:
             ConfigError: it cannot be had in the state it was in then.
         """
-        found = self.now.get(index)
-        if found is not None and found.context.incarnation == incarnation:
-            return found
-        if found is not None:
-            found.close()
-        found = self.make(index, incarnation)
+        current = self.now.get(index)
+        if current is not None and current.context.incarnation == incarnation:
+            return current
+        if current is not None:
+            current.close()
+        current = self.make(index, incarnation)
         state = self.states.pop(index, None)
         why = "the record is damaged"
         if state is not None:
             values, arrays = checkpoint.read_part(state)
             if values["incarnation"] == incarnation:
                 try:
-                    restore(found, values, arrays)
+                    restore(current, values, arrays)
                 except ValueError as e:
                     why = f"{e}; replay the run from its beginning"
-        if rollout != found.context.rollouts - bool(isinstance(found, Worker | Learner) and found.gradients.left):
+        if rollout != current.context.rollouts - bool(isinstance(current, Worker | Learner) and current.gradients.left):
             raise ConfigError(
                 f"worker {index} (start {incarnation}) cannot be put back to where it was before its rollout "
                 f"{rollout}: {why}"
             )
-        self.now[index] = found
+        self.now[index] = current
         self.outboxes.pop(index, None)
         self.waiting[index] = []
-        return found
+        return current
 
     def adopt(self, index: int, incarnation: int, state: tuple[Json, Json]) -> None:
         """Continue from a worker's state in the previous segment, as a resumed run does."""

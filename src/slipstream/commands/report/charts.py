@@ -179,20 +179,20 @@ def scores(groups: Groups) -> Chart | None:
 
 def staleness(groups: Groups) -> Chart | None:
     """A histogram of gradient staleness in percent; the last bar collects the top 0.1 %."""
-    found = []
+    histograms = []
     for g, (group, runs) in enumerate(groups.items()):
         rows = [r.metrics.staleness or r.summary.get("staleness_histogram") or [] for r in runs]
         total = np.zeros(max(map(len, rows)))
         for row in rows:
             total[: len(row)] += row
         if total.any():
-            found.append((group if len(groups) > 1 else "gradients", g, 100 * total / total.sum()))
-    if not found:
+            histograms.append((group if len(groups) > 1 else "gradients", g, 100 * total / total.sum()))
+    if not histograms:
         return None
-    last = max(int(np.searchsorted(share.cumsum(), 99.9)) for _, _, share in found)
+    last = max(int(np.searchsorted(share.cumsum(), 99.9)) for _, _, share in histograms)
     series = [{"name": name, "hue": g, "y": _short(np.append(share[:last], share[last:].sum()))}
-              for name, g, share in found]  # fmt: skip
-    beyond = any(share[last + 1 :].any() for _, _, share in found)
+              for name, g, share in histograms]  # fmt: skip
+    beyond = any(share[last + 1 :].any() for _, _, share in histograms)
     labels = [*map(str, range(last)), f"{last}+" if beyond else str(last)]
     return {"name": "staleness-histogram", "title": "Staleness of gradients", "kind": "bars", "unit": "% of gradients",
             "x": "updates since the weights were read", "labels": labels, "series": series,
@@ -247,10 +247,10 @@ def workers(groups: Groups) -> Chart | None:
 def evaluation(groups: Groups) -> Chart | None:
     """A histogram of the returns in a single run's last evaluation."""
     (first, *more), *others = groups.values()
-    found = first.evaluation.get("returns")
-    if more or others or not isinstance(found, list) or len(set(found)) < 2:
+    episodes = first.evaluation.get("returns")
+    if more or others or not isinstance(episodes, list) or len(set(episodes)) < 2:
         return None
-    counts, edges = np.histogram(found, bins=min(20, len(set(found))))
+    counts, edges = np.histogram(episodes, bins=min(20, len(set(episodes))))
     labels = [f"{a:.4g} to {b:.4g}" for a, b in pairwise(edges)]
     return {"name": "evaluation", "title": "Returns in evaluation", "kind": "bars", "unit": "episodes", "x": "return",
             "labels": labels, "series": [{"name": "episodes", "hue": 0, "y": [int(c) for c in counts]}],

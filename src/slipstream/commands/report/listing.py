@@ -26,15 +26,15 @@ FILES = ("config.yaml", "metrics.jsonl", "log.jsonl", "summary.json", "evaluatio
 
 def find(root: Path) -> list[Path]:
     """Runs under a directory (or that directory, if it is one), newest first."""
-    found = []
+    runs = []
     for place, rooms, files in os.walk(root):
         here = Path(place)
         if "config.yaml" in files and is_run(here):
-            found.append(here)
+            runs.append(here)
             rooms.clear()
         elif len(here.relative_to(root).parts) >= DEPTH:
             rooms.clear()
-    return sorted(found, key=_begun, reverse=True)
+    return sorted(runs, key=_begun, reverse=True)
 
 
 def _begun(directory: Path) -> float:
@@ -48,8 +48,8 @@ def stamp(directory: Path) -> str:
     marks = [str(trainer(directory))]
     for name in FILES:
         with suppress(OSError):
-            found = (directory / name).stat()
-            marks.append(f"{found.st_size:x}.{found.st_mtime_ns:x}")
+            status = (directory / name).stat()
+            marks.append(f"{status.st_size:x}.{status.st_mtime_ns:x}")
     return "-".join(marks)
 
 

@@ -46,8 +46,8 @@ class Metrics:
 
     def __getitem__(self, name: str) -> Array:
         """One metric; all NaN if no line has it. `elapsed` is training time over all segments of the run."""
-        found = self.columns.get(name)
-        return np.full(len(self), np.nan) if found is None else np.array(found)
+        column = self.columns.get(name)
+        return np.full(len(self), np.nan) if column is None else np.array(column)
 
     def has(self, name: str) -> bool:
         """Whether a metric has a finite number anywhere."""
@@ -127,9 +127,9 @@ def number(value: object) -> float:
 def parsed(line: bytes) -> Json | None:
     """A line of metrics, or None if it is damaged or of another kind."""
     with suppress(ValueError):
-        found = json.loads(line)
-        if isinstance(found, dict) and not math.isnan(number(found.get("steps"))):
-            return found
+        metrics = json.loads(line)
+        if isinstance(metrics, dict) and not math.isnan(number(metrics.get("steps"))):
+            return metrics
     return None
 
 

@@ -193,8 +193,8 @@ def content(runs: list[RunFiles], above: str = "") -> Content:
 
 
 def _several(runs: list[RunFiles]) -> str:
-    found = {r.option("env") for r in runs}
-    return f"{len(runs)} runs of {found.pop() if len(found) == 1 else f'{len(found)} environments'}"
+    env_names = {r.option("env") for r in runs}
+    return f"{len(runs)} runs of {env_names.pop() if len(env_names) == 1 else f'{len(env_names)} environments'}"
 
 
 def _head(runs: list[RunFiles], by_group: Groups) -> str:
@@ -271,10 +271,10 @@ def _gpu(runs: list[RunFiles]) -> str:
 
 def _video(left: RunFiles) -> str:
     """A run's newest video, embedded if it is small and the page is not live."""
-    found = [f for f in (left.directory / "videos").glob("*") if f.suffix in (".mp4", ".gif")]
-    if not found:
+    videos = [f for f in (left.directory / "videos").glob("*") if f.suffix in (".mp4", ".gif")]
+    if not videos:
         return ""
-    newest = max(found, key=lambda f: f.stat().st_mtime)
+    newest = max(videos, key=lambda f: f.stat().st_mtime)
     if newest.stat().st_size > VIDEO_BYTES or left.state == "running":
         return f"<p>{e(str(newest))} ({newest.stat().st_size / 1e6:.1f} MB)</p>"
     data = f"data:{mimetypes.guess_type(newest.name)[0]};base64,{base64.b64encode(newest.read_bytes()).decode()}"

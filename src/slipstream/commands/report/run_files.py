@@ -234,17 +234,17 @@ def _many(value: object) -> bool:
 
 def groups(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
     """Runs of one configuration together, whatever their seeds; named by the options in which they differ."""
-    found: dict[str, list[RunFiles]] = {}
+    grouped: dict[str, list[RunFiles]] = {}
     for left in runs:
         key = json.dumps({k: v for k, v in left.options.items() if k != "seed"}, sort_keys=True, default=str)
-        found.setdefault(key, []).append(left)
-    first = [members[0].options for members in found.values()]
+        grouped.setdefault(key, []).append(left)
+    first = [members[0].options for members in grouped.values()]
     names = [n for n in dict.fromkeys(k for o in first for k in o) if n != "seed"]
     differ = [n for n in names if any(o.get(n) != first[0].get(n) for o in first)]
     out: dict[str, list[RunFiles]] = {}
-    for members in found.values():
+    for members in grouped.values():
         options = members[0].options
         said = [f"{'' if n in PLAIN else n.split('.')[-1] + ' '}{options.get(n)}" for n in differ[:4]]
-        name = ", ".join(said) if len(found) > 1 else f"{options.get('env')} {options.get('algorithm')}"
+        name = ", ".join(said) if len(grouped) > 1 else f"{options.get('env')} {options.get('algorithm')}"
         out[name if name not in out else f"{name} ({members[0].name})"] = members
     return out

@@ -135,17 +135,17 @@ class Handler(BaseHTTPRequestHandler):
             if live and mark and self.headers.get("If-None-Match") == mark:
                 self._send(304, "")
                 return
-            found = build()
+            content = build()
         except ConfigError as error:
             self._say(404, str(error))
         except Exception as error:  # an unexpected file must not break the other pages
             self._say(500, f"This page cannot be made: {type(error).__name__}: {error}")
         else:
             if live:
-                data = {"title": found.title, "html": found.html, "charts": found.charts}
+                data = {"title": content.title, "html": content.html, "charts": content.charts}
                 self._send(200, json.dumps(data, allow_nan=False), "application/json", {"ETag": mark})
             else:
-                self._send(200, document(found, f"/live{quote(path)}"))
+                self._send(200, document(content, f"/live{quote(path)}"))
 
     def _page(self, path: str) -> tuple[str, Callable[[], Content]]:
         """What changes when a page does (empty: unknown), and what makes it.

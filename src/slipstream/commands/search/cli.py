@@ -99,9 +99,9 @@ def search_command(arguments: list[str]) -> int:
     """Carry out `slipstream search`."""
     options, more = parse(arguments)
     out = sys.stderr if options.json else sys.stdout
-    found = search(options, more, lambda line: print(line, file=out, flush=True))
+    outcome = search(options, more, lambda line: print(line, file=out, flush=True))
     if options.json:
-        put(found)
+        put(outcome)
     return 0
 
 

@@ -61,12 +61,12 @@ def capacity(address: str, device: str) -> tuple[int, int, int]:
         ConfigError: there is no cluster, or no such node.
     """
     connection.connect(address)
-    found = [node for node in connection.nodes() if node.cores and (node.gpus or device == "cpu")]
-    if not found:
+    suitable = [node for node in connection.nodes() if node.cores and (node.gpus or device == "cpu")]
+    if not suitable:
         lacking = "cores" if device == "cpu" else f"a GPU, which device: {device} needs"
         raise ConfigError(f"cluster: no node of {address!r} has {lacking}")
-    cores = [node.cores for node in found]
-    return sum(cores), max(cores), 0 if device == "cpu" else sum(node.gpus for node in found)
+    cores = [node.cores for node in suitable]
+    return sum(cores), max(cores), 0 if device == "cpu" else sum(node.gpus for node in suitable)
 
 
 def train_there(options: Run, should_stop: Callable[[int, float], str], gpus: float = 0.0) -> Result:

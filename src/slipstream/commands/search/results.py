@@ -49,11 +49,11 @@ def best_trials(study: optuna.Study, ranges: dict[str, Range | Choice], metric: 
 
     whole = study.get_trials(states=(TrialState.COMPLETE,))
     whole.sort(key=lambda t: t.value, reverse=metric.direction == "maximize")
-    found: dict[str, Checked] = {}
+    by_settings: dict[str, Checked] = {}
     for t in whole:
         chosen = {n: json.loads(v) if isinstance(ranges[n], Choice) else v for n, v in t.params.items() if n in ranges}
-        found.setdefault(json.dumps(chosen), Checked(t.number, float(t.value), chosen, []))
-    return list(found.values())
+        by_settings.setdefault(json.dumps(chosen), Checked(t.number, float(t.value), chosen, []))
+    return list(by_settings.values())
 
 
 def check_again(candidates: list[Checked], base: Run, metric: Metric, seeds: int, directory: Path, tell: Tell) -> None:
@@ -110,10 +110,10 @@ def importances(study: optuna.Study) -> dict[str, float]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # few trials, or many that are equally good: the table shows both
             evaluator = optuna.importance.PedAnovaImportanceEvaluator()  # Optuna 4's default needs scikit-learn
-            found = optuna.importance.get_param_importances(study, evaluator=evaluator)
+            weights = optuna.importance.get_param_importances(study, evaluator=evaluator)
     except (ValueError, RuntimeError):  # fewer than two trials, or all alike
         return {}
-    return {name: float(share) for name, share in found.items()}
+    return {name: float(share) for name, share in weights.items()}
 
 
 def table(candidates: list[Checked], shares: dict[str, float], metric: Metric) -> list[str]:

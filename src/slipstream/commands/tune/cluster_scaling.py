@@ -156,11 +156,11 @@ def scaling(run: Run, trials: list[Trial], link: Link, tell: Callable[[str], Non
         + (f"(measured, {asked})" if link.nodes else "(no other node to measure: usual numbers)")
     )
     tell(f"{'workers':>7} {'nodes':>5} {'steps/s':>11} {'staleness':>9} {'GB/hour':>8}  held back by")
-    found = [predict(work, link, workers, nodes, under_way(run, workers)) for workers, nodes in SIZES]
-    for p in found:
+    predictions = [predict(work, link, workers, nodes, under_way(run, workers)) for workers, nodes in SIZES]
+    for p in predictions:
         numbers = (
             f"{p.workers:>7,} {p.nodes:>5} {p.steps_per_second:>11,.0f} {p.staleness:>9.1f} {p.gb_per_hour:>8,.0f}"
         )
         tell(f"{numbers}  {p.limit}")
     tell("A model, with a core for each worker and nothing else on the machines: an upper bound.")
-    return {"link": asdict(link), "work": asdict(work), "predicted": [asdict(p) for p in found]}
+    return {"link": asdict(link), "work": asdict(work), "predicted": [asdict(p) for p in predictions]}

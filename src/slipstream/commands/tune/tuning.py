@@ -98,9 +98,9 @@ def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: f
             lines = [
                 json.loads(line) for line in (directory / "metrics.jsonl").read_text(encoding="utf-8").splitlines()
             ]
-        found = read_trial(lines, run.worker_count, run.copies, critical_batch)
-        if found is not None and found.updates_per_second:
-            return dataclasses.replace(found, parameters=done.summary["parameters"])
+        measured = read_trial(lines, run.worker_count, run.copies, critical_batch)
+        if measured is not None and measured.updates_per_second:
+            return dataclasses.replace(measured, parameters=done.summary["parameters"])
     raise ConfigError(
         f"seconds: {seconds} is too short, even {longer}-fold: {run.worker_count} workers with {run.copies} copies "
         "made no update that could be measured"
@@ -132,9 +132,9 @@ def middle(trials: list[Trial]) -> Trial:
     """The median of repeats of one setting, number by number."""
     first = trials[0]
     numbers = ("steps_per_second", "updates_per_second", "wait_share", "staleness", "bytes_per_second")
-    found: Json = {n: median(getattr(t, n) for t in trials) for n in numbers}
-    found["shares"] = {k: median(t.shares.get(k, 0.0) for t in trials) for k in first.shares}
-    return dataclasses.replace(first, **found)
+    medians: Json = {n: median(getattr(t, n) for t in trials) for n in numbers}
+    medians["shares"] = {k: median(t.shares.get(k, 0.0) for t in trials) for k in first.shares}
+    return dataclasses.replace(first, **medians)
 
 
 def tune(
@@ -158,18 +158,18 @@ def tune(
     critical = critical_batch if critical_batch is not None else critical_batch_of(run)
     if not critical > 0:
         raise ConfigError(f"critical_batch: {critical} is not positive")
-    found = []
+    tried = []
     try:
         for n, c in itertools.product(workers, copies):
             times = []
             for _ in range(repeats):
                 options = dataclasses.replace(run, workers=n, copies=c)
                 times.append(trial(train, options, seconds, critical, env))
-            found.append(middle(times))
-            said(found[-1])
+            tried.append(middle(times))
+            said(tried[-1])
     except Interrupted as e:
         raise Interrupted(f"{str(e).split(' at ')[0].split(' before ')[0]}; nothing is recommended") from None
-    return found
+    return tried
 
 
 # -- the command -----------------------------------------------------------------------------------

@@ -98,7 +98,7 @@ def _own(algorithm: str, env: str) -> Json:
 def _matching(presets: dict[str, Json], env: str) -> Json | None:
     """The options of an id, else those of the first pattern it is of."""
     name = env.split(":")[-1]
-    patterns = (found for pattern, found in presets.items() if "*" in pattern and fnmatch.fnmatchcase(name, pattern))
+    patterns = (preset for pattern, preset in presets.items() if "*" in pattern and fnmatch.fnmatchcase(name, pattern))
     return copy.deepcopy(presets.get(env) or presets.get(name) or next(patterns, None))
 
 

@@ -52,14 +52,14 @@ class Graph:
         Args:
             decide: (position, values of its children) -> its value, where a player is to move.
         """
-        found = list(self.ends)
+        worth = list(self.ends)
         for i in self.order:
-            after = [found[c] for c in self.children[i]]
+            after = [worth[c] for c in self.children[i]]
             if self.movers[i] == CHANCE:
-                found[i] = sum(p * v for p, v in zip(self.chances[i], after, strict=True))
+                worth[i] = sum(p * v for p, v in zip(self.chances[i], after, strict=True))
             elif self.movers[i] != OVER:
-                found[i] = decide(i, after)
-        return found
+                worth[i] = decide(i, after)
+        return worth
 
     def minimax(self) -> list[float]:
         """Player 0's minimax value of each position."""
@@ -72,10 +72,10 @@ def explore(game: Game) -> Graph:
     Raises:
         ConfigError: it has more than MOST, repeats them, or has rewards before its end.
     """
-    found = _explore(game)
-    if isinstance(found, str):
-        raise ConfigError(f"env: {game.name} {found}")
-    return found
+    tree = _explore(game)
+    if isinstance(tree, str):
+        raise ConfigError(f"env: {game.name} {tree}")
+    return tree
 
 
 @lru_cache(maxsize=2)

@@ -192,8 +192,8 @@ class SpielPosition:
 
     def legal(self) -> list[int]:
         """Actions allowed (outcomes, where chance moves); none when the game is over."""
-        found: list[int] = self.state.legal_actions()
-        return found
+        actions: list[int] = self.state.legal_actions()
+        return actions
 
     def apply(self, action: int) -> None:
         """Move; raises ValueError where that is not allowed."""
@@ -295,7 +295,7 @@ def load_spiel(env: str) -> Game:
 def refusals(kind: Any, players: int) -> list[str]:
     """Why a game is no board game of this path; each reason completes a sentence that begins with its name."""
     kinds = importlib.import_module("pyspiel").GameType
-    found = {
+    reasons = {
         "has simultaneous moves": kind.dynamics != kinds.Dynamics.SEQUENTIAL,
         f"has {players} player{'s' * (players != 1)}": players != 2,
         "is not zero-sum": kind.utility != kinds.Utility.ZERO_SUM,
@@ -303,7 +303,7 @@ def refusals(kind: Any, players: int) -> list[str]:
         "samples its chance events internally": kind.chance_mode == kinds.ChanceMode.SAMPLED_STOCHASTIC,
         "has no observation tensor": not kind.provides_observation_tensor,
     }
-    return [reason for reason, holds in found.items() if holds]
+    return [reason for reason, holds in reasons.items() if holds]
 
 
 # -- PettingZoo ------------------------------------------------------------------------------------
@@ -337,8 +337,8 @@ class ZooPosition:
 
     def legal(self) -> list[int]:
         """Actions allowed; none when the game is over."""
-        found: list[int] = [] if self.over else self.env.observe(self.agents[self.mover])["action_mask"].nonzero()[0]
-        return [int(a) for a in found]
+        actions: list[int] = [] if self.over else self.env.observe(self.agents[self.mover])["action_mask"].nonzero()[0]
+        return [int(a) for a in actions]
 
     def apply(self, action: int) -> None:
         """Move; raises ValueError where that is not allowed."""

@@ -28,15 +28,15 @@ def fingerprint(env: object, settings: bool) -> str:
 
     With `settings`, also of the attributes that are named as parameters of their constructors.
     """
-    found: list[Any] = []
+    contents: list[Any] = []
     for layer in layers(env):
-        found.append(type(layer).__name__)
+        contents.append(type(layer).__name__)
         for cls in type(layer).__mro__:
             if not cls.__module__.startswith(LIBRARIES):
-                found += [_member(name, value) for name, value in sorted(vars(cls).items())]
+                contents += [_member(name, value) for name, value in sorted(vars(cls).items())]
         if settings:
-            found += _settings(layer)
-    checksum = hashlib.sha256(repr([part for part in found if part is not None]).encode()).hexdigest()
+            contents += _settings(layer)
+    checksum = hashlib.sha256(repr([part for part in contents if part is not None]).encode()).hexdigest()
     return f"{sys.version_info[0]}.{sys.version_info[1]}:{checksum[:16]}"
 
 
@@ -67,10 +67,10 @@ def _plain(value: object) -> Any:
 
 
 def _settings(layer: object) -> list[Any]:
-    found = []
+    settings = []
     with suppress(ValueError, TypeError):  # no signature
         for name in inspect.signature(type(layer).__init__).parameters:
             if name not in ("self", "env", "render_mode", "env_index", "seed"):
                 with suppress(arguments.Unstorable, RecursionError):
-                    found.append((name, arguments.encode(vars(layer).get(name, vars(layer).get(f"_{name}")))))
-    return found
+                    settings.append((name, arguments.encode(vars(layer).get(name, vars(layer).get(f"_{name}")))))
+    return settings

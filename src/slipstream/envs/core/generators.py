@@ -40,7 +40,7 @@ def seed_copies(seeds: np.random.SeedSequence, envs: Iterable[object]) -> None:
 
 
 def _reseed(roots: list[object], source: np.random.Generator) -> None:
-    for generator in {id(found): found for root in roots for found in _within(root, DEPTH, set())}.values():
+    for generator in {id(each): each for root in roots for each in _within(root, DEPTH, set())}.values():
         seed = int(source.integers(2**32)) ^ int(generator.random() * 2**32)  # the user's own seed still counts
         if isinstance(generator, np.random.Generator):
             generator.bit_generator.state = type(generator.bit_generator)(seed).state

@@ -176,10 +176,10 @@ def as_reward(reward: object) -> float:
 def asks(env: Any) -> Callable[[], Any] | None:
     """The environment's `action_masks` method, if it has one (sb3-contrib's convention)."""
     try:
-        found = env.get_wrapper_attr("action_masks")
+        method = env.get_wrapper_attr("action_masks")
     except AttributeError:
         return None
-    return found if callable(found) else None
+    return method if callable(method) else None
 
 
 def masked(space: Space, head: Head) -> bool:

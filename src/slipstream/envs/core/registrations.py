@@ -49,13 +49,13 @@ class Registrations(dict[str, EnvSpec]):
 
 
 def _unpacked(packed: dict[str, bytes]) -> Registrations:
-    found = Registrations()
+    unpacked = Registrations()
     for name, data in packed.items():
         try:
-            found[name] = pickle.loads(data)
+            unpacked[name] = pickle.loads(data)
         except Exception as e:
             gone[name] = f"a class that other processes cannot import ({e})"
-    return found
+    return unpacked
 
 
 def own() -> Registrations:
@@ -79,7 +79,7 @@ def register(specs: dict[str, EnvSpec]) -> None:
 
 def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
     """Leave registrations in a run's directory, as far as they can be written: classes by where they are."""
-    found: Json = {}
+    entries: Json = {}
     for name, spec in specs.items():
         values = {f.name: getattr(spec, f.name) for f in dataclasses.fields(spec) if f.init}
         told = {}
@@ -87,11 +87,11 @@ def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
             if callable(values[point]):
                 values[point], told["defined"] = place_of(values[point])
         try:
-            found[name] = {"spec": arguments.encode(_plain(values), None), **told}
+            entries[name] = {"spec": arguments.encode(_plain(values), None), **told}
         except (arguments.Unstorable, RecursionError):
-            found[name] = {"spec": None, "defined": told.get("defined", "a program that is not running")}
-    if found:
-        (directory / FILE).write_text(json.dumps(found, indent=1), encoding="utf-8")
+            entries[name] = {"spec": None, "defined": told.get("defined", "a program that is not running")}
+    if entries:
+        (directory / FILE).write_text(json.dumps(entries, indent=1), encoding="utf-8")
 
 
 def _plain(values: Json) -> Json:
@@ -101,10 +101,10 @@ def _plain(values: Json) -> Json:
 def read(directory: Path) -> None:
     """Register again what a run had registered, where that is possible."""
     try:
-        found = json.loads((directory / FILE).read_text(encoding="utf-8"))
+        entries = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
         return
-    for name, entry in found.items():
+    for name, entry in entries.items():
         if name in gym.registry:
             continue
         spec = arguments.decode(entry["spec"])

@@ -48,10 +48,10 @@ def restore(env: object, values: Json, arrays: Arrays) -> None:
 
 
 def _layers(env: object) -> list[Any]:
-    found = [env]
-    while isinstance(found[-1], gym.vector.VectorWrapper):
-        found.append(found[-1].env)
-    return found
+    layers = [env]
+    while isinstance(layers[-1], gym.vector.VectorWrapper):
+        layers.append(layers[-1].env)
+    return layers
 
 
 def _plain(value: object, where: str, arrays: Arrays) -> Any:

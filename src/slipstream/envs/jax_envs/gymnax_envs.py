@@ -70,12 +70,14 @@ class Gymnax:
     def step(self, action: Array) -> Step:
         """Step every environment, or reset it where its episode has ended."""
         starts, valid, n = self.ended, ~self.ended, self.copies
-        found = self.batch.step(self._decoded(action), starts)
-        terminated, truncated = (flag.reshape(n).astype(bool) & valid for flag in (found.terminated, found.truncated))
+        stepped = self.batch.step(self._decoded(action), starts)
+        terminated, truncated = (
+            flag.reshape(n).astype(bool) & valid for flag in (stepped.terminated, stepped.truncated)
+        )
         self.ended = terminated | truncated
-        self.infos.add_batch(found.info, valid)
-        self.infos.end_batch(found.info, self.ended)
-        obs, reward = np.array(self.encoder.encode(found.seen, (n,))), np.where(valid, found.reward.reshape(n), 0)
+        self.infos.add_batch(stepped.info, valid)
+        self.infos.end_batch(stepped.info, self.ended)
+        obs, reward = np.array(self.encoder.encode(stepped.seen, (n,))), np.where(valid, stepped.reward.reshape(n), 0)
         return Step(obs, reward.astype(np.float32), terminated, truncated, valid, starts, **self.infos.take())
 
     def replace(self, row: int) -> None:

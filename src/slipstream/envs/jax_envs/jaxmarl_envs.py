@@ -113,8 +113,8 @@ class JaxAgents(Agents):
         self.masked = self.masked or legal is not None
 
         def observed(obs: dict[str, Any], state: Any) -> dict[str, Any]:
-            found = {"obs": [obs[agent] for agent in self.ids], STATE: obs.get(STATE)}
-            return found | ({"masks": [*map(legal(state).get, self.ids)]} if legal else {})
+            first = {"obs": [obs[agent] for agent in self.ids], STATE: obs.get(STATE)}
+            return first | ({"masks": [*map(legal(state).get, self.ids)]} if legal else {})
 
         def reset(key: Any) -> tuple[Any, Any]:
             obs, state = made.reset(key)
@@ -152,27 +152,27 @@ class JaxAgents(Agents):
 
     def _decoded(self, action: Array) -> list[Any]:
         """Each agent's actions in all copies."""
-        raw, found = action.reshape(self.copies, self.agents, *action.shape[1:]), []
+        raw, per_agent = action.reshape(self.copies, self.agents, *action.shape[1:]), []
         for i, decoder in enumerate(self.decoders):
             own = raw[:, i] if raw.ndim == 2 else raw[:, i, : len(decoder.head.sizes) + decoder.head.numbers]
-            found.append(decoder.unpack(decoder.decode(own)))
-        return found
+            per_agent.append(decoder.unpack(decoder.decode(own)))
+        return per_agent
 
     def step(self, action: Array) -> Step:
         """Step every environment, or reset it where its episode is over."""
         again = self.ended.copy()
-        found = self.batch.step(self._decoded(action), again)
-        reward = np.where(again[:, None], 0, found.reward).astype(np.float32)
-        terminated, truncated = found.terminated & ~again, found.truncated & ~again
+        stepped = self.batch.step(self._decoded(action), again)
+        reward = np.where(again[:, None], 0, stepped.reward).astype(np.float32)
+        terminated, truncated = stepped.terminated & ~again, stepped.truncated & ~again
         self.totals += reward
         self.ages += 1
         self.totals[again], self.ages[again], self.ended = 0.0, 0, terminated | truncated
         self.present[:] = ~self.ended[:, None]
         if self.battle:
-            self.success[:] = found.info.pop("is_success")
-        self.infos.add_batch(found.info, ~again)
-        self.infos.end_batch(found.info, self.ended)
-        self._look(found.seen)
+            self.success[:] = stepped.info.pop("is_success")
+        self.infos.add_batch(stepped.info, ~again)
+        self.infos.end_batch(stepped.info, self.ended)
+        self._look(stepped.seen)
         obs, mask = self._rows()
         starts = np.repeat(again, self.agents)
         return Step(

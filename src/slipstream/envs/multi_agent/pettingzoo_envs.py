@@ -72,11 +72,11 @@ def many(made: object) -> bool:
 
 def names() -> list[str]:
     """Names of the environments installed, without importing any."""
-    found = []
+    installed = []
     for family, package in sorted(FAMILIES.items()):
         top, _, rest = package.partition(".")
         spec = importlib.util.find_spec(top)
         for place in (spec.submodule_search_locations or ()) if spec else ():
             files = sorted(f.stem for f in (Path(place) / rest).glob("*_v[0-9]*.py"))
-            found += [f"{family}/{n}" for n in files]
-    return found
+            installed += [f"{family}/{n}" for n in files]
+    return installed

@@ -65,11 +65,11 @@ class TupleAgents:
 
     def _infos(self, info: Each) -> Each:
         """The first agent gets the environment's `info`, and each its own action mask."""
-        found: Each = {agent: {} for agent in self.possible_agents}
-        found["agent_0"] = {key: value for key, value in info.items() if key != "action_mask"}
+        per_agent: Each = {agent: {} for agent in self.possible_agents}
+        per_agent["agent_0"] = {key: value for key, value in info.items() if key != "action_mask"}
         for agent, mask in self._each("action masks", info["action_mask"]).items() if "action_mask" in info else ():
-            found[agent]["action_mask"] = mask
-        return found
+            per_agent[agent]["action_mask"] = mask
+        return per_agent
 
     def reset(self, seed: int | None = None, options: Each | None = None) -> tuple[Each, Each]:
         """Begin an episode."""

@@ -99,15 +99,15 @@ class Approaches:
         """The road users now. Vehicles beyond `RANGE` count only while they stand, and none at a scheduled stop."""
         sumo, stops = self.simulation.sumo, self.simulation.scene.users
         vehicle, names = sumo.vehicle, []
-        found: list[tuple[float, ...]] = []
+        users: list[tuple[float, ...]] = []
         for name in vehicle.getIDList():
             if (ahead := self._next_link(name)) is None:
                 continue
             (index, distance), speed = ahead, vehicle.getSpeed(name)
             if speed >= STANDING and distance <= RANGE:
-                found.append((index, distance, 0, speed / max(vehicle.getAllowedSpeed(name), 0.1), 0))
+                users.append((index, distance, 0, speed / max(vehicle.getAllowedSpeed(name), 0.1), 0))
             elif speed < STANDING and not (stops and vehicle.isStopped(name)):
-                found.append((index, distance, 1, 0, vehicle.getWaitingTime(name)))
+                users.append((index, distance, 1, 0, vehicle.getWaitingTime(name)))
             else:
                 continue
             names.append(name)
@@ -115,12 +115,12 @@ class Approaches:
         self.outside = {
             n: known[n] if n in known else self._first_link(n) for n in sumo.simulation.getPendingVehicles()
         }
-        found += [(link, np.inf, 1, 0, 0) for link in self.outside.values() if link >= 0]
+        users += [(link, np.inf, 1, 0, 0) for link in self.outside.values() if link >= 0]
         for name in sumo.person.getIDList() if self.crosswalks else ():
             waited = sumo.person.getWaitingTime(name)
             if waited and (link := self.crosswalks.get(sumo.person.getNextEdge(name))) is not None:
-                found.append((link, 0, 1, 0, waited))
-        links, distance, standing, share, waited = np.array(found).reshape(-1, 5).T
+                users.append((link, 0, 1, 0, waited))
+        links, distance, standing, share, waited = np.array(users).reshape(-1, 5).T
         return Users(links.astype(int), distance, standing > 0, np.minimum(share, 1), waited, names)
 
     def _first_link(self, name: str) -> int:

@@ -39,9 +39,9 @@ class Conflicts:
             `[approaches, 2 * (F + 1)]`: of the foe that yields to it, then of the one that it yields to; each is
             followed by 1, or is all 0 where there is no such foe.
         """
-        found = np.zeros((len(features), 2, features.shape[1] + 1))
+        gathered = np.zeros((len(features), 2, features.shape[1] + 1))
         for k, (mine, theirs) in enumerate(((self.major, self.minor), (self.minor, self.major))):
             order = np.lexsort((features[theirs, 0], mine))
             rows, first = np.unique(mine[order], return_index=True)
-            found[rows, k, :-1], found[rows, k, -1] = features[theirs[order[first]]], 1
-        return found.reshape(len(features), -1)
+            gathered[rows, k, :-1], gathered[rows, k, -1] = features[theirs[order[first]]], 1
+        return gathered.reshape(len(features), -1)

@@ -26,7 +26,7 @@ def ranges(value: object) -> Ranges:
         raise ConfigError(
             f"env_kwargs: diversity: {brief(value)} is not true, false or ranges, such as {{speed: [0.8, 1]}}"
         )
-    found = {}
+    by_name = {}
     for name, given in value.items():
         if name not in LIMITS:
             raise unknown("env_kwargs: diversity", str(name), list(LIMITS))
@@ -37,8 +37,8 @@ def ranges(value: object) -> Ranges:
                 f"env_kwargs: diversity: {name}: {brief(given)} is not a number or [low, high] "
                 f"from {least:g} to {most:g}"
             )
-        found[name] = float(ends[0]), float(ends[1])
-    return found
+        by_name[name] = float(ends[0]), float(ends[1])
+    return by_name
 
 
 class Draw:

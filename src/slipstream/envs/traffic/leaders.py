@@ -121,21 +121,21 @@ class Leaders:
 
     def _front(self, i: int, names: tuple[str, ...]) -> list[float]:
         """Find the leader of an approach; returns the features of the vehicles near the junction."""
-        vehicle, found = self.simulation.sumo.vehicle, [1.0, 0.0, 1.0, 0.0, 0.0, 0.0]
+        vehicle, features = self.simulation.sumo.vehicle, [1.0, 0.0, 1.0, 0.0, 0.0, 0.0]
         self.leader[i] = ""
         for k, name in enumerate(names[: -FRONT - 1 : -1]):
             way = max(0.0, self.length[i] - vehicle.getLanePosition(name))
             if way > RANGE:
                 break
-            found[4] += (way < NEAR[0]) / 4
-            found[5] += (way < NEAR[1]) / 4
+            features[4] += (way < NEAR[0]) / 4
+            features[5] += (way < NEAR[1]) / 4
             if not self.leader[i]:
                 speed = vehicle.getSpeed(name)
                 if not k:
-                    found[:2] = way / RANGE, speed / 10
+                    features[:2] = way / RANGE, speed / 10
                 if speed * speed <= 2 * BRAKING * way and self._is_agent(name):
-                    self.leader[i], found[2:4] = name, (way / RANGE, speed / 10)
-        return found
+                    self.leader[i], features[2:4] = name, (way / RANGE, speed / 10)
+        return features
 
     def _look(self) -> Array:
         """Write the observations; returns the reward per second of each approach."""

@@ -76,8 +76,8 @@ def _examined(scene: Scene, paths: list[Path], configured: bool) -> Json:
         with tempfile.TemporaryDirectory(dir=mark.parent) as room:
             arguments = *scene.arguments(), *tools.QUIET, *tools.redirected(room), "--route-steps", "0"
             printed = tools.run(Path(__file__).with_name("examine_files.py"), *arguments)
-            (found := Path(room) / "facts.json").write_text(printed.splitlines()[-1], encoding="utf-8")
-            found.replace(mark)
+            (file := Path(room) / "facts.json").write_text(printed.splitlines()[-1], encoding="utf-8")
+            file.replace(mark)
     return json.loads(mark.read_text(encoding="utf-8"))  # type: ignore[no-any-return]
 
 

@@ -74,7 +74,7 @@ class Vehicles:
         simulation.possible_agents = [f"vehicle_{i}" for i in range(n)]
         self.revised, self.changes_alone = revised, revised and o.lanes
         simulation.begin(0)
-        self.conflicts = found if revised and (found := Conflicts(simulation.sumo)).lanes else None
+        self.conflicts = crossing if revised and (crossing := Conflicts(simulation.sumo)).lanes else None
         size = len(FEATURES) + self.changes_alone + (OF_FOES if self.conflicts else 0)
         simulation.observed = spaces.Box(-10, 10, (size,), np.float32)
         lanes = [spaces.Discrete(3)] if o.lanes else []  # right, stay, left
@@ -165,8 +165,8 @@ class Vehicles:
         if key not in self.directions:
             lanes, road = self.simulation.sumo.lane, key[0]
             links = [link for name in self.known if name.rpartition("_")[0] == road for link in lanes.getLinks(name)]
-            found = [link[6] for link in links if link[0].rpartition("_")[0] == following]
-            self.directions[key] = TURNS.get(found[0], 0.0) if found else 0.0
+            directions = [link[6] for link in links if link[0].rpartition("_")[0] == following]
+            self.directions[key] = TURNS.get(directions[0], 0.0) if directions else 0.0
         return self.directions[key]
 
     # -- who drives --------------------------------------------------------------------------------
@@ -278,11 +278,11 @@ class Vehicles:
         seen[:, [2, 4]] = 1.0
         place = dict(zip(names, range(n), strict=True))
         if self.revised:  # SUMO may report a leader beyond the distance that is asked for
-            ahead = [found if found and found[1] < AHEAD else None for found in ahead]
-            for k, found in enumerate(ahead):
-                if found and found[0] not in place:  # there are more vehicles than rows
-                    seen[k, 2:4] = found[1] / AHEAD, (vehicle.getSpeed(found[0]) - speed[k]) / 10
-        pairs = [(k, place[found[0]], found[1]) for k, found in enumerate(ahead) if found and found[0] in place]
+            ahead = [leader if leader and leader[1] < AHEAD else None for leader in ahead]
+            for k, leader in enumerate(ahead):
+                if leader and leader[0] not in place:  # there are more vehicles than rows
+                    seen[k, 2:4] = leader[1] / AHEAD, (vehicle.getSpeed(leader[0]) - speed[k]) / 10
+        pairs = [(k, place[leader[0]], leader[1]) for k, leader in enumerate(ahead) if leader and leader[0] in place]
         if pairs:
             behind, before, gap = (np.array(column) for column in zip(*pairs, strict=True))
             faster = (speed[before] - speed[behind]) / 10
@@ -313,12 +313,12 @@ class Vehicles:
         of its last, and their number."""
         on = np.flatnonzero(approach >= 0)
         on = on[np.argsort(way[on], kind="stable")]
-        features, found = np.tile([1.0, 0, 0, 0], (len(conflicts.lanes), 1)), np.zeros((len(approach), OF_FOES))
+        features, foes = np.tile([1.0, 0, 0, 0], (len(conflicts.lanes), 1)), np.zeros((len(approach), OF_FOES))
         lanes, first, counts = np.unique(approach[on], return_index=True, return_counts=True)
         features[lanes, 0], features[lanes, 1], features[lanes, 3] = way[on[first]], speed[on[first]] / 10, counts / 10
         np.maximum.at(features[:, 2], approach[on], way[on])
-        found[on] = conflicts.of_foes(features)[approach[on]]
-        return found
+        foes[on] = conflicts.of_foes(features)[approach[on]]
+        return foes
 
     def _signals(self) -> tuple[Array, Array]:
         """The colours of all links as bytes (GgYyrR…), and seconds until each light changes."""

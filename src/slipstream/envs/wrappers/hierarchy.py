@@ -134,7 +134,7 @@ class TwoLevels:
 def _renderer(env: object) -> Any:
     """What draws an environment of MuJoCo's, or the one that it holds, as a maze does its walker; else None."""
     each = (getattr(holder, "mujoco_renderer", None) for holder in (env, *vars(env).values()))
-    return next((found for found in each if found is not None), None)
+    return next((renderer for renderer in each if renderer is not None), None)
 
 
 class Levels(Agents):

@@ -17,8 +17,8 @@ def read_at_once() -> None:
         return
 
     def robot_get_obs(model: object, data: object, joint_names: Sequence[str]) -> tuple[Array, Array]:
-        found = positions_and_velocities(model, data, joint_names)
-        return one_by_one(model, data, joint_names) if found is None else found
+        state = positions_and_velocities(model, data, joint_names)
+        return one_by_one(model, data, joint_names) if state is None else state
 
     robot_get_obs.at_once = True  # type: ignore[attr-defined]
     mujoco_utils.robot_get_obs = robot_get_obs

@@ -124,18 +124,18 @@ def parse(argument: str, options: list[str]) -> partial[TopK]:
     Raises:
         ConfigError: names what is wrong and what is allowed.
     """
-    found: Json = {"ratio": number("topk ratio", argument, 0, 1, "above 0 and at most 1")}
-    if found["ratio"] == 0:
+    parsed: Json = {"ratio": number("topk ratio", argument, 0, 1, "above 0 and at most 1")}
+    if parsed["ratio"] == 0:
         raise ConfigError("compress: topk ratio '0' is not above 0 and at most 1, as 'topk:0.01'")
     for option in options:
         name, equals, value = option.partition("=")
         if equals and name not in OPTIONS:
             raise unknown("compress: option of topk", name, OPTIONS)
         field = name if equals else "values"
-        if field in found:
+        if field in parsed:
             raise ConfigError(f"compress: topk is given {field} twice, the second time by {option!r}")
-        found[field] = READ[field](value if equals else option)
-    settings = Settings(**found)
+        parsed[field] = READ[field](value if equals else option)
+    settings = Settings(**parsed)
     if settings.momentum and not settings.feedback:
         raise ConfigError("compress: momentum of topk lives in what is kept, so it needs 'feedback=yes'")
     return partial(TopK, settings)

@@ -49,12 +49,12 @@ def read(run: Run, directory: Path | None) -> Arrays:
     if config["normalize_observations"] != run.normalize_observations:
         have = "normalized" if config["normalize_observations"] else "plain"
         raise ConfigError(f"normalize_observations: {source} ({FIELD}) was trained with {have} observations")
-    weights, found = loaded.arrays["weights"], {}
+    weights, by_name = loaded.arrays["weights"], {}
     for one in (Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]):
         if _is_lower(one):
-            found[one.name] = one.of(weights)
+            by_name[one.name] = one.of(weights)
     size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the high level's are before them
-    return found | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
+    return by_name | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
 
 
 def put(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source: str) -> None:

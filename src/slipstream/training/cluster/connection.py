@@ -67,8 +67,8 @@ def _check_membership(address: str) -> None:
     """Reject HOST:PORT on a machine that is no node: Ray needs a local raylet for it, and waits a minute for one."""
     try:
         raylet = importlib.import_module("ray._raylet")  # the public API lists nodes only after joining
-        found = raylet.GcsClient(address=address).get_all_node_info(timeout=TIMEOUT).values()
-        sockets = [node.raylet_socket_name for node in found if node.state == node.ALIVE]
+        members = raylet.GcsClient(address=address).get_all_node_info(timeout=TIMEOUT).values()
+        sockets = [node.raylet_socket_name for node in members if node.state == node.ALIVE]
     except Exception:  # another version of Ray, or another service: `ray.init` decides
         return
     if not any(Path(name).exists() for name in sockets):
@@ -100,6 +100,6 @@ def cores(gpus: int = 0) -> dict[str, int]:
     import ray
 
     here = None if ray.util.client.ray.is_connected() else ray.get_runtime_context().get_node_id()
-    found = nodes()
-    own = next((node.cores for node in found if node.id == here), usable_cores())
-    return {"": own, **{node.id: node.cores for node in found if node.id != here and node.cores and node.gpus >= gpus}}
+    alive = nodes()
+    own = next((node.cores for node in alive if node.id == here), usable_cores())
+    return {"": own, **{node.id: node.cores for node in alive if node.id != here and node.cores and node.gpus >= gpus}}

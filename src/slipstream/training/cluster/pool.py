@@ -160,16 +160,16 @@ class ClusterPool(ProcessPool):
 
     def ended(self) -> list[Ended]:
         """Jobs that ended since the last poll; all of a node that is gone."""
-        found = super().ended()
+        jobs = super().ended()
         for relay in self.relays.values():
             while relay.ended:
-                found.append(relay.ended.pop(0))
+                jobs.append(relay.ended.pop(0))
             if relay.lost and not relay.is_alive():
                 for index in sorted(relay.workers):
                     leave_error(str(self.error(index)), relay.lost)
-                    found.append(Ended(index, LOST))
+                    jobs.append(Ended(index, LOST))
                 relay.workers.clear()
-        return found
+        return jobs
 
     @property
     def bytes(self) -> int:

@@ -98,7 +98,7 @@ class Replicas:
             header, target = slot.header.copy(), None
             if "target" in slot.optimizer and header[Header.TARGET] > self.header[Header.TARGET]:
                 target = int(header[Header.TARGET]), slot.optimizer["target"].copy()
-            found = Changes(
+            changes = Changes(
                 int(header[Header.VERSION] - self.header[Header.VERSION]),
                 int(header[Header.STEPS] - self.header[Header.STEPS]),
                 difference_of_each(slot.moments, self.moments, self.sizes),
@@ -110,12 +110,12 @@ class Replicas:
                 if not np.array_equal(now, before):
                     self.known[worker] = now.copy()
                     if worker in self.away:
-                        found.added[worker] = now - before
+                        changes.added[worker] = now - before
                     else:
-                        found.weights[worker] = self.known[worker]
+                        changes.weights[worker] = self.known[worker]
                 if whole and worker not in self.away:
-                    found.state[worker] = _state(slot, worker)
-            return found
+                    changes.state[worker] = _state(slot, worker)
+            return changes
 
     def take(self, news: Changes) -> None:
         """Put what the other end has told into the next slot."""

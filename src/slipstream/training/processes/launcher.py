@@ -51,8 +51,8 @@ class Launcher:
         self.key = standby.key_of(self.inherited) if not solo and standby.seconds() else ""
         self.channel: socket.socket
         self.process: subprocess.Popen[bytes] | standby.Adopted
-        found = standby.adopt(self.key, self.inherited) if self.key else None
-        self.channel, self.process = found or self._begin(solo)
+        adopted = standby.adopt(self.key, self.inherited) if self.key else None
+        self.channel, self.process = adopted or self._begin(solo)
         self.channel.setblocking(False)
         self.solo, self.data, self.unsent = solo, bytearray(), bytearray()
         self.started: dict[int, int] = {}  # job -> pid
@@ -108,14 +108,14 @@ class Launcher:
         with suppress(BlockingIOError, ConnectionError):
             while part := self.channel.recv(65536):
                 self.data += part
-        found = []
+        messages = []
         while len(self.data) >= LENGTH.size:
             end = LENGTH.size + LENGTH.unpack(self.data[: LENGTH.size])[0]
             if len(self.data) < end:
                 break
-            found.append(json.loads(self.data[LENGTH.size : end]))
+            messages.append(json.loads(self.data[LENGTH.size : end]))
             del self.data[:end]
-        for m in found:
+        for m in messages:
             if "ready" in m:
                 self.threads, self.whole = m["threads"], not m["broken"]
                 if m["ready"] != self.process.pid:  # the one that was started stands by, and has forked this
@@ -125,7 +125,7 @@ class Launcher:
                 self.started[m["started"]] = m["pid"]
             elif "ended" in m:
                 self.open.discard(m["ended"])
-        return found
+        return messages
 
     def keep(self) -> None:
         """End its workers and keep it for the next run of this thread."""
@@ -200,19 +200,19 @@ if hasattr(os, "register_at_fork"):
 def inherited() -> dict[str, Any]:
     """What a process started here gets from this one; the kernel ends it with the thread that started it."""
     path = os.pathsep.join(p for p in sys.path if p)
-    found: dict[str, Any] = {
+    context: dict[str, Any] = {
         "environ": {**PATIENT, **os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
         "thread": threading.get_ident(),
     }
     with suppress(OSError):  # a directory that is gone
-        found["directory"] = os.getcwd()
+        context["directory"] = os.getcwd()
     if sys.platform == "linux":
         import resource
 
-        found["cores"] = os.sched_getaffinity(0)
+        context["cores"] = os.sched_getaffinity(0)
         limits = (n for n in dir(resource) if n.startswith("RLIMIT_"))
-        found["limits"] = {n: resource.getrlimit(getattr(resource, n)) for n in limits}
-    return found
+        context["limits"] = {n: resource.getrlimit(getattr(resource, n)) for n in limits}
+    return context
 
 
 def die_with_parent(parent: int) -> None:

@@ -60,22 +60,22 @@ class ProcessPool:
 
     def ended(self) -> list[Ended]:
         """Jobs that ended since the last poll."""
-        found = []
+        jobs = []
         for launcher in list(self.launchers):
             for m in launcher.messages():
                 if "ended" in m and m["ended"] in self.jobs:
                     index, _ = self.jobs.pop(m["ended"])
-                    found.append(Ended(index, os.waitstatus_to_exitcode(m["status"])))
+                    jobs.append(Ended(index, os.waitstatus_to_exitcode(m["status"])))
             code = launcher.process.poll()
             if code is not None:  # it takes its workers along
                 for job, (index, owner) in list(self.jobs.items()):
                     if owner is launcher:
                         del self.jobs[job]
-                        found.append(Ended(index, code if self.solo else -signal.SIGKILL))
+                        jobs.append(Ended(index, code if self.solo else -signal.SIGKILL))
                 if self.solo or len(self.launchers) > 1:
                     self.launchers.remove(launcher)
                     launcher.close()
-        return found
+        return jobs
 
     def pid(self, index: int) -> int | None:
         """Process of worker `index`, once it has one."""

@@ -90,11 +90,11 @@ def _code(path: list[str]) -> list[tuple[str, int]]:
     """Changes when a package is installed or removed, or a file of this one is edited."""
     own = Path(__file__).parents[1]
     files = [Path(root, name) for root, _, names in os.walk(own) for name in names if name.endswith(".py")]
-    found = []
+    stamps = []
     for entry in (*map(Path, path), *sorted(files)):
         with suppress(OSError):
-            found.append((str(entry), entry.stat().st_mtime_ns))
-    return found
+            stamps.append((str(entry), entry.stat().st_mtime_ns))
+    return stamps
 
 
 def _room() -> Path:
@@ -106,8 +106,8 @@ def _room() -> Path:
     base = os.environ.get("XDG_RUNTIME_DIR")
     room = Path(base, "slipstream") if base else Path(tempfile.gettempdir(), f"slipstream-{os.getuid()}")
     room.mkdir(mode=0o700, exist_ok=True)
-    found = room.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & 0o077:
+    status = room.lstat()
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o077:
         raise PermissionError(f"{room} is not this user's alone")
     return room
 
@@ -225,11 +225,11 @@ def serve(channel: socket.socket, parent: int, key: str, patience: float) -> tup
         try:
             door.bind(str(place))
             door.listen(16)
-            while found := _next(door, patience, leader):
+            while client := _next(door, patience, leader):
                 if not os.fork():
-                    _follow(found[0])
-                    return found
-                found[0].close()
+                    _follow(client[0])
+                    return client
+                client[0].close()
         finally:
             if os.getpid() == here:
                 place.unlink(missing_ok=True)

@@ -86,9 +86,9 @@ class Opponents:
         """
         due = steps // self.every * self.every
         while due > self.known:
-            found = files(self.room)
-            if found and found[-1][0] >= due:
-                new = {n: file for n, file in found if self.known < n <= steps}
+            members = files(self.room)
+            if members and members[-1][0] >= due:
+                new = {n: file for n, file in members if self.known < n <= steps}
                 self.members += [self._version(n, file) for n, file in new.items()]
                 self.known = max([due, *new])  # members from before a resume may be of another interval
             elif stopped():

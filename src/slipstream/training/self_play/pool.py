@@ -32,8 +32,8 @@ def interval(run: Run) -> int:
 
 def files(room: Path) -> list[tuple[int, Path]]:
     """The members in a room, (steps, file), oldest first."""
-    found = [(int(f.stem), f) for f in room.glob(f"*{SUFFIX}") if f.stem.isdigit()]
-    return sorted(found)
+    members = [(int(f.stem), f) for f in room.glob(f"*{SUFFIX}") if f.stem.isdigit()]
+    return sorted(members)
 
 
 def score_of(result: float) -> float:

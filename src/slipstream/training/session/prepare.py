@@ -46,9 +46,9 @@ def prepare(
     file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
     wait_for(pool, directory, run.limits.hang_seconds, asked)
-    found = checkpoint.read_part(file)
+    described = checkpoint.read_part(file)
     file.unlink()
-    return found
+    return described
 
 
 def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, asked: Callable[[], str | None]) -> None:

@@ -56,11 +56,11 @@ class Reporting:
     def publish(self, metrics: Json, last: bool = False) -> None:
         """Show and write metrics, with those of the services."""
         context = self.context
-        entries = [found for service in context.services if (found := service.metrics())]
-        for earlier in (entry for found in entries for entry in found[:-1]):
+        entries = [batch for service in context.services if (batch := service.metrics())]
+        for earlier in (entry for batch in entries for entry in batch[:-1]):
             self.writer.write(metrics | earlier, context.store)
-        for found in entries:
-            metrics = metrics | found[-1]
+        for batch in entries:
+            metrics = metrics | batch[-1]
         context.metrics = metrics
         context.view.show(metrics, last)
         self.writer.write(metrics, context.store)

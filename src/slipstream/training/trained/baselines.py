@@ -38,13 +38,16 @@ def compare(
     """The mean figures of each controller, for the seeds of the episodes that the policy has `played`."""
     if not played:
         raise ConfigError("baselines: no episode has ended within max_episode_steps")
-    found = {"trained policy": [figures for _, figures in played]}
+    by_controller = {"trained policy": [figures for _, figures in played]}
     fresh = untrained(replace(options, init="", hierarchy=Hierarchy()), objects)
     rows: Any = opened(policy, options, objects, 1)
     with closing(rows):
-        found["untrained policy"] = [_episode(fresh, rows, seed, deterministic) for seed, _ in played]
-        found |= {name: [rows.baseline(name, seed) for seed, _ in played] for name in rows.baselines}
-    return {name: {key: float(np.mean([one[key] for one in each])) for key in each[0]} for name, each in found.items()}
+        by_controller["untrained policy"] = [_episode(fresh, rows, seed, deterministic) for seed, _ in played]
+        by_controller |= {name: [rows.baseline(name, seed) for seed, _ in played] for name in rows.baselines}
+    return {
+        name: {key: float(np.mean([one[key] for one in each])) for key in each[0]}
+        for name, each in by_controller.items()
+    }
 
 
 def _episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> Figures:

@@ -199,16 +199,19 @@ def fit(weights: Arrays, env: Description, extractor: bool = False) -> Arrays:
     Raises:
         ConfigError: an MLP on images, whose pixels it reorders.
     """
-    found = dict(weights)
+    fitted = dict(weights)
     if env.dtype == np.uint8 and "torso.fc.weight" not in weights and not extractor:
         if len(env.shape) == 3 or env.images_apart:
             raise ConfigError("init: a Stable-Baselines3 MLP on images cannot be imported")
-        for layer in ("torso.layers.0", "value_torso.layers.0") if "torso.layers.0.weight" in found else ("pi", "v"):
-            if f"{layer}.weight" in found:
-                found[f"{layer}.weight"] = found[f"{layer}.weight"] * 255
-        found = {name: array for name, array in found.items() if not name.startswith(("weights.", "biases."))}
-    if "log_std" in found and env.head.kind == "gaussian" and found["log_std"].shape == env.head.action_shape:
+        for layer in ("torso.layers.0", "value_torso.layers.0") if "torso.layers.0.weight" in fitted else ("pi", "v"):
+            if f"{layer}.weight" in fitted:
+                fitted[f"{layer}.weight"] = fitted[f"{layer}.weight"] * 255
+        fitted = {name: array for name, array in fitted.items() if not name.startswith(("weights.", "biases."))}
+    if "log_std" in fitted and env.head.kind == "gaussian" and fitted["log_std"].shape == env.head.action_shape:
         middle, half = action_units(env)
-        found["pi.weight"], found["pi.bias"] = found["pi.weight"] / half[:, None], (found["pi.bias"] - middle) / half
-        found["log_std"] = found["log_std"] - np.log(half)
-    return found
+        fitted["pi.weight"], fitted["pi.bias"] = (
+            fitted["pi.weight"] / half[:, None],
+            (fitted["pi.bias"] - middle) / half,
+        )
+        fitted["log_std"] = fitted["log_std"] - np.log(half)
+    return fitted

@@ -63,28 +63,26 @@ def _of_run(path: Path) -> PolicyFile:
         parts = checkpoint.newest(checkpoint.home(path)).state["parts"]
     pieces = [Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]]
     run = run_from_dict(loaded.state["config"])
-    found = contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
-    found.steps, found.description = int(loaded.state["steps"]), parts.get("environment")
-    return found
+    stored = contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
+    stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
+    return stored
 
 
 def inherited(source: PolicyFile, asked: Json) -> Json:
     """The options, by dotted names, that keep the meaning of the source's weights; the user's `asked` override them."""
     theirs = flat(source.options)
     algorithm = asked.get("algorithm", theirs["algorithm"])
-    found = {
-        name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED
-    }
+    kept = {name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED}
     switches = "net.parts", "net.background", "revised_traffic"
-    found |= {name: False for name in switches if name in found and found[name] is None}
+    kept |= {name: False for name in switches if name in kept and kept[name] is None}
     if algorithm == theirs["algorithm"]:
-        found |= {name: theirs[name] for name in (f"algo.{part}" for part in OF_ALGORITHM) if name in theirs}
+        kept |= {name: theirs[name] for name in (f"algo.{part}" for part in OF_ALGORITHM) if name in theirs}
     else:
         for name in ("normalize_rewards", "reward_scale", "net.critic"):
-            found.pop(name, None)
+            kept.pop(name, None)
     hyper = vars(find_algorithm(algorithm).Hyperparameters())
     if "random_steps" in hyper:  # a trained policy explores better than random actions do
-        found["algo.random_steps"] = 0
+        kept["algo.random_steps"] = 0
     if "explore_start" in hyper and asked.get("algo.explore", "linear") == "linear":
-        found["algo.explore_start"] = asked.get("algo.explore_end", 0.1)
-    return {name: value for name, value in found.items() if name not in asked}
+        kept["algo.explore_start"] = asked.get("algo.explore_end", 0.1)
+    return {name: value for name, value in kept.items() if name not in asked}

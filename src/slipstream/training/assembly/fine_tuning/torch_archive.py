@@ -21,7 +21,7 @@ def tensors(data: bytes) -> Arrays:
     """
     archive = open_zip(data, ratio=1)  # torch does not compress
     root = next(name for name in archive.namelist() if name.endswith("data.pkl")).removesuffix("data.pkl")
-    found, room = {}, SHARING * len(data)
+    by_name, room = {}, SHARING * len(data)
     for name, value in parse(read_entry(archive, f"{root}data.pkl")).items():
         if not (isinstance(value, Call) and value.function == "torch._utils _rebuild_tensor_v2"):
             raise ValueError(f"{name} is no tensor")
@@ -35,5 +35,5 @@ def tensors(data: bytes) -> Arrays:
             raise ValueError(f"its tensors are more than {SHARING} times as large as their data")
         if 4 * (offset + sum((n - 1) * stride for n, stride in zip(shape, strides, strict=True)) + 1) > len(storage):
             raise ValueError(f"{name} is larger than its data")
-        found[name] = np.ndarray(shape, "<f4", storage, 4 * offset, [4 * s for s in strides]).copy()
-    return found
+        by_name[name] = np.ndarray(shape, "<f4", storage, 4 * offset, [4 * s for s in strides]).copy()
+    return by_name

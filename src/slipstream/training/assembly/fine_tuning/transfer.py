@@ -32,11 +32,11 @@ SAME = (
 
 
 def _grouped(shapes: dict[str, tuple[int, ...]]) -> dict[str, dict[str, tuple[int, ...]]]:
-    found: dict[str, dict[str, tuple[int, ...]]] = {}
+    groups: dict[str, dict[str, tuple[int, ...]]] = {}
     for name, shape in shapes.items():
         part = re.sub(r"^members\.[^.]+\.", "", name).partition(".")[0]
-        found.setdefault(GROUPS.get(part, part), {})[name] = shape
-    return found
+        groups.setdefault(GROUPS.get(part, part), {})[name] = shape
+    return groups
 
 
 def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNetwork) -> str:
