@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ import pytest
 from kernels import needs_kernels
 
 import slipstream as ss
+from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.store import recording
 from slipstream.training.session.reporting import Reporting
 from slipstream.training.workers import bursts
@@ -100,7 +102,18 @@ def test_asynchronous_bursts_replay_on_the_python_path(
     assert ss.replay(tmp_path / "r").updates == result.updates
 
 
-def test_sac_keeps_its_replay_ratio(made: list[int], tmp_path: Path) -> None:
+@pytest.mark.parametrize("stall", [0.0, 0.3])
+def test_sac_keeps_its_replay_ratio(
+    stall: float, made: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    poll = ReplayBatches.poll
+
+    def late(self: ReplayBatches, early: int = 0) -> None:  # the learner that counts the last steps loses its core
+        poll(self, early)
+        if self.counts and self.steps.sum() >= 500:
+            time.sleep(stall)
+
+    monkeypatch.setattr(ReplayBatches, "poll", late)
     replay = {"start": 100, "batch": 16, "learners": 2, "updates_per_step": 2.0}
     result = ss.train("Pendulum-v1", run=tmp_path / "r", algorithm="sac", total_steps=500, replay=replay, **SMALL)
     assert made

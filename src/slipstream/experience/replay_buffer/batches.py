@@ -7,6 +7,7 @@ learner. Both waits are measured.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from operator import itemgetter
 from time import perf_counter
@@ -54,8 +55,9 @@ def normalize_batch(by: Normalizer | Normalizers, batch: Drawn, columns: Array) 
 class Limiter:
     """The rate limiter: how many updates the collected data allows."""
 
-    def __init__(self, run: Run, memory: ReplayBuffer) -> None:
-        self.memory, self.store, self.options = memory, memory.store, run.replay
+    def __init__(self, run: Run, memory: ReplayBuffer, until: float = math.inf) -> None:
+        """`until`: the environment steps beyond which data allows no further updates."""
+        self.memory, self.store, self.options, self.until = memory, memory.store, run.replay, until
         round_ = run.algo.rollout_steps * memory.columns * memory.actors
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
         self.start = self.options.start
@@ -79,7 +81,7 @@ class Limiter:
             return -1.0
         if not self.per_insert:
             return 1.0
-        return (steps - self.start) * self.per_insert / o.batch - slot.version
+        return (min(steps, self.until) - self.start) * self.per_insert / o.batch - slot.version
 
     def blocked(self) -> bool:
         """Whether actors are so far ahead that they wait for the learner."""
@@ -126,8 +128,9 @@ class ReplayBatches:
         self.transforms = transforms
         self.seeds = run.seed, int(Role.NOISE), index
         self.run, self.store, self.row, self.memory, self.sampler = run, store, store.row, memory, sampler
-        self.rng, self.limiter, self.sizes = rng, Limiter(run, memory), sizes
-        self.counts = index <= memory.actors
+        self.rng, self.sizes, self.counts = rng, sizes, index <= memory.actors
+        # While the first learner is held up, the others and the actors would otherwise run on past the budget.
+        self.limiter = Limiter(run, memory, math.inf if self.counts else run.total_steps)
         self.progress = 0  # environment steps of the weights that are learned from with
         self.steps_each = 1 if run.chain is None else run.chain.steps  # of what is sampled
         self.each, self.reach = run.replay.batch // self.steps_each, reach(run)
