@@ -4,25 +4,22 @@ PYTHON ?= python3
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
-EXTRAS := dev,box2d,atari,mujoco,openspiel,pettingzoo,minari,minigrid,federated,sumo,robotics,mlflow,wandb
+EXTRAS := box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
+ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' sh .ci/environment.sh
 
-.PHONY: demo test test-quick kernels test-lowest test-jax evidence docs lint browser bench clean
+.PHONY: demo test test-quick kernels test-lowest test-jax evidence docs lint browser bench clean new-environment
 
-# uv takes seconds where pip takes minutes, but ignores pip's configuration; so pip is the fallback.
-define install
-$(BIN)/pip install -q --disable-pip-version-check uv 2>/dev/null; \
-UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(BIN)/python $(1) 2>/dev/null || \
-$(BIN)/pip install -q --disable-pip-version-check $(1)
-endef
+new-environment:
+	@$(ENVIRONMENT) create
 
-$(VENV)/.core: pyproject.toml setup.py $(wildcard src/slipstream/nets/kernels/c/*)
-	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	@$(BIN)/python -c "import torch" 2>/dev/null || { $(call install,torch==2.13.0); }
-	@$(call install,-e .)
+$(VENV)/.core: $(shell $(ENVIRONMENT) usable || echo new-environment) pyproject.toml setup.py \
+  $(wildcard src/slipstream/nets/kernels/c/*)
+	@$(BIN)/python -c "import torch" 2>/dev/null || $(ENVIRONMENT) install torch==2.13.0
+	@$(ENVIRONMENT) install -e .
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.core
-	@$(call install,-e '.[$(EXTRAS)]')
+	@$(ENVIRONMENT) extras $(EXTRAS)
 	@touch $@
 
 demo: $(VENV)/.core
@@ -61,7 +58,7 @@ kernels: $(VENV)/.dev  # after a change to a loss, a network or a kernel
 	$(BIN)/python -c "from slipstream.nets.kernels import definitions; definitions.write()"
 
 docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows it with its search
-	@$(call install,-e '.[docs]')
+	@$(ENVIRONMENT) install -e '.[docs]'
 	$(BIN)/python docs/build.py
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
@@ -70,7 +67,8 @@ evidence: $(VENV)/.dev  # learning and compiling, which take longer
 	$(PYTEST) -m slow
 
 browser:  # for the tests that open a page in one; without it they are skipped
-	@command -v chromium >/dev/null || [ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null || { \
+	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || \
+	[ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null || { \
 	echo "Installing Chromium with apt-get, for the tests of the report page"; \
 	timeout 300 sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium' >/dev/null 2>&1 || \
 	echo "Chromium could not be installed; those tests are skipped"; }
@@ -98,7 +96,7 @@ test-jax: $(VENV)/.core
 	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py
 
 bench: $(VENV)/.dev
-	@$(call install,-e '.[bench]')
+	@$(ENVIRONMENT) install -e '.[bench]'
 	$(BIN)/python -m benchmarks.versus.cartpole
 
 clean:

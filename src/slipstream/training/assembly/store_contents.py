@@ -108,6 +108,8 @@ def _layout(
     path = compute_path.choose(run, objects, described)
     if compute_path.is_modified(run):
         notes.append(compute_path.described(path))
+    elif run.kernels and compute_path.kernels_of(run) is None:
+        notes.append(f"this run is slower than it could be: {compute_path.described(path)}")
     parts: Json = {
         "environment": described.to_dict(),
         "fingerprint": _fingerprint(run, objects, env),

@@ -194,7 +194,7 @@ class Session:
             context.view.say(f"run {context.directory}")
             for text in [*made.reasons, *made.shape, *context.parts["said"]]:
                 context.say(text)
-            if context.parts["path"] not in context.parts["said"]:
+            if not any(context.parts["path"] in text for text in context.parts["said"]):
                 context.log("info", context.parts["path"])
             if context.parts["init"] and context.loaded is None:
                 context.say(context.parts["init"])
