@@ -2,24 +2,35 @@
 
 from __future__ import annotations
 
+import dataclasses
 import inspect
+import json
 import os
 import re
 import subprocess
 import sys
+import types
+import typing
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import slipstream as ss
 from slipstream.commands import cli
-from slipstream.config.files import run_from_dict
+from slipstream.config.files import SCHEDULES, run_from_dict
 from slipstream.config.reference import Option, groups, options_in
 from slipstream.config.registry import hyperparameters, names
-from slipstream.config.values import ALIASES
+from slipstream.config.values import ALIASES, option_types
 
 DOCS = Path(__file__).parent
 NOTE = "<!-- Generated from the source by docs/build.py. -->\n"
+TYPED_HEAD = '''"""The keywords of `train` as TypedDicts. `make docs` generates this file from the options."""
+
+from collections.abc import Callable, Mapping, Sequence
+from os import PathLike
+from types import ModuleType
+from typing import Literal, TypedDict
+'''
 
 
 def table(options: Iterable[Option]) -> str:
@@ -84,10 +95,48 @@ def commands_page() -> str:
     )
 
 
+def annotate(hint: object) -> str:
+    """Write the type that an option accepts."""
+    origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    if origin is typing.Literal:
+        return f"Literal[{', '.join(map(json.dumps, arguments))}]"
+    if origin in (typing.Union, types.UnionType):
+        return " | ".join(map(annotate, arguments))
+    if origin in (tuple, dict):
+        return f"Sequence[{annotate(arguments[0])}]" if origin is tuple else "Mapping[str, object]"
+    if hint is type(None):
+        return "None"
+    return hint.__name__ + "Options" * dataclasses.is_dataclass(hint)
+
+
+def write_typed_options() -> str:
+    """Write the module whose TypedDicts give editors and type checkers the keywords of `train`."""
+
+    def annotate_fields(cls: type) -> dict[str, str]:
+        return {name: annotate(hint) for name, hint in option_types(cls).items()}
+
+    groups = {name: hint for name, hint in option_types(ss.Run).items() if dataclasses.is_dataclass(hint)}
+    classes = {annotate(hint): annotate_fields(hint) for hint in groups.values()}
+    algo = classes["AlgoOptions"] = {}
+    for name, kind in (pair for each in names("algorithm") for pair in annotate_fields(hyperparameters(each)).items()):
+        choices = [*algo.get(name, kind).split(" | "), *kind.split(" | ")]
+        algo[name] = " | ".join(dict.fromkeys(choices + ["Callable[[float], float]"] * (name in SCHEDULES)))
+    classes["ReplayOptions"]["demonstrations"] = "object"
+    run = classes["TrainOptions"] = annotate_fields(ss.Run) | dict.fromkeys(ALIASES, "int")
+    run |= {"algorithm": "str | PathLike[str] | ModuleType", "init": "object", "config": "str | PathLike[str]"}
+    run["algo"] = "AlgoOptions | Mapping[str, object] | str | ModuleType"  # a custom algorithm has other names
+    del run["env"]
+    return TYPED_HEAD + "".join(
+        f"\n\nclass {name}(TypedDict, total=False):\n" + "".join(f"    {key}: {kind}\n" for key, kind in fields.items())
+        for name, fields in classes.items()
+    )
+
+
 def generated() -> dict[Path, str]:
     """The text that each page with generated content should have."""
     pages = {DOCS / "reference" / "options.md": options_page(), DOCS / "reference" / "api.md": api_page()}
     pages[DOCS / "reference" / "commands.md"] = commands_page()
+    pages[DOCS.parent / "src" / "slipstream" / "config" / "typed_options.py"] = write_typed_options()
     for algorithm in names("algorithm"):
         page = DOCS / "algorithms" / f"{algorithm}.md"
         head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")

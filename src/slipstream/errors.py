@@ -31,6 +31,14 @@ class ArgumentError(ConfigError, ValueError):
     """An invalid constructor argument; also a ValueError."""
 
 
+class EnvArgumentError(ConfigError):
+    """The environment's constructor does not take the given arguments."""
+
+
+class AgentSpacesDiffer(ConfigError):
+    """Agents that are to share a network have different spaces."""
+
+
 class RunFailed(SlipstreamError):
     """A run that had started had to end. What was trained is in its last checkpoint."""
 
@@ -39,6 +47,17 @@ class Interrupted(SlipstreamError):
     """The user stopped the run (Ctrl-C or SIGTERM); it was checkpointed first."""
 
     exit_code = 130
+    signal = "SIGINT"
+    """The name of the signal."""
+
+    @classmethod
+    def by(cls, signal: str | KeyboardInterrupt | Interrupted, consequence: str) -> Interrupted:
+        """Build the error for a signal, given by its name or by what it has raised."""
+        if not isinstance(signal, str):
+            signal = signal.signal if isinstance(signal, Interrupted) else next(iter(signal.args), "SIGINT")
+        error = cls(f"stopped by {signal}{consequence}")
+        error.signal = str(signal)
+        return error
 
 
 WINDOWS = "Windows is not supported; use WSL2 (https://learn.microsoft.com/windows/wsl/install)"

@@ -7,17 +7,19 @@ from fractions import Fraction
 from typing import Any
 
 import pytest
+from plans import plan_for
 
 from slipstream.config import presets
 from slipstream.config.checks import check_run
-from slipstream.config.defaults import Facts
+from slipstream.config.facts import Facts
+from slipstream.config.plan import Plan
 from slipstream.config.registry import names
-from slipstream.config.run import Run, UserObjects
+from slipstream.config.resolver import resolve_again
+from slipstream.config.run import Run
 from slipstream.envs import registry
 from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
-from slipstream.training.session import configure as configuring
-from slipstream.training.session.configure import Configuration, configure
+from slipstream.training.session import planning
 
 CORES = [*range(1, 13), 16, 24, 32, 48, 64, 128]
 SMALL = Facts("gaussian", features=4)
@@ -28,7 +30,7 @@ def any_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Presets are for patterns and for packages that may be missing; nothing is opened here."""
     monkeypatch.setattr(registry, "find", lambda env: env)
     monkeypatch.setattr(registry, "is_python", lambda env: False)
-    monkeypatch.setattr(configuring, "usable_cores", lambda: 2)
+    monkeypatch.setattr(planning, "usable_cores", lambda: 2)
 
 
 def updates(run: Run) -> tuple[Fraction | float, Fraction | int]:
@@ -43,8 +45,8 @@ def updates(run: Run) -> tuple[Fraction | float, Fraction | int]:
     return Fraction(hyper.get("epochs", 1) * parts, batch), Fraction(batch, parts)
 
 
-def derived(facts: Facts = SMALL, **options: Any) -> Configuration:
-    return configure("Unknown-v0", UserObjects(), {"total_steps": 100_000, **options}, examine=lambda *_: facts)
+def derived(facts: Facts = SMALL, **options: Any) -> Plan:
+    return plan_for("Unknown-v0", {"total_steps": 100_000, **options}, facts)
 
 
 def all_presets() -> list[tuple[str, str]]:
@@ -59,18 +61,18 @@ def all_presets() -> list[tuple[str, str]]:
 @pytest.mark.parametrize("env", sorted({env for env, _ in all_presets()}))
 def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -> None:
     for algorithm in (algorithm for name, algorithm in all_presets() if name == env):
-        made = configure(env, UserObjects(), {"algorithm": algorithm})
+        made = plan_for(env, {"algorithm": algorithm})
         tuned = presets.preset_for(env, algorithm)
-        on_two = made.on(2).run
+        on_two = resolve_again(made, cores=2).run
         assert (on_two.workers, on_two.copies) == (tuned.get("workers") or 2, tuned.get("copies", Run.copies))
         assert vars(on_two.algo).items() >= tuned.get("algo", {}).items()
         for cores in CORES:
-            run = check_run(made.on(cores).run)
+            run = check_run(resolve_again(made, cores=cores).run)
             assert updates(run) == updates(on_two), (algorithm, cores)
             assert run.worker_count <= max(2, cores)
             assert run.copies == 1 or not env.startswith("sumo:")
         for workers in (1, 7, 32, 128):  # limits that the user has not given are raised
-            assert check_run(made.among(workers).run).workers == workers
+            assert check_run(resolve_again(made, {"workers": workers}).run).workers == workers
 
 
 @pytest.mark.parametrize(
@@ -103,7 +105,7 @@ def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -
 def test_a_derived_configuration_has_the_same_updates_on_any_cores(facts: Facts, options: dict[str, Any]) -> None:
     options = {**options, **({"algorithm": "a3c", "update": "sync"} if options.get("algorithm") == "a2c" else {})}
     made = derived(facts, **options)
-    runs = [check_run(made.on(cores).run) for cores in CORES]
+    runs = [check_run(resolve_again(made, cores=cores).run) for cores in CORES]
     if "net.core" in options and facts.agents > 1:
         runs = [replace(run, agent_id=True) for run in runs]  # for `updates`: each agent is a sequence
     assert len({updates(run) for run in runs}) == 1
@@ -121,12 +123,12 @@ def test_the_users_workers_share_the_batch(workers: int, options: dict[str, Any]
 
 def test_a_preset_keeps_its_minibatch_under_another_rule() -> None:
     for options in ({}, {"workers": 8}, {"workers": 8, "update": "sync"}, {"workers": 1, "update": "sync"}):
-        assert updates(configure("ALE/Pong-v5", UserObjects(), options).run) == (Fraction(3, 32), 32)
+        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 32), 32)
 
 
 def test_the_default_is_asynchronous_where_that_is_faster() -> None:
-    def schedule(made: Configuration, cores: int) -> str | None:
-        return made.on(cores).run.split.schedule
+    def schedule(made: Plan, cores: int) -> str | None:
+        return resolve_again(made, cores=cores).run.split.schedule
 
     assert [schedule(derived(), cores) for cores in (1, 2)] == [None, "rounds" if library.loaded() else None]
     assert schedule(derived(replace(SMALL, waits=True)), 1) == "independent"
@@ -141,20 +143,20 @@ def test_the_default_is_asynchronous_where_that_is_faster() -> None:
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "impala", "sac"])
 def test_each_waiting_environment_has_its_own_worker(algorithm: str, options: dict[str, int], opened: int) -> None:
     run = check_run(derived(replace(SMALL, waits=True), algorithm=algorithm, **options).run)
-    assert (run.workers, run.copies) == ((3, 4) if len(options) == 2 and algorithm != "ppo" else (opened, 1))
+    assert (run.workers, run.copies) == (opened, 1)
 
 
 def test_unused_cores_are_named() -> None:
-    made = configure("CartPole-v1", UserObjects(), {})
-    assert "56 of 64 cores stay unused" in made.on(64).shape[-1]
-    assert not any("unused" in line for line in made.on(2).shape)
+    made = plan_for("CartPole-v1", {})
+    assert "56 of 64 cores stay unused" in resolve_again(made, cores=64).layout_notes[-1]
+    assert not any("unused" in line for line in resolve_again(made, cores=2).layout_notes)
 
 
 def test_a_limit_that_the_user_gives_bounds_the_workers_or_is_refused() -> None:
-    made = configure("CartPole-v1", UserObjects(), {"algorithm": "appo", "split.max_lag": 20})
-    assert check_run(made.on(64).run).split.max_lag == 20
+    made = plan_for("CartPole-v1", {"algorithm": "appo", "split.max_lag": 20})
+    assert check_run(resolve_again(made, cores=64).run).split.max_lag == 20
     with pytest.raises(ConfigError, match=r"split\.max_lag: 20 is less"):
-        check_run(made.among(64).run)
+        check_run(resolve_again(made, {"workers": 64}).run)
 
 
 @pytest.mark.parametrize(

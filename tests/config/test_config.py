@@ -25,6 +25,7 @@ from slipstream.config.files import differences, load_config, run_from_dict, run
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import preset_for, preset_under
 from slipstream.config.registry import PACKAGE, find_rule, hyperparameters, names
+from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
 from slipstream.config.values import nested
 from slipstream.config.yaml_files import read_yaml
@@ -34,7 +35,6 @@ from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent import rows as multi_agent
 from slipstream.envs.traffic import scenes
 from slipstream.errors import ConfigError, SlipstreamError, nearest, unknown
-from slipstream.training.session.configure import chosen
 
 
 def other(hint: Any, value: Any) -> Any:
@@ -289,13 +289,11 @@ def test_a2c_is_a3c_under_sync():
         run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1"), "algorithm": "a2c"}),
     ]
     assert [(run.algorithm, run.update) for run in asked] == [("a3c", "sync")] * 3
-    settings = {"algo": "a2c"}
-    assert chosen(settings) == "a3c"
-    assert settings == {"update": "sync"}
+    assert expand_aliases({"algo": "a2c"}) == {"algorithm": "a3c", "update": "sync"}
     for refused in (
         lambda: train_options(["CartPole-v1", "--algo", "a2c", "--update", "lock"]),
         lambda: run_from_dict({"algorithm": "a2c", "update": "lock"}),
-        lambda: chosen({"algorithm": "a2c", "update": "lock"}),
+        lambda: expand_aliases({"algorithm": "a2c", "update": "lock"}),
     ):
         with pytest.raises(ConfigError, match="'lock' is incompatible with a2c"):
             refused()

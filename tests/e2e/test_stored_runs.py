@@ -27,6 +27,7 @@ RELEASED = {
     "b0a9f86": DATA / "runs-format-1" / "avx2",
     "13d0cc3": DATA / "runs-format-2",
     "4956add": DATA / "runs-format-3",
+    "08393bc": DATA / "runs-format-4",
 }
 FOLDERS = [*RELEASED.values(), DATA / "runs-format-1" / "avx512"]
 RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if run.is_dir()]
@@ -37,7 +38,7 @@ def copied(run: Path, place: Path) -> Path:
 
 
 def test_all_are_there() -> None:
-    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 5]
+    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 5]
 
 
 def checkout(commit: str, place: Path) -> Path:
@@ -100,6 +101,12 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
         made = ss.export(stored, "torchscript" if "lstm" in stored.name or "her" in stored.name else "numpy")
         assert Path(made.file).stat().st_size > 0
     assert stored.name in report([stored]).read_text()
+
+
+@pytest.mark.parametrize("file", sorted(DATA.glob("runs-format-*/*.safetensors")), ids=lambda file: file.stem)
+def test_a_stored_policy_file_acts_as_its_run(file: Path, tmp_path: Path) -> None:
+    stored = copied(file.with_suffix(""), tmp_path)
+    assert ss.evaluate(file, episodes=3).returns == ss.evaluate(stored, episodes=3).returns
 
 
 def test_a_run_of_a_newer_format_is_rejected_in_one_line(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ import gymnasium as gym
 import numpy as np
 import pytest
 import torch
+from plans import plan_for
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
@@ -21,7 +22,6 @@ from slipstream.exploration.state_hash import StateHash
 from slipstream.nets.torsos import Small
 from slipstream.store import checkpoint
 from slipstream.training.session import probe
-from slipstream.training.session.configure import configure
 
 pytestmark = pytest.mark.usefixtures("desk")
 
@@ -83,7 +83,7 @@ def facts(env: Any, **options: Any) -> Any:
 
 def configured(env: Any, **options: Any) -> Run:
     found = facts(env, **options)
-    return configure("mine", UserObjects(env), options, examine=lambda *_: found).run
+    return plan_for("mine", options, found).run
 
 
 @pytest.mark.parametrize("seed", range(3))

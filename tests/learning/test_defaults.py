@@ -8,14 +8,14 @@ from typing import Any
 import numpy as np
 import pytest
 from own_envs import Corridor, Target
+from plans import plan_for
 
 import slipstream as ss
 from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
-from slipstream.config.defaults import Facts
+from slipstream.config.facts import Facts
 from slipstream.config.files import differences
-from slipstream.config.run import Run, UserObjects
-from slipstream.training.session.configure import configure
+from slipstream.config.run import Run
 
 CONTINUOUS = ["", "a3c", "appo", "impala", "sac", "td3", "tqc"]
 DISCRETE = ["", "dqn", "nstep_q"]
@@ -46,7 +46,7 @@ def test_learning_does_not_depend_on_units(algorithm: str, discrete: bool, tmp_p
 
 
 def derived(facts: Facts, **settings: Any) -> Run:
-    return check_run(configure("mine", UserObjects(Corridor), settings, examine=lambda run, given: facts).run)
+    return check_run(plan_for("mine", settings, facts).run)
 
 
 @pytest.mark.parametrize(

@@ -22,8 +22,9 @@ from typing import Any
 import pytest
 
 import slipstream as ss
-from slipstream.commands.train_options import _check_names, _options_class
-from slipstream.config.registry import hyperparameters
+from slipstream import sb3
+from slipstream.commands.train_options import check_flags
+from slipstream.config.files import run_from_dict
 
 RELEASED = {
     f.stem[7:]: json.loads(f.read_text()) for f in sorted((Path(__file__).parents[1] / "data").glob("public-*"))
@@ -34,12 +35,13 @@ DOCUMENTED = [
     "rollout:Rollout", "rollout:Step", "rollout:Environment", "schedule:Shape", "schedule:scheduled",
     "nets.policy:Policy", "nets.heads:log_prob_and_entropy", "watch.budget:budget",
     "algos.dqn:explore", "algos.dqn:target_update",
+    *(f"sb3:{name}" for name in sb3.__all__),
 ]  # fmt: skip
 COMMANDS = [
     "eval", "watch", "export", "replay", "trace", "diff", "compare", "tune-workers", "report", "dashboard", "arena",
-    "play", "envs", "algos", "doctor", "search", "federate",
+    "play", "envs", "algos", "doctor", "search", "federate", "check", "serve",
     *(f"train CartPole-v1 --algorithm {a}" for a in ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo")),
-    *(f"train Pendulum-v1 --algorithm {a}" for a in ("sac", "td3", "tqc")),
+    *(f"train Pendulum-v1 --algorithm {a}" for a in ("sac", "td3", "tqc", "xqc")),
 ]  # fmt: skip
 
 
@@ -75,7 +77,8 @@ def flags(command: str) -> list[str]:
     with pytest.MonkeyPatch.context() as m, contextlib.redirect_stdout(said), contextlib.suppress(SystemExit):
         m.setenv("COLUMNS", "900")
         m.setenv("NO_COLOR", "1")
-        m.setattr(sys, "argv", ["slipstream", *command.split(), "--help"])
+        m.setattr("os._exit", sys.exit)
+        m.setattr(sys, "argv", ["slipstream", *command.split(), "--help", *["all"] * command.startswith("train ")])
         runpy.run_module("slipstream", run_name="__main__")
     said.seek(0)
     return sorted(set(re.findall(r"(?<![\w-])--[a-z][\w.-]*", said.read())))
@@ -108,7 +111,7 @@ def offered_in(section: str) -> Any:
 
 
 def test_all_released_commits_are_listed() -> None:
-    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add"}
+    assert set(RELEASED) >= {"b0a9f86", "13d0cc3", "4956add", "08393bc"}
 
 
 @offered_in("api")
@@ -130,14 +133,14 @@ def test_fields_keep_their_positions(name: str, before: list[str]) -> None:
 
 @offered_in("flags")
 def test_flags(name: str, before: list[str]) -> None:
-    """The help of `train` shows only some of its flags, so its parser is asked."""
+    """The help of `train` leaves out some of its flags, so its parser is asked."""
     assert before
     unlisted = sorted(set(before) - set(flags(name)))
     if not name.startswith("train "):
         assert not unlisted
         return
     unlisted = [flag for flag in unlisted if flag != "--save"]  # the old help quoted it from `slipstream eval`
-    _check_names(unlisted, _options_class(hyperparameters(name.split()[-1])), "train")
+    check_flags(unlisted, run_from_dict({"algorithm": name.split()[-1]}), "train")
 
 
 if __name__ == "__main__":

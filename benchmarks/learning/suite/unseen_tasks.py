@@ -22,7 +22,7 @@ def _build_classic(name: str) -> gym.Env:
 
 
 def make_classic(name: str) -> gym.Env:
-    """A textbook MDP of gym-classics with a limit of 100 steps. Copies share its tables, which take seconds to build."""
+    """A textbook MDP of gym-classics limited to 100 steps. Copies share its tables, which take seconds to build."""
     return gym.wrappers.TimeLimit(copy.copy(_build_classic(name)), 100)
 
 

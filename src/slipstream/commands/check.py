@@ -9,26 +9,28 @@ import warnings
 from collections.abc import Iterator
 from contextlib import closing, redirect_stdout
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, Unpack
 
 import gymnasium as gym
 import numpy as np
 
 from slipstream.commands.json_output import put
 from slipstream.config.checks import check_run
-from slipstream.config.defaults import Facts
+from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
+from slipstream.config.plan import Source
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
-from slipstream.config.values import Json
-from slipstream.envs import random_play, registry
+from slipstream.config.typed_options import TrainOptions
+from slipstream.config.values import Json, flat
+from slipstream.envs import random_play, registry, shared_state
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.random_play import RandomPlay
-from slipstream.errors import ConfigError, SlipstreamError
-from slipstream.training.assembly.environment import request
+from slipstream.errors import ConfigError, SlipstreamError, brief
+from slipstream.training.assembly.environment import make_environment, request
 from slipstream.training.session import probe
-from slipstream.training.session.configure import configure, request_of
+from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.precision import with_precision
 
 SECONDS = 2.0  # of the random play that the figures are of
@@ -66,6 +68,7 @@ class EnvCheck:
         measured: figures of random play.
         reasons: how `train` would choose its configuration, in words.
         config: that configuration; empty where the environment cannot be trained.
+        sources: the `source` and the `reason` of each option's value, by its dotted name.
     """
 
     env: str
@@ -73,6 +76,7 @@ class EnvCheck:
     measured: Json = field(default_factory=dict)
     reasons: list[str] = field(default_factory=list)
     config: Json = field(default_factory=dict)
+    sources: dict[str, dict[str, str]] = field(default_factory=dict)
 
     @property
     def ok(self) -> bool:
@@ -87,12 +91,21 @@ class EnvCheck:
         count = len(self.problems)
         lines = [f"{self.env}: {count or 'no'} problem{'' if count == 1 else 's'}"]
         lines += [f"  {p.severity}: {p.text}\n    remedy: {p.remedy}" for p in self.problems]
-        return "\n".join(
-            [*lines, *(["", *_figures(self.measured)] if self.measured else []), "", *self.reasons]
-        ).strip()
+        parts = [lines, _figures(self.measured) if self.measured else [], self.reasons, self._format_sources()]
+        return "\n\n".join("\n".join(part) for part in parts if part)
+
+    def _format_sources(self) -> list[str]:
+        """List the options that are not defaults, grouped by their source and reason."""
+        values, groups = flat(self.config), dict[str, list[str]]()
+        for name, origin in self.sources.items():
+            if origin["source"] not in (Source.DEFAULT, Source.CONFIGURATION):
+                groups.setdefault("{source}: {reason}".format(**origin), []).append(f"  {name} {brief(values[name])}")
+        return [line for heading, options in sorted(groups.items()) for line in (heading, *options)]
 
 
-def check_env(env: object, *, preset: bool = True, options: Run | None = None, **settings: object) -> EnvCheck:
+def check_env(
+    env: object, *, preset: bool = True, options: Run | None = None, **settings: Unpack[TrainOptions]
+) -> EnvCheck:
     """Check an environment without training it; it is made and stepped in this process.
 
     Args:
@@ -103,8 +116,8 @@ def check_env(env: object, *, preset: bool = True, options: Run | None = None, *
     Raises:
         ConfigError: there is no such environment or option. What is wrong with the environment is in the result.
     """
-    name, objects = request_of(env, None, settings, options)
-    outcome, examined = EnvCheck(name), list[Facts]()
+    asked, objects = make_request(env, None, settings, options, preset)
+    outcome, examined = EnvCheck(asked.env), list[Facts]()
 
     def examine(run: Run, objects: UserObjects) -> Facts:
         try:
@@ -119,19 +132,17 @@ def check_env(env: object, *, preset: bool = True, options: Run | None = None, *
 
     try:
         with redirect_stdout(sys.stderr):
-            made = configure(name, objects, settings, preset=preset, base=options, examine=examine)
+            plan = make_plan(asked, objects, examine=examine)
             if not examined:
-                examine(made.run, objects)
-            made = with_precision(made, objects, None)
+                examine(plan.run, objects)
+            plan = with_precision(plan, objects, None)
     except _Unusable:
         pass
     else:
-        run = check_run(made.run)
-        source = "the given configuration" if options is not None else f"the preset of {run.env}"
+        run = check_run(plan.run)
         outcome.config = run_to_dict(run)
-        derived = any("derived" in line for line in made.reasons)
-        outcome.reasons = [*([] if derived else [f"configuration: {run.algorithm}, from {source}"]), *made.reasons]
-        outcome.reasons += made.shape
+        outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
+        outcome.sources = {name: {"source": o.source.value, "reason": o.reason} for name, o in plan.origins.items()}
     outcome.problems.sort(key=lambda problem: problem.severity != "error")
     return outcome
 
@@ -156,28 +167,39 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
         run, env = probe.opened(run, objects)
         with closing(env):
             relabels, played = probe.relabels(env), probe.play(run, objects, env)
-            rng = np.random.default_rng(seeds(run, Role.EVALUATION, 6))
-            longer = _longer(env, played, rng)
+            facts = probe.compare_copies(run, objects, env, played, probe.facts_of(run, played, relabels))
+            longer = _play_longer(env, played, np.random.default_rng(seeds(run, Role.EVALUATION, 6)))
         found.measured = _measured(longer)
         found.problems += _of_play(longer, relabels)
-        independence = probe.independence(run, objects) if not longer.failures else None
-        if independence is not None:
-            found.problems += _of_independence(independence)
-            found.measured["seed_repeats_episode"] = independence.repeats
+        if facts.conflict:
+            remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
+            found.problems.append(Problem("error", facts.conflict, remedy))
+        if not longer.failures:
+            seeding = shared_state.check_seeding(lambda: _record_fresh_episode(run, objects))
+            found.problems += _of_seeding(seeding)
+            found.measured["seed_repeats_episode"] = seeding.repeats
     if (
         longer.description.team is None
         and not longer.description.two_players
         and registry.family_of(objects.env or run.env).wraps
     ):
         found.problems += _of_gymnasium(run, objects)
-    return probe.facts_of(run, played, relabels, independence.conflict if independence else "")
+    return facts
 
 
-def _longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
-    """More random play than a small budget allows the run itself."""
+def _record_fresh_episode(run: Run, objects: UserObjects) -> bytes:
+    env = make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 5), training=True)
+    return random_play.record_trajectory(env, shared_state.MAX_COMPARED_STEPS)
+
+
+def _play_longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
+    """Play more than a small budget allows the run itself, unless the run's own play has taken long enough."""
+    if played.seconds > SECONDS and played.steps >= probe.FLAT:
+        return played
     if played.description.team is None:
         env.encoder = played.description.encoder
-    return random_play.play(env, 10_000, 100, rng, lambda found: found.seconds > SECONDS)
+    longer = random_play.play(env, 10_000, 100, rng, lambda more: more.seconds > SECONDS and more.steps >= played.steps)
+    return longer if longer.returns or not played.returns else played
 
 
 def _measured(played: RandomPlay) -> Json:
@@ -229,6 +251,10 @@ def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("warning", *unsaved.split("; "))
     for text in filter(None, (feature.outside() for feature in played.features)):
         yield Problem("warning", text, "widen the observation space, or clip the observation")
+    if played.blind:
+        yield Problem(
+            "warning", played.blind, "return the state that decisions depend on; the policy sees nothing else"
+        )
     if not played.returns:
         text = f"no episode ended in {played.steps:,} steps"
         yield Problem("warning", text, "if none ever does, give time_limit, or return truncated=True")
@@ -249,10 +275,7 @@ def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("warning", text, "give a small total_steps, to which the defaults adapt, or more workers")
 
 
-def _of_independence(found: random_play.Independence) -> Iterator[Problem]:
-    if found.conflict:
-        remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
-        yield Problem("error", found.conflict, remedy)
+def _of_seeding(found: shared_state.Seeding) -> Iterator[Problem]:
     seeding = "call super().reset(seed=seed) in reset, and take every random number from self.np_random"
     if not found.repeats:
         text = "the same seed and actions gave another episode, so runs cannot be replayed bit for bit"
@@ -292,7 +315,7 @@ def command(arguments: list[str]) -> int:
         print(USAGE, end="", file=sys.stdout if arguments else sys.stderr)
         return 0 if arguments else 2
     asked = asked_for(arguments, "slipstream check")
-    outcome = check_env(asked.env, preset=asked.preset, options=asked.base, **asked.settings)
+    outcome = check_env(asked.env, preset=asked.preset, **asked.settings)
     if asked.parsed.json:
         put(outcome.to_dict())
     else:

@@ -81,10 +81,10 @@ def run(arguments: list[str], launcher: Launcher | None = None) -> int:
         sys.stdout.flush()  # a short text is written only now
         return code
     except SlipstreamError as e:
-        return _told(e)
+        return _report_error(e)
     except KeyboardInterrupt as e:
         if isinstance(e.__context__, Interrupted):  # a second signal during the cleanup after the first
-            return _told(e.__context__)
+            return _report_error(e.__context__)
         return 143 if "SIGTERM" in e.args else 130
     except BrokenPipeError:  # the reader of our output has gone (`| head`)
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -102,17 +102,14 @@ def run(arguments: list[str], launcher: Launcher | None = None) -> int:
             launcher.close()
 
 
-def _told(error: SlipstreamError) -> int:
+def _report_error(error: SlipstreamError) -> int:
     """Print the error and return the exit code; signals cannot interrupt the message."""
     stopped = isinstance(error, Interrupted)
     if stopped and signal.getsignal(signal.SIGINT) is not signal.default_int_handler:  # this is the command's process
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_IGN)
     print(f"slipstream: {error}", file=sys.stderr)
-    causes = (
-        number for number in (signal.SIGTERM, signal.SIGHUP) if str(error).startswith(f"stopped by {number.name}")
-    )
-    return next((128 + number for number in causes), error.exit_code)
+    return 128 + signal.Signals[error.signal] if isinstance(error, Interrupted) else error.exit_code
 
 
 def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
@@ -141,9 +138,15 @@ def _train(arguments: list[str], launcher: Launcher | None) -> int:
     asked = asked_for(arguments)
     parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
     result = train(
-        asked.env, preset=asked.preset, options=asked.base, run=parsed.run, show=show, launcher=launcher,
-        notify=parsed.notify, resume=parsed.resume, **asked.settings,
-    )  # fmt: skip
+        asked.env,
+        preset=asked.preset,
+        run=parsed.run,
+        show=show,
+        launcher=launcher,
+        notify=parsed.notify,
+        resume=parsed.resume,
+        **asked.settings,
+    )
     return _finished(result, parsed.json)
 
 
@@ -161,7 +164,7 @@ def _resume(arguments: list[str], launcher: Launcher | None) -> int:
         raise ConfigError(f"{directory}: no run there{near(directory)}")
     old = load_config(directory / "config.yaml")
     parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
-    changed = {"env": env, **named(arguments, parsed)}
+    changed = {"env": env, "config": parsed.config, **named(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
     return _finished(resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed), parsed.json)
 

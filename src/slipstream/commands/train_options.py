@@ -9,22 +9,22 @@ import re
 import sys
 import typing
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Annotated, Any
 
 import tyro
 
 from slipstream.commands.arguments import OptionalEnvName
 from slipstream.commands.train_help import help_text
-from slipstream.config import defaults
-from slipstream.config.arguments import External, read, stored_form
-from slipstream.config.files import read_config, run_from_dict
-from slipstream.config.presets import has_preset, preset_for
-from slipstream.config.registry import hyperparameters, names, spelled_out
+from slipstream.config import hints
+from slipstream.config.arguments import stored_form
+from slipstream.config.facts import Access
+from slipstream.config.registry import hyperparameters, names
+from slipstream.config.request import read_request
+from slipstream.config.resolver import draft_run
 from slipstream.config.run import Run
-from slipstream.config.values import ALIASES, KWARGS, OTHER_NAMES, Json, flat, option_types
+from slipstream.config.values import ALIASES, Json, option_types
 from slipstream.config.yaml_files import parse_yaml
-from slipstream.errors import ConfigError, nearest
+from slipstream.errors import ConfigError
 
 OF_THE_COMMAND = {
     "preset": True,
@@ -35,7 +35,12 @@ OF_THE_COMMAND = {
     "json": False,
     "resume": False,
 }
-MARK = "# Found by `slipstream search"  # the first line of a file that a search has written
+BOOLEANS = (bool, bool | None)
+TRUTH = {
+    **dict.fromkeys(("true", "yes", "on", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "0"), False),
+    **dict.fromkeys(("none", "null")),
+}
 ENV_WANTED = "train: which environment? For example: slipstream train CartPole-v1"
 
 
@@ -68,10 +73,10 @@ def parse(options: Run, arguments: list[str], prog: str) -> Any:
         sys.exit(0)
     hyper = type(options.algo)
     cls = _options_class(hyper)
-    _check_names(arguments, cls, prog)
+    check_flags(arguments, options, prog)
     values = {f.name: getattr(options, f.name) for f in dataclasses.fields(Run)}
     default = cls(**values, **OF_THE_COMMAND)
-    return tyro.cli(cls, default=default, args=_plain_flags(_plain_values(arguments)), prog=prog)
+    return tyro.cli(cls, default=default, args=_spell_booleans(_plain_values(arguments), cls), prog=prog)
 
 
 def _options_class(hyper: type) -> type:
@@ -107,41 +112,35 @@ def options_of(cls: type, where: str = "") -> Json:
     return kinds
 
 
-def _check_names(arguments: list[str], cls: type, prog: str) -> None:
-    """Reject an unknown option, and suggest the nearest.
+def check_flags(arguments: list[str], run: Run, prog: str) -> None:
+    """Reject an unknown option, and suggest the nearest that the run accepts.
 
     Raises:
         ConfigError: there is one.
     """
-    known = options_of(cls)
-    known |= {re.sub(r"([^.]+)$", r"no-\1", name): kind for name, kind in known.items() if kind is bool} | {
-        "help": bool
-    }
-    for argument in arguments:
-        if not argument.startswith("--"):
-            continue
-        name = argument[2:].partition("=")[0].replace("_", "-")
-        if name in known:
-            continue
-        last = name.rpartition(".")[2]
-        same = [k for k in known if k.rpartition(".")[2] == last]
-        others = (OTHER_NAMES.get(word.replace("-", "_"), "").replace("_", "-") for word in (name, last))
-        other = next((word for word in others if word not in ("", "callbacks", "net", name)), None)
-        near = (
-            [other] if other else same or nearest(name, known) or nearest(last, [k.rpartition(".")[2] for k in known])
-        )
-        hint = f" Did you mean {' or '.join(n if ' ' in n else f'--{n}' for n in near)}?" if near else ""
-        raise ConfigError(
-            f"--{name}: {prog} has no such option.{hint} `{prog.rsplit(' RUN')[0]} --help all` lists them"
-        )
+    known = options_of(_options_class(type(run.algo)))
+    known |= {_negate(name): kind for name, kind in known.items() if kind in BOOLEANS} | {"help": bool}
+    for name in (a[2:].partition("=")[0].replace("_", "-") for a in arguments if a.startswith("--")):
+        if name not in known:
+            option = name.replace("-", "_")
+            meant = hints.suggest_options(option, [*hints.list_accepted_options(run), *OF_THE_COMMAND])
+            hint = f" Did you mean {' or '.join('--' + n.replace('_', '-') for n in meant)}?" if meant else ""
+            raise ConfigError(
+                f"--{name}: {prog} has no such option.{hints.explain_foreign_option(option, run) or hint} "
+                f"`{prog.rsplit(' RUN')[0]} --help all` lists them"
+            )
 
 
-def flags(cls: type) -> set[str]:
-    """Every boolean option, by its name on the command line, also those of all algorithms."""
-    kinds = options_of(cls) | {"json": bool, "preset": bool, "resume": bool}
-    for algorithm in names("algorithm"):
-        kinds |= {n: kind for n, kind in options_of(hyperparameters(algorithm), "algo.").items() if kind is bool}
-    return {f"--{name}" for name, kind in kinds.items() if kind is bool}
+def _negate(flag: str) -> str:
+    """Turn `watch.tensorboard` into `watch.no-tensorboard`."""
+    return re.sub(r"([^.]+)$", r"no-\1", flag)
+
+
+def _list_boolean_flags() -> set[str]:
+    """List every boolean option by its name on the command line, also those of all built-in algorithms."""
+    kinds = [*options_of(Run).items(), *((name, type(value)) for name, value in OF_THE_COMMAND.items())]
+    kinds += [pair for name in names("algorithm") for pair in options_of(hyperparameters(name), "algo.").items()]
+    return {f"--{name}" for name, kind in kinds if kind in BOOLEANS}
 
 
 def _plain_values(arguments: list[str]) -> list[str]:
@@ -160,26 +159,26 @@ def _plain_values(arguments: list[str]) -> list[str]:
     return out
 
 
-def _plain_flags(arguments: list[str]) -> list[str]:
-    """`--record false` as `--no-record`: a flag with a value means what it says."""
-    known, out, i = flags(Run), [], 0
-    while i < len(arguments):
-        name, _, value = arguments[i].partition("=")
-        plain = name.replace("_", "-")
-        if plain in known:
-            following = arguments[i + 1] if i + 1 < len(arguments) and not value else value
-            word = following.lower()
-            if word in ("true", "yes", "on", "1", "false", "no", "off", "0"):
-                *parents, leaf = plain[2:].split(".")
-                off = ".".join([*parents, f"no-{leaf}"])
-                out.append(plain if word in ("true", "yes", "on", "1") else f"--{off}")
-                i += 1 if value else 2
-                continue
-            if value or (following and not following.startswith("-")):
-                raise ConfigError(f"{plain}: {following!r} is neither true nor false")
-        out.append(arguments[i])
-        i += 1
-    return out
+def _spell_booleans(arguments: list[str], cls: type) -> list[str]:
+    """Write `--flag`, `--no-flag` and `--flag false` as the parser needs them for each boolean option."""
+    kinds = {f"--{name}": kind for name, kind in options_of(cls).items() if kind in BOOLEANS}
+    negated = {f"--{_negate(flag[2:])}": flag for flag in kinds}
+    spelled, rest = [], list(arguments)
+    while rest:
+        argument = rest.pop(0)
+        name, _, word = argument.partition("=")
+        flag = name.replace("_", "-")
+        if flag in negated and not word:
+            flag, word = negated[flag], "false"
+        if flag not in kinds:
+            spelled.append(argument)
+            continue
+        word = word or (rest.pop(0) if rest and not rest[0].startswith("-") else "true")
+        if word.lower() not in TRUTH or (TRUTH[word.lower()] is None and kinds[flag] is bool):
+            raise ConfigError(f"{flag}: {word!r} is neither true nor false")
+        value = TRUTH[word.lower()]
+        spelled.append(f"{flag}={value}" if kinds[flag] is not bool else flag if value else f"--{_negate(flag[2:])}")
+    return spelled
 
 
 def _value_of(arguments: list[str], *names: str) -> str | None:
@@ -197,14 +196,12 @@ class Asked:
     """A training as the command line asks for it, in the terms of `slipstream.train`.
 
     Attributes:
-        settings: only the options that were given.
-        base: the whole configuration of --config.
+        settings: only the options that were given, and `config`.
         parsed: all options, also where and how to show the run.
     """
 
     env: str
     settings: dict[str, Any]
-    base: Run | None
     preset: bool
     parsed: Any
 
@@ -221,66 +218,39 @@ def named(arguments: list[str], parsed: object) -> Json:
     return {name: functools.reduce(getattr, name.split("."), parsed) for name in option_names(arguments)}
 
 
-def _is_whole(file: str, values: Json) -> bool:
-    """Whether a file is a configuration that a run or a search has written: nothing lies under it."""
-    with Path(file).open("rb") as opened:
-        return {"algorithm", "limits", "check_reads"} <= set(values) or opened.readline().startswith(MARK.encode())
-
-
-def _shown(arguments: list[str], env: str | None, values: Json, preset: bool) -> Run:
-    """What the options are parsed over, which gives their types and the defaults in --help."""
-    algorithm = _value_of(arguments, "--algorithm") or values.get("algorithm")
-    if preset and not values and env is not None and has_preset(env, algorithm):
-        text = _value_of(arguments, "--hierarchy.every") or ""
-        every = int(text) if text.isdecimal() else None  # a non-number is rejected later, by the parser
-        values = preset_for(env, algorithm, _value_of(arguments, "--explore"), every)
-    else:
-        provided = {**flat(values), **dict.fromkeys(option_names(arguments)), "algorithm": algorithm}
-        values = {**values, "algorithm": defaults.implied(provided)[0] or ("ppo" if env else Run.algorithm)}
-    return run_from_dict({**values, **({} if env is None else {"env": env})})
+def _draft_for_parser(env: str | None, arguments: list[str]) -> Run:
+    """Return the run that the flags are parsed over, which gives their types and the values in --help."""
+    texts = {name: _value_of(arguments, f"--{name}") for name in ("config", "algorithm", "update", "explore")}
+    settings: Json = {name: text for name, text in texts.items() if text is not None}
+    if (every := _value_of(arguments, "--hierarchy.every") or "").isdecimal():
+        settings["hierarchy.every"] = int(every)
+    request = read_request(env, settings, preset="--no-preset" not in arguments)
+    return draft_run(request, Access(by_id=bool(env or texts["config"])), option_names(arguments))
 
 
 def asked_for(arguments: list[str], prog: str = "slipstream train") -> Asked:
-    """What the options of `slipstream train` ask for."""
-    arguments = _spelled_out([re.sub(r"^--algo(?==|$)", "--algorithm", canonical(a)) for a in arguments])
-    env, arguments = without_env(arguments)  # as other tools have it
-    if env is not None:
-        arguments = [env, *arguments]
-    if arguments and arguments[0].startswith("-") and not {"-h", "--help", "--config"} & set(arguments):
-        arguments = first_named(arguments, ENV_WANTED)
-    elif not arguments:
-        raise ConfigError(ENV_WANTED)
+    """Parse the arguments of `slipstream train`."""
+    env, arguments = without_env([canonical(a) for a in arguments])  # as other tools have it
     file = _value_of(arguments, "--config")
-    values = {} if file is None else spelled_out(read_config(file))
-    env = next((a for a in arguments[:1] if not a.startswith("-")), None) or values.get("env")
-    if file is None and env is None:
-        env = next((a for a in arguments if has_preset(a)), None)
-    whole = file is not None and (_is_whole(file, values) or has_preset(env or Run.env, values.get("algorithm")))
-    if whole:
-        values.setdefault("algorithm", Run.algorithm)
-    parsed = parse(_shown(arguments, env, values, "--no-preset" not in arguments), arguments, prog)
-    settings = named(arguments, parsed)
-    if whole:
-        assert file is not None
-        base = Run(**{f.name: getattr(parsed, f.name) for f in dataclasses.fields(Run)})
-        for name in KWARGS:  # large arguments are in files beside a run's configuration
-            stored = read(Path(file).parent, kwargs := getattr(base, name))
-            values = {k: stored.get(v.key, v) if isinstance(v, External) else v for k, v in kwargs.items()}
-            base = dataclasses.replace(base, **{name: values})  # type: ignore[arg-type]
-        return Asked(parsed.env, settings, base, parsed.preset, parsed)
-    of_file = {name: value for name, value in flat(values).items() if name != "env"}
-    return Asked(parsed.env, of_file | settings, None, parsed.preset, parsed)
+    if env is None:
+        try:
+            env, *arguments = first_named(arguments, ENV_WANTED)
+        except ConfigError:
+            if file is None and not {"-h", "--help"} & set(arguments):
+                raise
+    draft = _draft_for_parser(env, arguments)
+    parsed = parse(draft, [draft.env, *arguments], prog)
+    return Asked(draft.env, named(arguments, parsed) | ({"config": file} if file else {}), parsed.preset, parsed)
 
 
 def train_options(arguments: list[str]) -> tuple[Run, Any]:
     """The run that `slipstream train` would make of its options, and all options: also where and how to show it."""
-    from slipstream.training.session.configure import configure, request_of
+    from slipstream.training.session.planning import make_plan, make_request
     from slipstream.training.session.precision import with_precision
 
     asked = asked_for(arguments)
-    name, objects = request_of(asked.env, None, asked.settings, asked.base)
-    made = configure(name, objects, asked.settings, preset=asked.preset, base=asked.base)
-    return with_precision(made, objects, None).run, asked.parsed
+    request, objects = make_request(asked.env, None, asked.settings, preset=asked.preset)
+    return with_precision(make_plan(request, objects), objects, None).run, asked.parsed
 
 
 def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:
@@ -292,20 +262,10 @@ def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:
     return env, [*arguments[:at], *arguments[at + (1 if "=" in arguments[at] else 2) :]]
 
 
-def _spelled_out(arguments: list[str]) -> list[str]:
-    """The arguments with `a2c` expanded."""
-    if _value_of(arguments, "--algorithm") != "a2c":
-        return arguments
-    rule = _value_of(arguments, "--update")
-    meant = spelled_out({"algorithm": "a2c", **({} if rule is None else {"update": rule})})
-    arguments = [re.sub(r"^(--algorithm=)?a2c$", rf"\g<1>{meant['algorithm']}", a) for a in arguments]
-    return arguments if rule is not None else [*arguments, "--update", meant["update"]]
-
-
 def canonical(argument: str) -> str:
     """An argument with an alias replaced by its option; `--update.quorum` stands for `--rule.quorum`."""
     flag, equals, value = argument.partition("=")
-    if flag.startswith("--") and (name := ALIASES.get(flag[2:].replace("-", "_"))):
+    if flag.startswith("--") and (name := (ALIASES | {"algo": "algorithm"}).get(flag[2:].replace("-", "_"))):
         return f"--{name.replace('_', '-')}{equals}{value}"
     return f"--rule.{argument[9:]}" if argument.startswith("--update.") else argument
 
@@ -316,12 +276,15 @@ def first_named(arguments: list[str], wanted: str) -> list[str]:
     Raises:
         ConfigError: there is nothing but options; `wanted` says what is missing.
     """
-    known = flags(Run)
+    known = _list_boolean_flags()
     i = 0
     while i < len(arguments):
         a = arguments[i]
         if not a.startswith("-"):
             return [a, *arguments[:i], *arguments[i + 1 :]]
-        alone = "=" in a or a in known or any(part.startswith("no-") for part in a[2:].split("."))
-        i += 1 if alone else 2
+        alone = "=" in a or a.replace("_", "-") in known or any(part.startswith("no-") for part in a[2:].split("."))
+        following = arguments[i + 1].lower() if i + 1 < len(arguments) else ""
+        i += 1 if (alone and following not in TRUTH) or following.startswith("--") else 2
+        while i < len(arguments) and arguments[i].isdecimal() and not alone:  # further widths of layers
+            i += 1
     raise ConfigError(wanted)

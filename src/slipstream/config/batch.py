@@ -77,7 +77,7 @@ class Division:
         else:
             made = self.among(min(cores, self.workers))
         made, lines = self._described(made)
-        if (idle := cores - made.worker_count - len(made.hubs)) > 0:
+        if (idle := cores - made.worker_count - len(made.processes.hubs)) > 0:
             why = why if made.worker_count == most else INDIVISIBLE
             lines.append(f"{idle} of {cores} cores stay unused, as {why}; workers sets another number")
         return made, lines
@@ -90,7 +90,7 @@ class Division:
         elif _joint(run):
             run = self._shaped(run, self._batch / workers)
             run = self._with(run, minibatches=self._minibatches)
-        elif run.has_learner and _has_minibatches(run):
+        elif run.processes.has_learner and _has_minibatches(run):
             run = self._in_parts(run)
         elif _has_minibatches(run):
             minibatches = max(1, round(self._minibatches / workers))
@@ -127,7 +127,7 @@ class Division:
         run = self.among(self.workers + 1)
         if self.fixed and not run.cluster:
             return self.workers, "this configuration does not gain from more workers"
-        if run.cluster or run.split.schedule is not None or (run.has_learner and _has_minibatches(run)):
+        if run.cluster or run.split.schedule is not None or (run.processes.has_learner and _has_minibatches(run)):
             return 1024, INDIVISIBLE
         kind = "sync" if _joint(run) else "minibatches" if _has_minibatches(run) else "stale"
         return MOST["replay" if run.has_replay else kind]
@@ -143,7 +143,7 @@ class Division:
             return False
         if _joint(run):
             return bool(workers * steps == self._batch)
-        if run.has_learner and _has_minibatches(run):
+        if run.processes.has_learner and _has_minibatches(run):
             return bool(run.cluster) or workers <= 4 * run.split.batch  # the policy lag, in batches
         if _has_minibatches(run):
             parts = min(run.algo.minibatches, run.copies * self.agents if run.net.core != "none" else steps)
@@ -154,7 +154,8 @@ class Division:
 
     def _scheduled(self, run: Run) -> Run:
         """With a learner, where that is faster and the user has not chosen how to update."""
-        chosen = any(name in ("update", "compress") or name.startswith(("rule.", "split.")) for name in self.given)
+        choices = ("update", "compress", "rule.", "split.schedule", "split.max_lag", "split.double_buffer")
+        chosen = any(name.startswith(choices) for name in self.given)
         split = run.split
         suited = ("ppo", "appo", "impala") if run.waits else ("ppo",)
         if chosen or run.population > 1 or defaults_of(run.algorithm) not in suited:
@@ -162,7 +163,9 @@ class Division:
         elif run.waits or (run.cluster and self.light):
             split = replace(split, schedule="independent")
         elif self.light and run.worker_count > 1 and run.backend == "process":
-            split = replace(split, schedule="rounds", queue=ROUNDS_QUEUE)
+            split = replace(
+                split, schedule="rounds", queue=split.queue if "split.queue" in self.given else ROUNDS_QUEUE
+            )
         if split.schedule is None:
             return run
         return replace(run, split=split, update=run.update if "update" in self.given else "lock")
@@ -195,14 +198,6 @@ class Division:
     def _simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
-        if (
-            workers
-            and copies > 1
-            and not (defaults_of(self.run.algorithm) == "ppo" and self.among(workers).split.schedule)
-        ):
-            run, lines = self._described(self.among(workers))  # the user has chosen what each worker computes
-            advice = f"workers={workers * copies} with copies=1 would step them at the same time"
-            return run, [*lines, f"steps wait off the CPU, and a worker's {copies} environments take turns; {advice}"]
         most = max(1, min(cores, self._batch // self._shortest))
         count = workers * copies or max(copies, SIMULATORS, *(n for n in range(1, most + 1) if self._batch % n == 0))
         alone = replace(self, given=self.given - {"copies"}, most_copies=1, sized=False)
@@ -231,7 +226,9 @@ class Division:
         how = {
             "rounds": "a learner learns from one of each actor while the actors collect the next",
             "independent": f"a learner learns from the first {run.split.batch} that arrive",
-            None: f"a learner takes {run.split.batch} at a time" if run.has_learner else f"update rule {run.update}",
+            None: f"a learner takes {run.split.batch} at a time"
+            if run.processes.has_learner
+            else f"update rule {run.update}",
         }[run.split.schedule]
         return run, [f"{shape}; {how}"]
 
@@ -242,7 +239,7 @@ def with_room(run: Run, given: frozenset[str], agents: int = 1) -> Run:
     if run.has_replay and "replay.capacity" not in given:
         least = run.least_rows * workers * run.copies * agents
         return replace(run, replay=replace(run.replay, capacity=max(run.replay.capacity, least)))
-    if run.has_learner and not (run.has_replay or run.split.schedule or "split.max_lag" in given):
+    if run.processes.has_learner and not (run.has_replay or run.split.schedule or "split.max_lag" in given):
         # room for every actor's rollout and the one in its queue
         lag = 2 * run.updates_per_batch * -(-workers * run.halves // max(1, run.split.batch))
         return replace(run, split=replace(run.split, max_lag=max(run.split.max_lag, lag)))
@@ -255,7 +252,7 @@ def _has_minibatches(run: Run) -> bool:
 
 def _joint(run: Run) -> bool:
     """Whether a batch consists of the rollouts of all workers."""
-    if run.has_learner:
+    if run.processes.has_learner:
         return run.split.schedule == "rounds" or (run.split.schedule is not None and _has_minibatches(run))
     return find_rule(run.update).meets
 

@@ -7,7 +7,7 @@ import re
 
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.machine import native_bfloat16, usable_cores
-from slipstream.config.options import Replay, Rule, Split
+from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS, Replay, Rule, Split
 from slipstream.config.presets import preset_for, variant
 from slipstream.config.registry import (
     find_algorithm,
@@ -22,8 +22,6 @@ from slipstream.config.run import Run
 from slipstream.config.values import flat
 from slipstream.errors import ConfigError, unknown
 
-SERVER_ONLY = ("quorum", "max_staleness", "stale", "pipeline")
-
 
 def _check_rule(run: Run, workers: int | str) -> None:
     """Options of the update rule: in range, and meant for the rule chosen."""
@@ -31,14 +29,14 @@ def _check_rule(run: Run, workers: int | str) -> None:
     r.check()
     if workers != "auto" and run.update_rule.served and r.quorum > int(workers):
         raise ConfigError(f"rule.quorum: {r.quorum} is more than the {workers} workers")
-    for name in () if find_rule(run.update).served else SERVER_ONLY:
+    for name in () if find_rule(run.update).served else SERVER_OPTIONS:
         if getattr(r, name) != getattr(Rule(), name):
             raise ConfigError(f"rule.{name}: {getattr(r, name)} is an option of update: server, not of {run.update!r}")
     if run.compress != "none" and not run.update_rule.served:
         raise ConfigError(
             f"compress: {run.compress!r} needs update: server; under {run.update!r} gradients are not sent anywhere"
         )
-    for name in () if run.update_rule.replicated else ("neighbours", "every"):
+    for name in () if run.update_rule.replicated else GOSSIP_OPTIONS:
         if getattr(r, name) != getattr(Rule(), name):
             raise ConfigError(f"rule.{name}: {getattr(r, name)} is an option of update: gossip, not of {run.update!r}")
     for name in ("staleness_scaling", "delay_compensation") if run.update_rule.replicated else ():
@@ -55,7 +53,7 @@ def _check_cluster(run: Run) -> None:
     if not run.cluster:
         return
     said = f"cluster: {run.cluster}"
-    if not run.has_hub and not run.update_rule.replicated:
+    if not run.processes.hubs and not run.update_rule.replicated:
         raise ConfigError(
             f"{said} is incompatible with update: {run.update!r}, as that needs shared memory; a cluster supports "
             "algorithms with a learner "
@@ -148,12 +146,14 @@ def _check_split(run: Run) -> None:
     s.check()
     if s.schedule is not None:
         _check_schedule(run)
-    if not run.has_learner:
+    if not run.processes.has_learner:
         for name, value in vars(s).items():
             if value != getattr(Split(), name):
                 raise ConfigError(
                     f"split.{name}: {value} is an option of algorithms with a learner (impala, appo), "
                     f"not of {run.algorithm!r}"
+                    + " without split.schedule"
+                    * bool(find_algorithm(run.algorithm).prepare)
                 )
         return
     if run.update != "lock":
@@ -162,7 +162,7 @@ def _check_split(run: Run) -> None:
             "workers that act and learn (a3c, ppo): use update: lock"
         )
     if run.has_replay:
-        for name in ("queue", "batch", "max_lag", "double_buffer"):
+        for name in QUEUE_OPTIONS:
             if getattr(s, name) != getattr(Split(), name):
                 raise ConfigError(
                     f"split.{name}: {getattr(s, name)} is an option of algorithms that learn from rollouts as they "

@@ -5,13 +5,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from dataclasses import dataclass, replace
 from typing import Any
 
 from slipstream.config.batch import REFERENCE
-from slipstream.config.registry import defaults_of, find_algorithm, hyperparameters
+from slipstream.config.facts import Facts
+from slipstream.config.registry import defaults_of, find_algorithm
+from slipstream.config.request import find_foreign_options
 from slipstream.config.run import Run
 
 Options = dict[str, Any]
@@ -26,133 +27,105 @@ ENVIRONMENTS = 8  # of all workers together
 
 
 @dataclass(frozen=True)
-class Facts:
-    """What is known of an environment before it is trained.
+class Derivation:
+    """Derived options, the reason for each, and the choices that the user should read."""
 
-    Attributes:
-        actions: kind of the policy's distribution: categorical, multi, gaussian or mixed.
-        bounded: all continuous actions have bounds.
-        features: size of an encoded observation.
-        bytes: observations need no normalization: they are bytes, or images within [-1, 1].
-        images: they go through convolutions.
-        codes: they are a small grid of bytes that were all too small to be brightness.
-        goals: it is goal-conditioned and has a `compute_reward`.
-        policies: the parameter sharing that its agents' spaces allow.
-        turns, mixed_strategies: see `Description`.
-        largest: absolute value among a game's observations.
-        length: the mean of the episodes of random play; 0 if none ended.
-        hidden: what the history predicts that the observation does not; empty if nothing was found.
-        sparse: random play found no reward to seek; the return above which an episode has found one, else None.
-        ranges: `Run.explore_ranges`.
-        dimensions: the number of continuous actions.
-        expensive: the class of `Run.step_cost`.
-        offset, scale: `Run.observation_offset` and `Run.observation_scale`.
-        conflict: why two copies cannot be open at once; empty if nothing speaks against it.
-        returns: of the episodes of random play.
-        warnings: what went wrong in random play.
-        waits: its steps spent most of their time waiting off the CPU.
-        most_copies: in one process, where its family has a limit.
-        lockstep: the length of episodes that all parallel environments would begin together; 0 if lengths vary.
-        vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
-    """
-
-    actions: str
-    bounded: bool = True
-    features: int = 1
-    bytes: bool = False
-    images: bool = False
-    codes: bool = False
-    goals: bool = False
-    agents: int = 1
-    policies: str = "shared"
-    two_players: bool = False
-    hidden: str = ""
-    sparse: float | None = None
-    ranges: tuple[float, ...] = ()
-    dimensions: int = 0
-    expensive: bool = False
-    offset: tuple[float, ...] = ()
-    scale: tuple[float, ...] = ()
-    conflict: str = ""
-    returns: tuple[float, ...] = ()
-    warnings: tuple[str, ...] = ()
-    most_copies: int | None = None
-    turns: bool = False
-    mixed_strategies: bool = False
-    largest: float = 0.0
-    length: float = 0.0
-    waits: bool = False
-    vector_size: int = 0
-    lockstep: int = 0
-
-    @property
-    def game(self) -> bool:
-        """Whether it is a game in turns, on either path."""
-        return self.two_players or self.turns
+    options: Options
+    reasons: dict[str, str]
+    notes: list[str]
 
 
-def implied(asked: Options) -> tuple[str | None, str]:
-    """The algorithm that the user's options name or imply, and why; None where they leave it open.
-
-    Only a hyperparameter that PPO lacks implies another algorithm.
-    """
+def rank_algorithms(facts: Facts, asked: Options) -> list[tuple[str, str, str]]:
+    """List the suitable algorithms, the best first: each with its reason, and what rules it out, if anything."""
     if asked.get("algorithm"):
-        return asked["algorithm"], "as given"
-    if foreign := _lacking("ppo", asked):
-        other = "a3c" if not _lacking("a3c", asked) else "ppo"
-        return other, f"since {foreign[0]} is given, which ppo lacks"
-    return None, ""
-
-
-def _lacking(algorithm: str, asked: Options) -> list[str]:
-    """The hyperparameters among the options that an algorithm does not have."""
-    own = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters(algorithm))}
-    return [name for name in asked if name.startswith("algo.") and name not in own]
-
-
-def algorithms(facts: Facts, asked: Options) -> list[tuple[str, str]]:
-    """Algorithms for an environment with the reason for each, the best first; the first that fits `asked` is used."""
-    named, why = implied(asked)
-    if named is not None:
-        return [(named, why)]
-    candidates = []
-    # Q-networks for continuous actions are feed-forward and separate
-    on_policy = asked.get("net.core", "none") != "none" or asked.get("net.critic") in ("shared", "central")
-    squashed = facts.actions == "gaussian" and facts.bounded and not (facts.images or on_policy)
+        return [(asked["algorithm"], "as given", "")]
+    recurrent = ""  # Q-networks for continuous actions are feed-forward and separate
+    for name, values in (("net.core", ("lstm", "attention")), ("net.critic", ("shared", "central"))):
+        if asked.get(name) in values:
+            recurrent = f"{name} is {asked[name]}"
+    memory = recurrent or ("the environment needs an LSTM" if _memory(facts, asked, False)[0] else "")
+    squashed = facts.actions == "gaussian" and facts.bounded and not facts.images
+    ranked = []
     if squashed and _few_steps(facts, asked, FEW_STEPS):
-        candidates.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}"))
-    if facts.actions == "categorical" and not on_policy and _few_steps(facts, asked, VERY_FEW_STEPS):
-        candidates.append(("dqn", f"as steps are expensive and the budget is at most {VERY_FEW_STEPS:,}"))
+        ranked.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}", memory))
+    if facts.actions == "categorical" and _few_steps(facts, asked, VERY_FEW_STEPS):
+        ranked.append(("dqn", f"as steps are expensive and the budget is at most {VERY_FEW_STEPS:,}", memory))
     if squashed and facts.goals:
-        candidates.append(("sac", "with HER, for a goal-conditioned environment with continuous actions"))
+        ranked.append(("sac", "with HER, for a goal-conditioned environment with continuous actions", recurrent))
     if facts.goals and not facts.images and facts.actions == "categorical":
-        candidates.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions"))
+        ranked.append(("dqn", "with HER, for a goal-conditioned environment with discrete actions", ""))
     if asked.get("exclusive"):
-        candidates.append(("appo", "so that the only environment is not blocked by learning"))
-    return [*(pair for pair in candidates if not _lacking(pair[0], asked)), ("ppo", "the default")]
+        ranked.append(("appo", "so that the only environment is not blocked by learning", ""))
+    ranked.append(("ppo", "the default", ""))
+    if foreign := find_foreign_options("ppo", asked):
+        ranked.append(("a3c", f"since {foreign[0]} is given", ""))
+    return [
+        (name, reason, objection or "".join(f"it lacks {option}" for option in find_foreign_options(name, asked)[:1]))
+        for name, reason, objection in ranked
+    ]
 
 
-def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derived:
-    """The options that lie under `asked`. An algorithm without `DEFAULTS_OF` keeps its own hyperparameters."""
-    if asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
-        return {}, ["a hierarchical agent has the algorithm's own defaults"]
-    algorithm, steps = defaults_of(algorithm), [_agents(facts, asked)]
+def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False) -> Derivation:
+    """Derive the options that lie under `asked`. An algorithm without `DEFAULTS_OF` keeps its own hyperparameters."""
+    rules: dict[str, Derived] = {"": ({}, ["a hierarchical agent has the algorithm's own defaults"])}
+    if not asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
+        rules = _apply_rules(defaults_of(algorithm), facts, asked, own_torso)
+    rules["assumed" if "step_seconds" in facts.unmeasured else "timed in random play"] = _classify_cost(facts, asked)
+    options = {name: value for part, _ in rules.values() for name, value in part.items()}
+    reasons = {name: reason for reason, (part, _) in rules.items() for name in part}
+    if facts.most_copies is not None and options.get("copies", Run.copies) > facts.most_copies:
+        options["copies"], reasons["copies"] = facts.most_copies, "a process can hold no more of this environment"
+    notes = [note for _, lines in rules.values() for note in lines]
+    return Derivation(options, reasons, notes + _list_open_questions(facts, asked, options))
+
+
+def _apply_rules(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> dict[str, Derived]:
+    """Return what each rule derives, by its reason."""
+    rules = {"by the agents' spaces": _agents(facts, asked)}
     if algorithm in POLICY_GRADIENTS:
-        steps += [_memory(facts, asked, own_torso), _exploration(facts, asked), _stagger(facts, asked)]
-    chosen = {name: value for part, _ in steps for name, value in part.items()} | asked
-    steps.insert(0, _normalization(facts, chosen, own_torso or "." in asked.get("net.torso", "")))
-    if algorithm in TUNED:
-        steps += [_discount(facts, asked), _network(algorithm, facts, asked, own_torso)]
-        if find_algorithm(algorithm).REPLAY:
-            steps.append(_off_policy(algorithm, facts, asked))
-        elif algorithm in ("ppo", "appo"):
-            steps.append((_self_play if facts.game else _ppo)(algorithm, facts, asked))
-        else:
-            steps.append(_short_rollouts(algorithm, facts, asked))
-    options = {name: value for part, _ in steps for name, value in part.items()}
-    if facts.most_copies is not None:
-        options["copies"] = min(options.get("copies", Run.copies), facts.most_copies)
-    return options, [line for _, lines in steps for line in lines]
+        rules["the environment is partially observable"] = _memory(facts, asked, own_torso)
+        rules["long episodes would run in lockstep"] = _stagger(facts, asked)
+    if algorithm in POLICY_GRADIENTS or (algorithm in ("dqn", "xqc") and _few_steps(facts, asked, FEW_STEPS)):
+        rules["random play found no goal"] = _exploration(algorithm, facts, asked)
+    chosen = {name: value for part, _ in rules.values() for name, value in part.items()} | asked
+    units, notes = _normalization(facts, chosen, own_torso or "." in asked.get("net.torso", ""))
+    rules = {"so that units do not matter": (units, notes)} | rules
+    if "observation_offset" in units and chosen.get("explore_ranges") == facts.ranges != ():
+        shifted = tuple(value - offset for value, offset in zip(facts.ranges, 2 * facts.offset, strict=True))
+        rules["the ranges of random play, after observation_offset"] = {"explore_ranges": shifted}, []
+    if algorithm not in TUNED:
+        return rules
+    rules["the usual horizon; random play cannot reveal the right one"] = _discount(facts, asked)
+    rules["for these spaces"] = _network(algorithm, facts, asked, own_torso)
+    if find_algorithm(algorithm).REPLAY:
+        tune = _off_policy
+    else:
+        tune = _short_rollouts if algorithm not in ("ppo", "appo") else _self_play if facts.game else _ppo
+    return rules | {f"for {algorithm} with these spaces and {_budget(asked):,} steps": tune(algorithm, facts, asked)}
+
+
+def _classify_cost(facts: Facts, asked: Options) -> Derived:
+    cost = "expensive" if facts.expensive else "cheap"
+    note = f"steps are {cost}: {1000 * facts.step_seconds:.2g} ms each (step_cost)"
+    if why := facts.unmeasured.get("step_seconds"):
+        note = f"the cost of a step was not measured, as {why}; it is taken to be {cost} (step_cost)"
+    return {"step_cost": cost, "waits": facts.waits}, [] if asked.get("step_cost") else [note]
+
+
+def _list_open_questions(facts: Facts, asked: Options, derived: Options) -> list[str]:
+    """Say what was not tested, and what was found but not acted on, unless the user has decided it."""
+    notes = []
+    for fact, option, subject, found in (
+        ("hidden", "net.core", "an LSTM", bool(facts.hidden)),
+        ("sparse", "explore", "an exploration bonus", facts.sparse is not None and not facts.goals),
+    ):
+        if option not in asked and (why := facts.unmeasured.get(fact)):
+            notes.append(f"the need for {subject} ({option}) was not tested, as {why}")
+        elif found and option not in asked | derived:
+            notes.append(f"random play suggests {subject} ({option}), which this configuration does not have")
+    if why := facts.unmeasured.get("conflict"):
+        notes.append(f"the independence of the environment's copies was not tested, as {why}")
+    return notes
 
 
 def _budget(asked: Options) -> int:
@@ -180,8 +153,12 @@ def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     lines = [f"{both} are normalized, so their units do not matter"] if both else []
     if own_torso and not observations and not facts.bytes:
         lines.append("your torso gets observations as they are; normalize_observations standardizes them")
-    # these read observations in the units of their space
-    raw = asked.get("explore", "none") != "none" or asked.get("replay.demonstrations") or own_torso
+    # These read observations in the units of their space. The derived bonus has the ranges of random play instead.
+    raw = (
+        (asked.get("explore", "none") != "none" and "explore_ranges" not in asked)
+        or asked.get("replay.demonstrations")
+        or own_torso
+    )
     if facts.offset and not raw and (facts.scale or observations):
         options |= {"observation_offset": facts.offset, "observation_scale": facts.scale}
         what = (
@@ -229,13 +206,14 @@ def _memory(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     return {"net.core": "lstm"}, [f"an LSTM, as {facts.hidden} in random play; policy.reset() starts an episode"]
 
 
-def _exploration(facts: Facts, asked: Options) -> Derived:
+def _exploration(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """An exploration bonus where random play finds nothing to prefer."""
     if facts.sparse is None or facts.goals or "explore" in asked:
         return {}, []
     until = facts.sparse + 1e-4 * abs(facts.sparse)  # sums of the same rewards differ by their rounding
     line = f"an exploration bonus (explore counts) until returns exceed {until:.3g}, as random play found no goal"
-    return {"explore": "counts", "explore_bonus": 1.0, "explore_until": until, "explore_ranges": facts.ranges}, [line]
+    bonus = 1.0 if algorithm in POLICY_GRADIENTS else 0.1  # a Q-function gets it at every visit
+    return {"explore": "counts", "explore_bonus": bonus, "explore_until": until, "explore_ranges": facts.ranges}, [line]
 
 
 def _stagger(facts: Facts, asked: Options) -> Derived:
@@ -243,7 +221,9 @@ def _stagger(facts: Facts, asked: Options) -> Derived:
     length = min(facts.lockstep, asked.get("time_limit") or facts.lockstep)
     if length < LONG_EPISODE or asked.get("exclusive") or "stagger" in asked:
         return {}, []
-    return {"stagger": length}, [f"episodes are staggered over {length:,} steps, as they are long and of equal length"]
+    few = {0: "none ended sooner in random play", 1: "the only one that ended in random play was that long"}
+    why = few.get(len(facts.returns), "those of random play were long and of equal length")
+    return {"stagger": length}, [f"episodes are staggered over {length:,} steps, as {why}"]
 
 
 def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
@@ -258,7 +238,7 @@ def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> D
         options["net.log_std"] = -0.7
     if facts.codes and not (own_torso or facts.game or "net.torso" in asked):
         return options | {"net.torso": "codes"}, [
-            "the grid's bytes are categories (net.torso codes), as all were small"
+            "the grid's bytes are categories (net.torso codes), as few distinct values occur"
         ]
     return options, []
 
@@ -326,7 +306,8 @@ def _self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
     else:  # beside advantages in units of the result, entropy counts most where no move matters
         if discrete:
             entropy = float(f"{min(0.2, 2 / (facts.length or 200)):.1g}")
-            lines.append(f"entropy {entropy:g}: random games have about {facts.length or 200:.0f} moves")
+            moves = f"random games have about {facts.length:.0f} moves" if facts.length else "no random game ended"
+            lines.append(f"entropy {entropy:g}: {moves}")
         options |= {"algo.minibatches": 8, "algo.normalize_advantages": False, "algo.entropy": entropy}
     return options, lines
 

@@ -11,10 +11,10 @@ from numbers import Real
 from pathlib import Path
 from typing import Any
 
-from slipstream.config import arguments
+from slipstream.config import arguments, hints
 from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, Json, coerce, flat, overlay, without_aliases
+from slipstream.config.values import KWARGS, Json, UnknownOption, coerce, flat, overlay, without_aliases
 from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError, brief
 from slipstream.schedule import sampled
@@ -40,14 +40,30 @@ def run_from_dict(values: Json, base: Run | None = None) -> Run:
     values = {**values, "algorithm": whole_name(algorithm)}
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
     if isinstance(values.get("algo"), dict):
-        values["algo"] = _with_sampled_schedules(values["algo"])
+        values["algo"] = sample_schedules(values["algo"])
     hyper = hyperparameters(algorithm)
     algo = base.algo if type(base.algo) is hyper else hyper()
-    return typing.cast(Run, overlay(dataclasses.replace(base, algo=algo), values, ""))
+    base = dataclasses.replace(base, algorithm=algorithm, algo=algo)
+    try:
+        return typing.cast(Run, overlay(base, values, ""))
+    except UnknownOption as error:
+        choices: Json = {name: values[name] for name in ("update", "self_play") if isinstance(values.get(name), str)}
+        raise _explain_unknown_option(error.name, dataclasses.replace(base, **choices)) from None
 
 
-def _with_sampled_schedules(algo: Json) -> Json:
-    """Hyperparameters with each function of the remaining progress as a value and its schedule."""
+def _explain_unknown_option(name: str, run: Run) -> ConfigError:
+    plain = name.replace("-", "_").lower()
+    hint = hints.explain_foreign_option(plain, run)
+    accepted = [*hints.list_accepted_options(run), "net", "run", "show", "callbacks"]
+    if not hint and (meant := hints.suggest_options(plain, [option for option in accepted if option != plain])):
+        group, _, leaf = meant[0].rpartition(".")
+        hint = f" Did you mean {' or '.join(map(repr, meant))}?"
+        hint += f" In Python: {group}={{{leaf!r}: ...}}" if group and "." not in name else ""
+    return ConfigError(f"unknown option {brief(name)}.{hint}")
+
+
+def sample_schedules(algo: Json) -> Json:
+    """Return the hyperparameters with each function of the remaining progress as a value and its schedule."""
     found = dict(algo)
     for name, schedule in SCHEDULES.items():
         if callable(algo.get(name)):

@@ -12,6 +12,9 @@ if TYPE_CHECKING:
     from _typeshed import DataclassInstance
 
 Group = TypeVar("Group", bound="DataclassInstance")
+SERVER_OPTIONS = ("quorum", "max_staleness", "stale", "pipeline")  # of `Rule`
+GOSSIP_OPTIONS = ("neighbours", "every")
+QUEUE_OPTIONS = ("queue", "batch", "max_lag", "double_buffer")  # of `Split`
 
 
 def on_in_new_runs(documented: bool = False) -> Any:

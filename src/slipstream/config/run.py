@@ -20,6 +20,7 @@ from slipstream.config.options import Replay as Replay
 from slipstream.config.options import Rule as Rule
 from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
+from slipstream.config.process_layout import ProcessLayout, Topology
 from slipstream.config.registry import find_algorithm, find_rule, hyperparameters
 
 EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
@@ -198,24 +199,34 @@ class Run:
         return replace(self.rule, quorum=self.worker_count, max_staleness=0) if self.server_waits else self.rule
 
     @property
-    def has_learner(self) -> bool:
-        """Whether the run has actors and a separate learner."""
-        return find_algorithm(self.algorithm).SPLIT or self.split.schedule is not None
+    def processes(self) -> ProcessLayout:
+        """The layout of the run's processes. No other code infers it from the options."""
+        algorithm = find_algorithm(self.algorithm)
+        if algorithm.SPLIT or self.split.schedule is not None:
+            schedules = {None: Topology.QUEUE, "rounds": Topology.ROUNDS, "independent": Topology.INDEPENDENT}
+            kinds = ("learner",) * max(1, self.replay.learners) + ("inference",) * (self.split.inference == "server")
+            return ProcessLayout(Topology.REPLAY if algorithm.REPLAY else schedules[self.split.schedule], kinds)
+        rule, several = self.update_rule, bool(self.whole_batch) and self.workers != 1
+        if not rule.served:
+            return ProcessLayout(Topology.WORKERS, joint_batch=several and rule.meets)
+        waits_for_all = self.server_waits or (self.rule.quorum == self.workers and self.rule.max_staleness == 0)
+        return ProcessLayout(Topology.SERVER, ("server",), several and (rule.meets or waits_for_all))
 
-    @property
-    def joint_batch(self) -> bool:
-        """Whether several workers compute each update together, as one worker would of their whole batch."""
-        if not self.whole_batch or self.has_learner or self.worker_count == 1:
-            return False
-        r, rule = self.rule_options, self.update_rule
-        return rule.meets or (rule.served and r.quorum == self.worker_count and r.max_staleness == 0)
+    # Released names of what `processes` holds.
+    has_learner = property(lambda self: self.processes.has_learner)
+    joint_batch = property(lambda self: self.processes.joint_batch)
+    has_hub = property(lambda self: bool(self.processes.hubs))
+    hub = property(lambda self: next(iter(self.processes.hubs), ""))
+    hub_kinds = property(lambda self: self.processes.hub_kinds)
+    hubs = property(lambda self: self.processes.hubs)
 
     @property
     def decoupled(self) -> bool:
         """Whether PPO's decoupled objective is in effect: it is on, and there is policy lag."""
         if not vars(self.algo).get("decoupled"):
             return False
-        return self.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not self.joint_batch)
+        layout = self.processes
+        return layout.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not layout.joint_batch)
 
     @property
     def bonus(self) -> float:
@@ -267,31 +278,6 @@ class Run:
     def chain(self) -> Chain | None:
         """The sequences that are sampled for a recurrent policy; None for a feed-forward one."""
         return None if self.net.core == "none" else Chain(self.replay.sequence, self.replay.burn_in)
-
-    @property
-    def has_hub(self) -> bool:
-        """Whether there is a process besides the workers that takes what they send: a learner or a server."""
-        return self.has_learner or self.update_rule.served
-
-    @property
-    def hub(self) -> str:
-        """What that process is called; empty where there is none."""
-        return "" if not self.has_hub else "learner" if self.has_learner else "server"
-
-    @property
-    def hub_kinds(self) -> tuple[str, ...]:
-        """What each process besides the workers is, in the order of their seats: server, learner or inference."""
-        if not self.has_hub:
-            return ()
-        more = ["learner"] * (self.replay.learners - 1) + ["inference"] * (self.split.inference == "server")
-        return (self.hub, *more)
-
-    @property
-    def hubs(self) -> tuple[str, ...]:
-        """What they are called."""
-        kinds = self.hub_kinds
-        names = {"inference": "inference server"}
-        return tuple(names.get(kind, f"{kind} {n}" if n > 1 else kind) for n, kind in enumerate(kinds, 1))
 
     @property
     def unrepeatable(self) -> str:

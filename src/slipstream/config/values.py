@@ -19,20 +19,14 @@ ALIASES = {  # other libraries' names that are accepted
     "num_envs": "copies", "n_envs": "copies", "num_workers": "workers", "total_timesteps": "total_steps",
     "buffer_size": "replay.capacity", "learning_starts": "replay.start", "n_eval_episodes": "evaluate_episodes",
 }  # fmt: skip
-OTHER_NAMES = {  # names that are answered with a suggestion, as their meaning may differ
-    "steps": "total_steps", "timesteps": "total_steps", "num_steps": "total_steps",
-    "max_steps": "total_steps", "lr": "algo.learning_rate", "run_dir": "run", "log_dir": "run", "logdir": "run",
-    "output": "run", "output_dir": "run", "save_dir": "run",
-    "n_workers": "workers", "n_steps": "algo.rollout_steps", "horizon": "algo.rollout_steps",
-    "ent_coef": "algo.entropy", "vf_coef": "algo.value_coefficient", "max_grad_norm": "algo.max_gradient_norm",
-    "batch_size": "replay.batch", "net_arch": "net.hidden", "rule": "update",
-    "hidden_sizes": "net.hidden", "track": "watch.wandb", "cuda": "device", "checkpoint_freq": "watch.checkpoint_every",
-    "verbose": "show", "reward_threshold": "target_return", "callback": "callbacks",
-    "policy_kwargs": "net", "policy": "net", "n_epochs": "algo.epochs",
-    "tensorboard_log": "run", "progress_bar": "show", "eval_freq": "evaluate_every", "discount": "algo.gamma",
-    "eval_env": "evaluate_env_kwargs", "max_episode_steps": "time_limit",
-    "epochs": "algo.epochs", "clip_range": "algo.clip_range", "tau": "algo.tau", "target_kl": "algo.target_kl",
-}  # fmt: skip
+
+
+class UnknownOption(ConfigError):
+    """An option that does not exist; `run_from_dict` turns it into a message with a hint."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.name = name
 
 
 def without_aliases(settings: Json) -> Json:
@@ -62,7 +56,7 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
     """A copy of the dataclass `base` with `values` in place of its own; `where` is what its options begin with.
 
     Raises:
-        ConfigError: an unknown key (with the nearest valid one) or a value of the wrong type.
+        ConfigError: an unknown key or a value of the wrong type.
     """
     cls: type = type(base)
     hints = option_types(cls)
@@ -71,7 +65,7 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
         key = str(raw_key).replace("-", "_")
         key = key if key in hints else key.lower()
         if key not in hints:
-            raise _no_option(base, where, str(raw_key))
+            raise UnknownOption(f"{where}{raw_key}")
         current = getattr(base, key)
         if dataclasses.is_dataclass(current):
             if not isinstance(value, dict):
@@ -80,23 +74,6 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
         else:
             changes[key] = coerce(value, hints[key], f"{where}{key}")
     return dataclasses.replace(base, **changes)
-
-
-def _no_option(base: Any, where: str, key: str) -> ConfigError:
-    """The error for an unknown option: it names the one in a group, or of another name, that is meant."""
-    what, name = f"option of {where.rstrip('.') or 'the run'}", key.replace("-", "_").lower()
-    groups = {f.name: v for f in dataclasses.fields(base) if dataclasses.is_dataclass(v := getattr(base, f.name))}
-    meant = [f"{where}{group}.{name}" for group, options in groups.items() if name in vars(options)]
-    meant = meant or [other for other in [OTHER_NAMES.get(name)] if other and other != where + name]
-    if not meant:
-        return unknown(what, where + key, _paths(base, where))
-    group, _, leaf = meant[0].rpartition(".")
-    form = f" In Python: {group}={{{leaf!r}: ...}}" if group and not where else ""
-    return ConfigError(f"{what}: no such value {where + key!r}. Did you mean {' or '.join(map(repr, meant))}?{form}")
-
-
-def _paths(base: Any, where: str) -> list[str]:
-    return [f"{where}{f.name}" for f in dataclasses.fields(base)]
 
 
 def coerce(value: Any, hint: Any, where: str) -> Any:

@@ -23,7 +23,7 @@ from slipstream.envs.core import registrations
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies, old_api
 from slipstream.envs.wrappers import ant_falls, minigrid_views, pybullet_output, robot_joints
-from slipstream.errors import ConfigError, brief, nearest
+from slipstream.errors import ConfigError, EnvArgumentError, brief, nearest
 
 EXTRAS = {
     "box2d": "box2d",
@@ -141,7 +141,7 @@ def make(
         raise ConfigError(f"env: {name} needs something that is not installed: {e}") from e
     except TypeError as e:
         if kwargs and "unexpected keyword" in str(e):
-            raise ConfigError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
+            raise EnvArgumentError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
         if "required positional argument" in str(e) or "required keyword-only argument" in str(e):
             raise ConfigError(f"env: {name} needs arguments, which are given in env_kwargs: {e}") from None
         raise old_api(e) or e from None

@@ -1,10 +1,8 @@
-"""Random play in an environment: its episode lengths, returns, ranges and speed, and whether copies are independent."""
+"""Random play in an environment: its episode lengths, returns, ranges and speed."""
 
 from __future__ import annotations
 
 import math
-import random
-import resource
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -21,14 +19,10 @@ from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
-from slipstream.errors import ConfigError
+from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
-from slipstream.rollout import Array, Environment, Step
-
-COMPARED_STEPS = 24  # of the trajectories that are compared
-EVIDENT = 10  # steps after which their cost is known
-EXPENSIVE = 5e-3  # seconds of an average step
-WAIT = 2e-4  # seconds of waiting in an average step from which a process for each environment pays
+from slipstream.nets.images import usual
+from slipstream.rollout import Array, Environment
 
 
 @dataclass
@@ -65,11 +59,9 @@ class RandomPlay:
         rewards: of every step.
         states: checksums of the distinct observations.
         not_finite: what was NaN or infinite first, in words.
-        largest: the largest absolute value of an encoded observation of a game or a small grid.
+        largest: the largest absolute value of an encoded observation of a game.
         failures: tracebacks of steps that raised.
-        cpu_seconds: that this process spent in the steps.
-        waited: seconds off the CPU in each step that blocked.
-        calls, cost, costliest: the number of steps, their seconds on the CPU or waiting, and the longest one's.
+        grid_values: the distinct bytes in observations whose images are all small grids.
         transitions: of a single agent with few features.
         wrappers: the classes of the environment's wrappers.
         vector_size: see `Facts`.
@@ -88,11 +80,8 @@ class RandomPlay:
     not_finite: str = ""
     largest: float = 0.0
     failures: list[str] = field(default_factory=list)
-    cpu_seconds: float = 0.0
-    waited: list[float] = field(default_factory=list)
-    calls: int = 0
-    cost: float = 0.0
-    costliest: float = 0.0
+    grid_values: set[int] = field(default_factory=set)
+    cost: StepCost = field(default_factory=StepCost)
     transitions: history.Transitions | None = None
     wrappers: tuple[type, ...] = ()
     vector_size: int = 0
@@ -110,21 +99,17 @@ class RandomPlay:
         return max(self.lengths, default=self.steps) if self.separate and len(set(self.lengths)) < 2 else 0
 
     @property
-    def waits(self) -> bool:
-        """Whether steps mostly wait off the CPU. The longest wait is left out, as it may be a start-up."""
-        seconds = sum(sorted(self.waited)[:-1])
-        return seconds > max(2 * self.cpu_seconds, WAIT * self.steps / self.description.agents)
-
-    @property
     def raised(self) -> str:
         """How often the environment raised, and what first, in words; empty if it did not."""
         first = self.failures[0].strip().splitlines()[-1] if self.failures else ""
         return first and f"the environment raised {len(self.failures)} times in random play, first {first}"
 
     @property
-    def expensive(self) -> bool:
-        """Whether a step costs `EXPENSIVE` seconds or more; likewise without the longest."""
-        return self.calls > EVIDENT and self.cost - self.costliest >= EXPENSIVE * (self.calls - 1)
+    def blind(self) -> str:
+        """Says that the observation never changed, although episodes have several steps; else empty."""
+        if len(self.states) != 1 or self.steps < MIN_TIMED_STEPS or set(self.lengths) == {1}:
+            return ""
+        return f"the observation never changed in {self.steps:,} steps of random play"
 
 
 def random_actions(head: distributions.Head, rows: int, rng: np.random.Generator, mask: Array | None) -> Array:
@@ -151,22 +136,24 @@ def _features(described: Description) -> list[Feature]:
     return boxes
 
 
-def _clocks() -> tuple[float, float, int]:
-    usage = resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF))
-    return time.perf_counter(), time.process_time(), usage.ru_nvcsw
+def is_small(described: Description) -> bool:
+    """Tell whether one agent has few enough features and actions for the test of partial observability."""
+    single = described.team is None and not described.two_players
+    return single and max(math.prod(described.shape), described.head.outputs) <= history.WIDEST
 
 
-def _timed(env: Environment, action: Array, played: RandomPlay) -> Step:
-    """One step. Only a voluntary context switch is a wait: on a busy machine every step loses the CPU at times."""
-    before = _clocks()
-    step = env.step(action)
-    wall, cpu, blocked = (now - then for now, then in zip(_clocks(), before, strict=True))
-    played.cpu_seconds += cpu
-    if blocked:
-        played.waited.append(max(0.0, wall - cpu))
-    cost = wall if blocked else min(wall, cpu)
-    played.calls, played.cost, played.costliest = played.calls + 1, played.cost + cost, max(played.costliest, cost)
-    return step
+def _flatten_features(described: Description, obs: Array) -> Array:
+    """Return the first row as float64; beside images, the floats are stored as their bytes."""
+    if (parts := described.encoder.parts) is None:
+        return np.array(obs[0].ravel(), np.float64)
+    return np.concatenate([described.encoder.numbers(obs)[0], obs[0, 4 * parts.numbers :]], dtype=np.float64)
+
+
+def _locate_grid(described: Description) -> slice | None:
+    """Return where the bytes of small grids are in an encoded observation, if it has no other images."""
+    if described.team is None and (parts := described.encoder.parts) is not None:
+        return slice(4 * parts.numbers, None) if all(usual(shape) == "small" for shape in parts.pictures) else None
+    return slice(None) if described.torso == "small" and described.dtype == np.uint8 else None
 
 
 def play(
@@ -183,7 +170,7 @@ def play(
     """
     played, rows = RandomPlay.of(env), list[tuple[Any, ...]]()
     d = played.description
-    small = d.team is None and not d.two_players and max(math.prod(d.shape), d.head.outputs) <= history.WIDEST
+    small, grid = is_small(d), _locate_grid(d)
     played.features = _features(played.description)
     obs, mask = env.reset()
     origin = np.zeros(env.encoder.floats if played.features else 0)
@@ -193,20 +180,23 @@ def play(
         env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
-    seen = obs[0].ravel() - (origin if small and len(origin) else 0)
+    seen = _flatten_features(d, obs) if small else origin.copy()
+    seen[: len(origin)] -= origin
     while played.steps < steps and len(played.returns) < episodes and not enough(played):
         action = recorded() if recorded else random_actions(env.head, env.agents, rng, mask)
-        step = _timed(env, action, played)
+        step = played.cost.time_step(env, action)
         if small:
-            before, seen = seen, step.obs[0].ravel().copy()
+            before, seen = seen, _flatten_features(d, step.obs)
             if step.valid[0]:
                 ends = step.terminated[0] or step.final is not None
                 rows.append((before, action[0], step.reward[0], seen, length, ends))
         mask, played.seconds = step.mask, time.perf_counter() - begun
         played.masks |= mask is not None
         played.failures += step.failures
-        if d.turns or d.two_players or d.torso == "small":
+        if d.turns or d.two_players:
             played.largest = max(played.largest, float(np.abs(step.obs).max()))
+        if grid is not None:
+            played.grid_values.update(step.obs[0].ravel()[grid].tobytes())
         played.steps += max(int(step.valid.sum()), len(step.failures))
         played.rewards += step.reward[step.valid].tolist()
         played.states.add(crc32(step.obs.tobytes()))
@@ -245,64 +235,19 @@ def timed(env: Environment, act: Callable[[Array, Array | None], Array], steps: 
     """Only the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
     played, (obs, mask) = RandomPlay.of(env), env.reset()
     for _ in range(steps):
-        step = _timed(env, act(obs, mask), played)
+        step = played.cost.time_step(env, act(obs, mask))
         obs, mask, played.steps = step.obs, step.mask, played.steps + env.agents
     return played
 
 
-def _trajectory(env: Environment) -> list[Array]:
-    """Observations and rewards of the first environment under random actions that do not depend on the other copies."""
-    n, rngs = env.agents, [np.random.default_rng(copy) for copy in range(env.copies)]
+def record_trajectory(env: Environment, steps: int) -> bytes:
+    """Return the observations and rewards of random actions that are the same in every call; closes `env`."""
+    rng = np.random.default_rng(0)
     with closing(env):
         obs, mask = env.reset()
-        seen = [obs[:n].copy()]
-        for _ in range(COMPARED_STEPS):
-            masks = [None if mask is None else mask[c * n : (c + 1) * n] for c in range(env.copies)]
-            each = [random_actions(env.head, n, rng, own) for rng, own in zip(rngs, masks, strict=True)]
-            step = env.step(np.concatenate(each))
+        seen = [obs.tobytes()]
+        for _ in range(steps):
+            step = env.step(random_actions(env.head, env.agents, rng, mask))
             mask = step.mask
-            seen += [step.obs[:n].copy(), step.reward[:n].copy()]
-    return seen
-
-
-def _same(a: list[Array], b: list[Array]) -> bool:
-    return all(np.array_equal(x, y, equal_nan=True) for x, y in zip(a, b, strict=True))
-
-
-def _global_generators() -> Any:
-    return random.getstate(), repr(np.random.get_state())  # noqa: NPY002
-
-
-@dataclass(frozen=True)
-class Independence:
-    """Whether a seed determines an episode, and whether copies leave each other alone.
-
-    Attributes:
-        repeats: the same seed and actions gave the same trajectory.
-        global_generator: the environment uses `random` or `numpy.random`, which all environments of a process share.
-        conflict: why two copies cannot be open at once; empty if they can, or if that cannot be told.
-    """
-
-    repeats: bool
-    global_generator: bool
-    conflict: str
-
-
-def independence(make: Callable[[int], Environment], two: bool) -> Independence:
-    """Compare trajectories of `make(copies)`, which always has the same seeds; with `two`, also of two copies."""
-    before = _global_generators()
-    alone = _trajectory(make(1))
-    shared_generator = before != _global_generators()
-    again = make(1)
-    separate = hasattr(again, "envs")  # the seeds of a vectorized environment depend on its size
-    repeats, conflict = _same(alone, _trajectory(again)), ""
-    if two and separate:
-        try:
-            both = make(2)
-        except Exception as e:
-            cause = str(e) if isinstance(e, ConfigError) else f"{type(e).__name__}: {e}"
-            conflict = f"a second environment cannot be opened beside the first ({cause})"
-        else:
-            if not _same(alone, _trajectory(both)) and repeats and not shared_generator:
-                conflict = "copies share state: stepping one changes the observations of another"
-    return Independence(repeats, shared_generator, conflict)
+            seen += [step.obs.tobytes(), step.reward.tobytes()]
+    return b"".join(seen)

@@ -26,7 +26,7 @@ from slipstream.envs.turn_based.game import TurnGame
 from slipstream.envs.turn_based.rows import Turns
 from slipstream.envs.wrappers import hierarchy
 from slipstream.envs.wrappers.time_limit import Shortened
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, EnvArgumentError
 from slipstream.rollout import Environment
 
 Factory = Callable[..., Any]
@@ -273,8 +273,8 @@ def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: 
         raise ConfigError(remedy)
     try:
         return cast(Copies, make(replace(r, kwargs={**r.kwargs, "render_mode": mode}))), fps
-    except ConfigError as e:
-        raise ConfigError(remedy) if "'render_mode'" in str(e) and is_python(r.env) else e from None
+    except EnvArgumentError as e:  # it was made with its other arguments above
+        raise ConfigError(remedy) if is_python(r.env) else e from None
 
 
 # -- the other families ------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config.machine import usable_cores
+from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.core.instances import Instance
@@ -23,7 +24,7 @@ from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.calling_thread import CallingThread
 from slipstream.training.segments import Segments
-from slipstream.training.session.configure import configure, request_of
+from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.result import summarize
 from slipstream.training.train import Pending, finish, open_run
 
@@ -154,7 +155,8 @@ class Learning:
                 UserObjects(torso=torso, stand_in=self._stand_in(settings)),
             )
         else:
-            name, objects = request_of(self.env.for_training(), torso, settings, Run())
+            request, objects = make_request(self.env.for_training(), torso, settings, Run())
+            name = request.env
         if model.result is not None:
             if model.tensorboard_log and self.name and model.result.directory.name.rpartition("_")[0] != self.name:
                 warnings.warn(f"tb_log_name: this call continues the run {model.result.directory}", stacklevel=5)
@@ -164,7 +166,8 @@ class Learning:
         if model._pretrained or model._was_edited():
             settings["init"] = os.fspath(model.trained.save(room / "model.safetensors", {}))
         settings["env_kwargs"] = self.env.env_kwargs if ours and name == self.env.name else {}
-        return open_run(configure(name, objects, settings, base=Run()), objects, self._directory(), self.segments)
+        plan = make_plan(read_request(name, settings, Run()), objects)
+        return open_run(plan, objects, self._directory(), self.segments)
 
     def _stand_in(self, settings: Json) -> Any:
         """What other processes make of the environment: its spaces, and for HER a copy with its `compute_reward`."""

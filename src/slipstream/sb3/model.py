@@ -21,6 +21,7 @@ from gymnasium import spaces
 
 from slipstream.config.checks import check_run
 from slipstream.config.machine import this_machine
+from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flat, nested
 from slipstream.envs.core.spaces import paths
@@ -36,7 +37,7 @@ from slipstream.schedule import POINTS, sampled
 from slipstream.store.policy_file import PolicyFile
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.callbacks import Progress
-from slipstream.training.session.configure import configure
+from slipstream.training.session.planning import make_plan
 from slipstream.training.session.result import Result
 from slipstream.training.trained.loading import load, untrained
 from slipstream.training.trained.policy import Policy
@@ -197,7 +198,7 @@ class Model:
         objects = UserObjects(torso=torso, stand_in=partial(StandIn, self.observation_space, self.action_space))
         name = self.env.name if isinstance(self.env, DummyVecEnv) else ""
         settings["env_kwargs"] = self.env.env_kwargs if name else {}
-        return check_run(configure(name or EXTERNAL, objects, settings, base=Run()).run), objects
+        return check_run(make_plan(read_request(name or EXTERNAL, settings, Run()), objects).run), objects
 
     @property
     def n_envs(self) -> int:

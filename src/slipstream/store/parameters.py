@@ -188,8 +188,8 @@ class Store:
         memory = self.memory
         self.control = np.frombuffer(memory, np.int64, LINE, at["control"])
         self.rows = np.frombuffer(memory, np.float64, ROW * layout.workers, at["rows"]).reshape(-1, ROW)
-        self.rings = np.frombuffer(memory, np.float64, EPISODE * RING * layout.workers, at["rings"])
-        self.rings = self.rings.reshape(-1, RING, EPISODE)
+        rings = np.frombuffer(memory, np.float64, EPISODE * RING * layout.workers, at["rings"])
+        self.rings = rings.reshape(-1, RING, EPISODE)
         self.infos = np.frombuffer(memory, np.uint8, INFO_BYTES * layout.workers, at["infos"]).reshape(-1, INFO_BYTES)
         self.names = at["names"]
         named = np.frombuffer(memory, np.float64, 2 * NAMES * layout.workers, at["named"])
@@ -203,8 +203,8 @@ class Store:
         if layout.apart:
             self.replay = mapped(layout.apart, scattered=True), 0
         self.offers = at["offers"]
-        self.all_offers = np.frombuffer(memory, np.uint8, (n - 1) * layout.head_bytes, self.offers)
-        self.all_offers = self.all_offers.reshape(n - 1, layout.head_bytes)
+        offers = np.frombuffer(memory, np.uint8, (n - 1) * layout.head_bytes, self.offers)
+        self.all_offers = offers.reshape(n - 1, layout.head_bytes)
         self.slots = [Slot(memory, at["slots"] + i * layout.slot_bytes, layout) for i in range(layout.slots)]
         self.kept = [Slot(memory, at["kept"] + i * layout.slot_bytes, layout) for i in range(layout.kept)]
         self.all_slots = np.frombuffer(memory, np.uint8, layout.slots * layout.slot_bytes, at["slots"]).reshape(

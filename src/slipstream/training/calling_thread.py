@@ -60,6 +60,10 @@ class CallingThread:
 
 
 def _work(job: Job, env: Environment) -> None:
-    life = Life(lambda context, _: Actor(context), act) if job.run.has_learner else Life(lambda c, _: Worker(c), work)
+    life = (
+        Life(lambda context, _: Actor(context), act)
+        if job.run.processes.has_learner
+        else Life(lambda c, _: Worker(c), work)
+    )
     with one_thread(needs_torch=False):
         live(life, replace(job, state=None, objects=replace(job.objects, opened=env)))

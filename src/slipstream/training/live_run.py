@@ -10,9 +10,10 @@ import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Unpack, cast
 
 from slipstream.config.run import Run
+from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.training.callbacks import Callback, Callbacks, Progress
@@ -39,7 +40,7 @@ def start(
     on_episode: Callback | None = None,
     on_evaluation: Callback | None = None,
     on_checkpoint: Callback | None = None,
-    **settings: object,
+    **settings: Unpack[TrainOptions],
 ) -> LiveRun:
     """Train a policy in the background; the arguments are those of `train`.
 

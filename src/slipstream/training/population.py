@@ -108,7 +108,9 @@ class Population:
     def options(self, life: Life) -> Run:
         """Of its run."""
         run = self.base
-        keeps = run.has_learner or run.update_rule.meets or run.waits  # else the updates do not depend on the workers
+        keeps = (
+            run.processes.has_learner or run.update_rule.meets or run.waits
+        )  # else the updates do not depend on the workers
         workers = run.workers if keeps else min(run.worker_count, max(1, usable_cores() // self.jobs))
         own = run_from_dict(nested(life["options"]), run)
         return dataclasses.replace(own, population=1, workers=workers, record=False, seed=run.seed + life["member"])
@@ -137,9 +139,10 @@ class Population:
                 if not self.results:
                     raise RunFailed(f"every member has failed; their logs are in {self.directory / 'members'}")
                 if asked:
-                    raise Interrupted(
-                        f"stopped by {asked[0]} at step {min(life['steps'] for life in self.now()):,} of each member; "
-                        f"`slipstream resume {shell_word(self.directory)}` continues it"
+                    raise Interrupted.by(
+                        asked[0],
+                        f" at step {min(life['steps'] for life in self.now()):,} of each member; "
+                        f"`slipstream resume {shell_word(self.directory)}` continues it",
                     )
                 ranked = self._rank()
                 self._keep(ranked[0])

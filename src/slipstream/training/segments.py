@@ -10,6 +10,8 @@ from pathlib import Path
 from slipstream.config.batch import with_room
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import differences, load_config, run_from_dict
+from slipstream.config.plan import Plan
+from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
 from slipstream.config.values import Json, flat, nested
@@ -20,7 +22,6 @@ from slipstream.training.assembly.user_objects import capture_modules, separated
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, gpus_of_workers
 from slipstream.training.processes.launcher import Launcher
-from slipstream.training.session.configure import Configuration
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.session import Session
@@ -46,12 +47,10 @@ class Segments:
         """The run directory."""
         return self.session.context.directory
 
-    def start(
-        self, run: Run, objects: UserObjects, directory: Path, configuration: Configuration | None = None
-    ) -> Segments:
+    def start(self, run: Run, objects: UserObjects, directory: Path, plan: Plan | None = None) -> Segments:
         """Open a new run."""
-        context = Context(run, objects, directory, random_returns=configuration.random_returns if configuration else ())
-        self.session = Session(context, self.show, self.launcher, [self.callbacks], configuration=configuration)
+        context = Context(run, objects, directory, facts=plan.facts if plan else None)
+        self.session = Session(context, self.show, self.launcher, [self.callbacks], plan=plan)
         self.callbacks.bind(context)
         return self
 
@@ -62,7 +61,7 @@ class Segments:
         loaded, old = checkpoint.newest(directory), load_config(directory / "config.yaml")
         new = changed(old, settings, objects, directory)
         if new.workers == "auto":
-            new = with_best_workers(Configuration(new), objects)
+            new = with_best_workers(lambda workers: dataclasses.replace(new, workers=workers), objects)
         check_resumed(old, new)
         capture_modules(new, objects)
         if loaded.state["steps"] >= new.total_steps:
@@ -97,33 +96,29 @@ def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> 
     ):
         objects.env(**new.env_kwargs)
     asked = flat(nested(settings))
-    rule = any(name in ("update", "compress") or name.startswith("rule.") for name in asked)
+    rule = (new.update, new.compress, new.rule) != (old.update, old.compress, old.rule) or "update" in asked
     if not find_algorithm(new.algorithm).SPLIT and rule and not any(name.startswith("split.") for name in asked):
         new = dataclasses.replace(new, split=Split())  # the rule takes the place of the learner
-    elif new.cluster and new.split.schedule == "rounds" and "split.schedule" not in asked:
+    elif new.cluster and new.processes.topology is Topology.ROUNDS and "split.schedule" not in asked:
         new = dataclasses.replace(new, split=Split(schedule="independent", batch=old.worker_count))
     # Only the limits follow the workers: the batch of a stored run keeps its options.
     new = with_room(new, frozenset(asked)) if new.workers != old.workers else new
-    return check_run(on_cluster(Configuration(new)))
+    cores = join_cluster(new) if new.cluster else 0
+    return check_run(dataclasses.replace(new, workers=new.workers or cores))
 
 
-def on_cluster(made: Configuration) -> Run:
-    """With a cluster: join it, and size the run for its cores where no number of workers is asked for."""
-    run = made.run
-    if not run.cluster:
-        return run
+def join_cluster(run: Run) -> int:
+    """Join the run's cluster, and return its cores."""
     check_run(run)  # before anybody waits for a network
-    cores = connect(run.cluster, gpus_of_workers(run))
-    run = made.on(cores).run
-    return run if run.workers else dataclasses.replace(run, workers=cores)
+    return connect(run.cluster, gpus_of_workers(run))
 
 
-def with_best_workers(made: Configuration, objects: UserObjects) -> Run:
+def with_best_workers(with_workers: Callable[[int], Run], objects: UserObjects) -> Run:
     """The run with as many workers as are fastest here; each count is tried for a moment."""
 
     def measure(workers: int, seconds: float) -> float:
         with tempfile.TemporaryDirectory() as place:
-            run = check_run(made.among(workers).run)
+            run = check_run(with_workers(workers))
             trial = dataclasses.replace(
                 run, target_return=None, total_steps=10**12, record=False,
                 limits=dataclasses.replace(run.limits, max_seconds=seconds),
@@ -131,4 +126,4 @@ def with_best_workers(made: Configuration, objects: UserObjects) -> Run:
             )  # fmt: skip
             return Session(Context(trial, objects, Path(place)), "none", None).run().steps_per_second
 
-    return check_run(made.among(best_workers(measure)).run)
+    return check_run(with_workers(best_workers(measure)))

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Unpack
 
 from gymnasium.vector import VectorEnv
 
 from slipstream.config.arguments import External
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import load_config, save_config
+from slipstream.config.plan import Plan
+from slipstream.config.request import read_request
+from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import KWARGS, without_aliases
+from slipstream.config.typed_options import TrainOptions
+from slipstream.config.values import KWARGS
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, shell_word
 from slipstream.store import checkpoint
@@ -21,9 +26,9 @@ from slipstream.training.assembly.user_objects import stored_user_objects, write
 from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
-from slipstream.training.segments import Segments, changed, on_cluster, with_best_workers
+from slipstream.training.segments import Segments, changed, join_cluster, with_best_workers
 from slipstream.training.session import requeue
-from slipstream.training.session.configure import Configuration, chosen, configure, request_of
+from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.precision import with_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
@@ -48,7 +53,7 @@ def train(
     on_episode: Callback | None = None,
     on_evaluation: Callback | None = None,
     on_checkpoint: Callback | None = None,
-    **settings: object,
+    **settings: Unpack[TrainOptions],
 ) -> Result:
     """Train a policy.
 
@@ -69,7 +74,8 @@ def train(
         on_update, on_episode, on_evaluation, on_checkpoint: functions that this process calls with the `Progress` of
             the run, and with the event: an `Episode`, the figures of an evaluation, a checkpoint's path.
         **settings: fields of `Run` that override the base; nested ones as dictionaries or dotted names, as in
-            `algo={"learning_rate": 1e-3}`. `algorithm` (or `algo`) may be a module, or the path of a file.
+            `algo={"learning_rate": 1e-3}`. `algorithm` (or `algo`) may be a module, or the path of a file. `config`
+            names a YAML file of options, which the others override.
 
     Raises:
         ConfigError: the options are invalid; nothing was started.
@@ -88,10 +94,10 @@ def train(
     if resume and not run:
         raise ConfigError("resume: needs the directory of the run, as run= or --run")
     if run and (resume or requeue.requeued()) and requeue.can_continue(Path(run)):
-        objects = request_of(env, torso, settings := without_aliases(settings), options)[1]
-        settings = requeue.repeated(Path(run), settings)
-        done = requeue.finished(Path(run), settings, objects)
-        return done or finish(reopen(run, env, torso, settings, Segments(show, launcher, called)), notify)
+        request, objects = make_request(env, torso, settings, options)
+        changes = requeue.find_changes(Path(run), request)
+        done = requeue.get_finished_result(Path(run), changes, objects, request.env if env or request.base else None)
+        return done or finish(reopen(run, env, torso, changes, Segments(show, launcher, called)), notify)
     return finish(
         begin(
             env, run, torso, settings, show=show, options=options, launcher=launcher, callbacks=called, preset=preset
@@ -113,7 +119,7 @@ def finish(pending: Pending, notify: str = "") -> Result:
     try:
         result = work.run()
     except BaseException as e:
-        unused = isinstance(work, Segments) and work.session.configuration is not None and not work.session.has_stepped
+        unused = isinstance(work, Segments) and work.session.plan is not None and not work.session.has_stepped
         if unused and pending.made_directory is not None:
             discard(work.directory, pending.made_directory)
         if notify:
@@ -129,7 +135,7 @@ def begin(
     env: object,
     run: str | os.PathLike[str] | None,
     torso: Callable[..., Any] | None,
-    settings: dict[str, Any],
+    settings: Mapping[str, object],
     *,
     show: str,
     options: Run | None,
@@ -138,20 +144,20 @@ def begin(
     preset: bool = True,
 ) -> Pending:
     """The session of a new run, as `train` is asked for it; nothing is trained yet."""
-    settings = without_aliases(settings)
-    name, objects = request_of(env, torso, settings, options)
-    made = configure(name, objects, settings, preset=preset, base=options, launcher=launcher)
-    return open_run(made, objects, run, Segments(show, launcher, callbacks))
+    request, objects = make_request(env, torso, settings, options, preset)
+    return open_run(make_plan(request, objects, launcher), objects, run, Segments(show, launcher, callbacks))
 
 
-def open_run(
-    made: Configuration, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments
-) -> Pending:
-    """Check a configuration, and give it a run directory and its first segment."""
-    made = with_precision(made, objects, segments.launcher)
-    ready = check_run(on_cluster(made))
+def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
+    """Check a plan, and give it a run directory and its first segment."""
+    if plan.run.cluster:
+        plan = resolve_again(plan, cores=join_cluster(plan.run))
+        plan = replace(plan, run=replace(plan.run, workers=plan.run.workers or plan.machine.cores))
+    plan = with_precision(plan, objects, segments.launcher)
+    ready = check_run(plan.run)
     if ready.workers == "auto":
-        ready = with_best_workers(made, objects)
+        measured = {"precision": ready.precision, "exclusive": False}
+        ready = with_best_workers(lambda workers: resolve_again(plan, measured | {"workers": workers}).run, objects)
     new = not (run and Path(run).exists())
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
@@ -159,16 +165,25 @@ def open_run(
     if ready.population > 1:
         return Pending(Population(ready, objects, directory, segments.show, segments.callbacks))
     segments.launcher = reclaim(segments.launcher)
-    return Pending(segments.start(ready, objects, directory, made), new)
+    return Pending(segments.start(ready, objects, directory, plan), new)
 
 
 def resume(
-    run: str | os.PathLike[str], *, env: Any = None,
-    torso: Callable[..., Any] | None = None, show: str = "auto", launcher: Launcher | None = None, notify: str = "",
-    callbacks: Any = None, hooks: Any = None, on_update: Callback | None = None,
-    on_episode: Callback | None = None, on_evaluation: Callback | None = None,
-    on_checkpoint: Callback | None = None, **settings: Any,
-) -> Result:  # fmt: skip
+    run: str | os.PathLike[str],
+    *,
+    env: Any = None,
+    torso: Callable[..., Any] | None = None,
+    show: str = "auto",
+    launcher: Launcher | None = None,
+    notify: str = "",
+    callbacks: Any = None,
+    hooks: Any = None,
+    on_update: Callback | None = None,
+    on_episode: Callback | None = None,
+    on_evaluation: Callback | None = None,
+    on_checkpoint: Callback | None = None,
+    **settings: Unpack[TrainOptions],
+) -> Result:
     """Resume a run from its newest intact checkpoint, with its own configuration.
 
     `settings` override that configuration, and every difference is shown and logged. `env` and `torso` are needed where
@@ -188,7 +203,9 @@ def resume(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
-    return finish(reopen(run, env, torso, without_aliases(settings), Segments(show, launcher, called)), notify)
+    return finish(
+        reopen(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called)), notify
+    )
 
 
 def reopen(
@@ -223,8 +240,6 @@ def reopen(
         lacking = {k for k, v in getattr(old, name).items() if isinstance(v, External) and not v.stored}
         if settings.get(name) and set(settings[name]) <= lacking:
             settings[name] = {**getattr(old, name), **settings[name]}
-    if algorithm := chosen(settings):
-        settings["algorithm"] = algorithm
     if old.population > 1:
         new = changed(old, settings, objects, directory)
         check_resumed(old, new)

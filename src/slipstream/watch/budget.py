@@ -78,8 +78,8 @@ def shares(seconds: dict[str, float]) -> dict[str, float]:
 
 def seats(run: Run) -> list[str]:
     """Names of a run's workers, and of its learner or servers."""
-    worker = "actor" if run.has_learner else "worker"
-    return [f"{worker} {i}" for i in range(run.worker_count)] + list(run.hubs)
+    worker = "actor" if run.processes.has_learner else "worker"
+    return [f"{worker} {i}" for i in range(run.worker_count)] + list(run.processes.hubs)
 
 
 def traced(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
@@ -97,7 +97,7 @@ def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
     """Seconds of each worker: of the spans kept if the run is traced (it may still continue), else of its summary."""
     by_worker, hub = traced(directory), run.worker_count
     if by_worker:
-        sums = np.zeros((hub + len(run.hubs), ROW))
+        sums = np.zeros((hub + len(run.processes.hubs), ROW))
         for index, lives in by_worker.items():
             for kept, _ in lives.values():
                 sums[index] += np.bincount(kept["what"], kept["ended"] - kept["begun"], ROW)
@@ -131,7 +131,7 @@ def budget(directory: str | Path, run: Run | None = None) -> Json:
         {"name": name, "seconds": round(sum(seconds.values()), 3), "shares": part}
         for name, seconds, part in zip(seats(run), measured, parts, strict=True)
     ]
-    hub = parts[run.worker_count] if run.has_hub else None
+    hub = parts[run.worker_count] if run.processes.hubs else None
     return {
         "run": str(directory), "source": source, "workers": workers,
         "bottleneck": asdict(bottleneck(run, parts[: run.worker_count], hub)),
@@ -142,7 +142,7 @@ def bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] 
     """A run's bottleneck, from the time fractions of its workers or actors, and of its server or learner."""
     mean = {kind: sum(w[kind] for w in workers) / len(workers) for kind in WHAT}
     work = {kind: share for kind, share in mean.items() if kind not in ("lock", "wait")}
-    if run.has_learner:
+    if run.processes.has_learner:
         assert hub is not None
         return _split(run, mean, work, hub)
     if max(mean["lock"], mean["wait"]) < WAITS:

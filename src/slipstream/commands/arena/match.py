@@ -29,7 +29,7 @@ class Tally:
     """
 
     seats: tuple[tuple[int, int, int], tuple[int, int, int]]
-    pairs: tuple[int, int, int, int, int]
+    pairs: tuple[int, ...]
     opening: int
     varied: bool
     returns: tuple[float, ...] = ()

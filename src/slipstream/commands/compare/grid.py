@@ -376,7 +376,7 @@ def carry_out(job: Job) -> Json:
         shutil.rmtree(job.directory, ignore_errors=True)
         raise ConfigError(f"{job.cell.label}: {str(record['error']).removeprefix('slipstream: ')}")
     if record["code"] in (130, 143):
-        raise Interrupted(f"stopped by {'SIGINT' if record['code'] == 130 else 'SIGTERM'} in {job.directory}")
+        raise Interrupted.by("SIGINT" if record["code"] == 130 else "SIGTERM", f" in {job.directory}")
     job.directory.mkdir(parents=True, exist_ok=True)
     write_file(job.directory / "compare.json", json.dumps(record, indent=1).encode())
     return record
@@ -417,8 +417,7 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
             aim = runs[0].target_return is not None
             measured = [_measure(job, f"[{n + 1}/{len(jobs)}]", aim, say) for n, job in enumerate(jobs)]
         except (KeyboardInterrupt, Interrupted) as e:
-            why = f"stopped by {e.args[0] if e.args else 'SIGINT'}" if isinstance(e, KeyboardInterrupt) else str(e)
-            raise Interrupted(f"{why}; `slipstream compare --out {out}` resumes the comparison") from None
+            raise Interrupted.by(e, f"; `slipstream compare --out {out}` resumes the comparison") from None
         target = runs[0].target_return
         if not aim:
             target, measured = common_target(measured)

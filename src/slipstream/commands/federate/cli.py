@@ -38,7 +38,7 @@ def main(arguments: list[str]) -> int:
     quiet = parsed.json or parsed.show == "none"
     settings = {f.name: getattr(asked, f.name) for f in dataclasses.fields(Federation)}
     settings |= {**training.settings, "say": _nothing if quiet else _say}
-    outcome = federate(training.env, options=training.base, preset=training.preset, run=parsed.run, **settings)
+    outcome = federate(training.env, preset=training.preset, run=parsed.run, **settings)
     if parsed.json:
         put({name: value for name, value in vars(outcome).items() if name != "given"})
         return 0

@@ -57,7 +57,7 @@ def local(run: Run) -> Run:
     Raises:
         ConfigError: the algorithm cannot learn like that.
     """
-    if run.has_learner:
+    if run.processes.has_learner:
         raise ConfigError(
             f"algorithm: {run.algorithm!r} has actors and a learner; devices learn by what they have just done, as "
             "a3c, ppo and nstep_q do"

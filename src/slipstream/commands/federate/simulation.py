@@ -9,13 +9,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from slipstream.commands.federate.settings import Federation
-from slipstream.config import defaults
+from slipstream.config.facts import Access
 from slipstream.config.machine import usable_cores
+from slipstream.config.request import expand_aliases
+from slipstream.config.resolver import draft_run, is_derived
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.values import flat, nested, without_aliases
+from slipstream.envs import registry
 from slipstream.errors import RunFailed, SlipstreamError
 from slipstream.training.assembly.user_objects import write_user_objects
-from slipstream.training.session.configure import configure, request_of, uses_preset
+from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.run_directory import make_directory
 
 
@@ -81,12 +83,13 @@ def federate(
         timeout=timeout,
     )
     asked.check()
-    settings = without_aliases(settings) | {"total_steps": rounds * local_steps, "exclusive": False, "waits": False}
-    name, objects = request_of(env, None, settings, options)
-    if options is None and not (preset and objects.env is None and uses_preset(name, settings.get("algorithm"))):
-        settings |= {"workers": 1, "algorithm": defaults.implied(flat(nested(settings)))[0] or "ppo"}  # as a device has
-        settings.setdefault("explore", "none")  # a derived bonus would be refused
-    made = configure(name, objects, settings, preset=preset, base=options).run
+    fixed = {"total_steps": rounds * local_steps, "exclusive": False, "waits": False}
+    request, objects = make_request(env, None, expand_aliases(settings) | fixed, options, preset)
+    if is_derived(request, Access(by_id=objects.env is None and not registry.is_python(request.env))):
+        # A device has one worker that learns, and would refuse a derived exploration bonus.
+        device = {"workers": 1, "algorithm": draft_run(request, Access()).algorithm}
+        request = request.with_arguments(device | {"explore": request.stated.get("explore", "none")})
+    made = make_plan(request, objects).run
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's default of 15 starves the devices on a busy machine
     from slipstream.commands.federate.client import app_of

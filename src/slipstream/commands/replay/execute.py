@@ -152,7 +152,7 @@ def replay(
     while len(entries) and entries["kind"][-1] == Kind.TAKEN:  # its learner was killed as it wrote
         entries = entries[:-1]
     first = None if begin is None else checkpoint.Loaded(_checkpoint(directory, begin))
-    if first is not None and run_from_dict(first.state["config"]).split.schedule:
+    if first is not None and run_from_dict(first.state["config"]).processes.is_scheduled:
         first = None  # it has neither the rollouts in flight nor the earlier weights that the actors had
     aim = None
     if worker is not None:
@@ -332,7 +332,7 @@ class _Replayer:
         run = self._enter(part)
         layout, weights, described = store_contents.layout(run, self.objects, self.directory)
         self.objects = replace(self.objects, description=description.stored(described))
-        if run.exclusive and run.has_learner and relabels(run) and described["environment"]["relabels"]:
+        if run.exclusive and run.processes.has_learner and relabels(run) and described["environment"]["relabels"]:
             self.objects = replace(self.objects, reward_model=store_contents.reward_model(run, self.objects))
         later = (exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
         layout = replace(layout, sums=max(later))  # the following segments may continue in this store
@@ -375,7 +375,7 @@ class _Replayer:
 
     def _use(self, run: Run, states: dict[int, Path]) -> None:
         algorithm = find_algorithm(run.algorithm)
-        self.learner = run.has_learner
+        self.learner = run.processes.has_learner
         self.rate = lambda steps: algorithm.learning_rate(run.algo, steps, run.total_steps)
         self.optimizer = make_optimizer(run, self.store, moment_sizes(run, description_of(run, self.objects)))
         self.workers = Workers(run, self.objects, self.stores, self.scratch, self.directory / "pool", states)

@@ -75,9 +75,9 @@ class Workers:
             pool=self.pool,
         )
         learner = index - run.worker_count
-        if run.has_learner and 0 <= learner < len(self.stores):
+        if run.processes.has_learner and 0 <= learner < len(self.stores):
             return Learner(context, self.stores[learner])
-        return Actor(context) if run.has_learner else Worker(context)
+        return Actor(context) if run.processes.has_learner else Worker(context)
 
     def worker(self, index: int, incarnation: int, rollout: int) -> Any:
         """The worker whose rollout of this number comes next; a new one, or one that was saved.

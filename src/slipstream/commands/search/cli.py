@@ -152,7 +152,7 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
         if options.check:
             results.check_again(candidates, base, metric, options.check_seeds, directory, tell)
     except KeyboardInterrupt as e:
-        raise Interrupted(f"stopped by {e.args[0] if e.args else 'SIGINT'}; {again}") from None
+        raise Interrupted.by(e, f"; {again}") from None
     finally:
         signal.signal(signal.SIGTERM, before)
     for file in {save, directory / "best.yaml"}:
@@ -171,13 +171,17 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
 
 def _joint(base: Run) -> bool:
     """Whether the batch would change with the number of workers."""
-    return base.workers not in (0, "auto") and (base.update_rule.meets or base.split.schedule is not None)
+    return base.workers not in (0, "auto") and (base.update_rule.meets or base.processes.is_scheduled)
 
 
 def _workers(base: Run, workers: int) -> Run:
     """A trial's fraction of the cores; it keeps the workers of a joint batch, and the actors of a learner."""
     base = base.with_learners(workers)
-    return base if _joint(base) or (base.has_learner and base.workers) else dataclasses.replace(base, workers=workers)
+    return (
+        base
+        if _joint(base) or (base.processes.has_learner and base.workers)
+        else dataclasses.replace(base, workers=workers)
+    )
 
 
 def _terminated(*_: object) -> None:

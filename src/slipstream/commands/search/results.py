@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from slipstream.commands.search.metrics import Metric
 from slipstream.commands.search.study import Tell, shorter
-from slipstream.commands.train_options import MARK
 from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.request import SEARCH_HEADING
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
 from slipstream.config.values import Json, flat, nested
@@ -81,7 +81,7 @@ def may_write(file: Path) -> None:
     Raises:
         ConfigError: the file is somebody's.
     """
-    if file.exists() and not file.read_text(encoding="utf-8", errors="replace").startswith(MARK):
+    if file.exists() and not file.read_text(encoding="utf-8", errors="replace").startswith(SEARCH_HEADING):
         raise ConfigError(f"save: {file} is there and was not written by a search; choose another name")
     if not file.parent.is_dir():
         raise ConfigError(f"save: there is no directory {file.parent}")
@@ -95,7 +95,7 @@ def write_preset(file: Path, base: Run, best: Checked, metric: Metric) -> None:
         n: v for n, v in flat(run_to_dict(run)).items() if v != plain[n] or n in ("env", "algorithm", *best.chosen)
     }
     again = f", on fresh seeds {', '.join(f'{figure(v)}' for v in best.again)}" if best.again else ""
-    head = f"{MARK} {base.env}`: {metric.unit} {figure(best.value)}{again}.\n"
+    head = f"{SEARCH_HEADING} {base.env}`: {metric.unit} {figure(best.value)}{again}.\n"
     try:
         write_file(file, (head + to_yaml(nested(values))).encode())
     except OSError as e:

@@ -14,7 +14,7 @@ from slipstream.commands.train_options import asked_for
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.external.agent import Agent
-from slipstream.training.external.options import checked
+from slipstream.training.external.options import read_external_request
 from slipstream.training.session import requeue
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import make_directory
@@ -54,7 +54,8 @@ def main(arguments: list[str]) -> Result | None:
     asked = asked_for([EXTERNAL, *rest], "slipstream serve")
     parsed = asked.parsed
     own = {"run": parsed.run, "show": "json" if parsed.json else parsed.show, "notify": parsed.notify, "wait": a.wait}
-    service = Learning(checked(asked.settings) | own | {"options": asked.base})
+    read_external_request(asked.settings, None)  # refuses bad options before a client connects
+    service = Learning(asked.settings | own)
     with listen(a.host, a.port, token) as listener:
         if parsed.run and requeue.can_continue(Path(parsed.run)):
             env = load(parsed.run).description
@@ -78,5 +79,5 @@ def _train(service: Learning, listener: socket.socket, token: str) -> Result | N
             result = service.agent.close() if service.agent else None
     if stopped:
         kept = f"at step {result.steps:,}; with --run {result.directory} it continues" if result else "before training"
-        raise Interrupted(f"stopped by {signals[0]} {kept}")
+        raise Interrupted.by(signals[0], f" {kept}")
     return result

@@ -123,7 +123,7 @@ class Prediction:
 def under_way(run: Run, workers: int) -> int:
     """Messages of each of so many workers that may have been sent and not learned from."""
     run = replace(run, workers=workers)
-    if run.has_learner and not run.has_replay:
+    if run.processes.has_learner and not run.has_replay:
         return max(1, run.slots_per_actor)
     return run.rule_options.under_way(workers)
 

@@ -168,7 +168,7 @@ def tune(
             tried.append(middle(times))
             said(tried[-1])
     except Interrupted as e:
-        raise Interrupted(f"{str(e).split(' at ')[0].split(' before ')[0]}; nothing is recommended") from None
+        raise Interrupted.by(e, "; nothing is recommended") from None
     return tried
 
 

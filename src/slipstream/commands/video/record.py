@@ -109,7 +109,7 @@ def record_video(
             play.episodes(episodes, lambda: strip.add(render.picture(drawn, policy.run.env)), stopped)
     if stopped:
         kept = f"; {file} has the {play.frames:,} frames until then" if file and play.frames else ""
-        raise Interrupted(f"stopped by {stopped[0]}{kept}")
+        raise Interrupted.by(stopped[0], kept)
     return Video(
         file=str(file) if file else None,
         checkpoint=policy.checkpoint.name,

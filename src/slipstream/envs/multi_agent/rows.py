@@ -21,7 +21,7 @@ from slipstream.envs.core.spaces import Space, actions, observations
 from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, mend, opened, reopen
 from slipstream.envs.multi_agent import pettingzoo_envs
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
-from slipstream.errors import ConfigError, RunFailed, brief
+from slipstream.errors import AgentSpacesDiffer, ConfigError, EnvArgumentError, RunFailed, brief
 from slipstream.rollout import Array, Saved, Step
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
@@ -56,7 +56,7 @@ def make(
         return Agents(maker_of(maker, kwargs, name), copies, seeds, failures, seen)
     except TypeError as e:
         if kwargs and "unexpected keyword" in str(e):
-            raise ConfigError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
+            raise EnvArgumentError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
         raise
 
 
@@ -186,7 +186,7 @@ class Agents:
                 raise ConfigError(f"{name}: needs vector observations; {self.names[i]!r} observes images {ours.shape}")
 
     def _differ(self, what: str, i: int, ours: object, j: int, theirs: object) -> ConfigError:
-        return ConfigError(
+        return AgentSpacesDiffer(
             f"policies: agents that share a network must {what} the same, but for {self.names[j]!r} it is {theirs} and "
             f"for {self.names[i]!r} {ours}; give --policies per-kind, per-agent or NAME=PATTERN,..."
         )

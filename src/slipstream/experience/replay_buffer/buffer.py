@@ -73,8 +73,8 @@ class ReplayBuffer:
         # of each rollout written: from where it is (`Source`), the two numbers above with it, and its statistics
         wide = MOMENTS + store.layout.moments
         self.behind = behind(store.layout.moments)
-        self.journal = np.frombuffer(memory, np.int64, wide * self.behind * self.actors, at)
-        self.journal = self.journal.reshape(-1, self.behind, wide)
+        journal = np.frombuffer(memory, np.int64, wide * self.behind * self.actors, at)
+        self.journal = journal.reshape(-1, self.behind, wide)
         at += self.journal.nbytes
         self.fields: dict[str, Array] = {}
         for name, (shape, dtype) in row.items():

@@ -37,9 +37,11 @@ def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Li
     return kernels
 
 
-def covers_original(run: Run, objects: UserObjects) -> bool:
+def covers_original(run: Run) -> bool:
     """Whether the kernels would compute the run if its loss were not copied or edited; that keeps its schedule."""
-    return kernels_of(run) is not None and not _of_options(replace(run, algorithm=defaults_of(run.algorithm)), objects)
+    return kernels_of(run) is not None and not _of_options(
+        replace(run, algorithm=defaults_of(run.algorithm)), UserObjects()
+    )
 
 
 def is_modified(run: Run) -> bool:

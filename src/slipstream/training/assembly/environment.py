@@ -132,7 +132,7 @@ def indices(run: Run) -> dict[str, int]:
     if run.exclusive:
         return dict.fromkeys(("learners", "evaluation", "video", "end"), 0)
     learners = run.worker_count * run.copies
-    evaluation = learners + run.hub_kinds.count("learner")
+    evaluation = learners + run.processes.hub_kinds.count("learner")
     video = evaluation + (min(EVALUATION_COPIES, run.evaluate_episodes) if run.evaluate_every else 0)
     return {"learners": learners, "evaluation": evaluation, "video": video, "end": video + bool(run.watch.video_every)}
 

@@ -183,12 +183,14 @@ def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
 
 def keeps_behaviour(run: Run) -> bool:
     """Whether rollouts hold the probabilities of the actions taken: they are learned from by another policy."""
-    return not run.has_replay and (run.has_learner or run.decoupled or getattr(run.algo, "hindsight", 0) > 0)
+    return not run.has_replay and (run.processes.has_learner or run.decoupled or getattr(run.algo, "hindsight", 0) > 0)
 
 
 def normalizes_late(run: Run) -> bool:
     """Whether rollouts stay raw until the statistics of their whole batch are known; see `Normalizer.include`."""
-    parts = run.split.schedule is not None or (run.joint_batch and find_algorithm(run.algorithm).prepare is not None)
+    parts = run.processes.is_scheduled or (
+        run.processes.joint_batch and find_algorithm(run.algorithm).prepare is not None
+    )
     normalizes = run.unit_invariant and (run.normalize_observations or run.normalize_rewards)
     return parts and normalizes and not relabels(run) and run.explore != "counts"  # those add to normalized rewards
 

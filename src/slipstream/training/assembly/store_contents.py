@@ -14,6 +14,7 @@ from gymnasium import spaces
 from numpy.typing import NDArray
 
 from slipstream.config.checks import unused
+from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
@@ -159,7 +160,7 @@ def _layout(
             by_kl=step_size_of(run) is not None,
         ),
         moments=sum(moment_sizes(run, env)),
-        workers=run.worker_count + len(run.hubs),
+        workers=run.worker_count + len(run.processes.hubs),
         offers=run.update_rule.meets,
         in_place=run.update_rule.in_place,
         checksums=run.check_reads,
@@ -174,7 +175,7 @@ def _layout(
         replicas=replicas,
         resting=policy.resting,
         decaying=traits.decaying if weight_decay(run) else (),
-        kept=run.slots_per_actor if run.split.schedule == "rounds" else 0,
+        kept=run.slots_per_actor if run.processes.topology is Topology.ROUNDS else 0,
         sums=exchanged_sums(run, len(networks)),
         networks=networks if len(networks) > 1 else (),
         unit_columns=tuple(
@@ -326,7 +327,7 @@ def _uplink(run: Run, size: int) -> tuple[int, int, int]:
 
 def _ring(run: Run, env: Environment, policy: AnyNetwork) -> tuple[int, int]:
     """Rollouts in an actor's ring, and bytes of one."""
-    if not run.has_learner or run.has_replay:
+    if not run.processes.has_learner or run.has_replay:
         return 0, 0
     shapes, _ = rollout_shapes(run, env, policy)
     return run.slots_per_actor, slot_bytes(shapes, sum(moment_sizes(run, env)))

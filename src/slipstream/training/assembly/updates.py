@@ -39,7 +39,7 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         target_update=target_update(run),
         weight_decay=weight_decay(run),
         arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
-        max_norm=a.max_gradient_norm if run.joint_batch else None,
+        max_norm=a.max_gradient_norm if run.processes.joint_batch else None,
         by_kl=step_size_of(run),
     )
 
@@ -63,7 +63,7 @@ def weight_decay(run: Run) -> float:
 
 def exchanged_sums(run: Run, networks: int) -> int:
     """`Layout.sums`: three for each network and minibatch, and for the whole batch; see `ppo.advantage_sums`."""
-    if not run.joint_batch or find_algorithm(run.algorithm).prepare is None:
+    if not run.processes.joint_batch or find_algorithm(run.algorithm).prepare is None:
         return 2 if step_size_of(run) else 0
     return 3 * networks * (run.updates_per_batch + 1)
 

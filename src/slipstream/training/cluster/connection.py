@@ -89,7 +89,7 @@ def nodes() -> list[NodeInfo]:
 
 def gpus_of_workers(run: Run) -> int:
     """GPUs that a node must show to the workers of a run: `cuda:1` needs two. Actors of a learner need none."""
-    return 0 if run.device == "cpu" or run.has_learner else int(run.device.partition(":")[2] or 0) + 1
+    return 0 if run.device == "cpu" or run.processes.has_learner else int(run.device.partition(":")[2] or 0) + 1
 
 
 def cores(gpus: int = 0) -> dict[str, int]:

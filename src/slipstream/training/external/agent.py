@@ -28,7 +28,7 @@ from slipstream.training.callbacks import EVENTS, Callbacks
 from slipstream.training.external.actor import ExternalActor
 from slipstream.training.external.episode import AgentEpisode, Controller, Trained
 from slipstream.training.external.first_episodes import FirstEpisodes
-from slipstream.training.external.options import checked, configured
+from slipstream.training.external.options import make_external_plan, read_external_request
 from slipstream.training.live_run import LiveRun
 from slipstream.training.segments import Segments
 from slipstream.training.session import probe, requeue
@@ -80,7 +80,8 @@ class Agent:
         called = Callbacks(callbacks, **{event: settings.pop(event, None) for event in EVENTS})
         self.observation_space, self.action_space = observation_space, action_space
         self.result: Result | None = None
-        self._asked, self._base, self._place, self._wait, self._notify = checked(settings), options, run, wait, notify
+        self._request = read_external_request(settings, options)
+        self._place, self._wait, self._notify = run, wait, notify
         self._objects = UserObjects(torso=torso, stand_in=partial(StandIn, observation_space, action_space))
         self._segments, self._lock = Segments(show, None, called, self._act), threading.RLock()
         self._first: FirstEpisodes | None = None
@@ -96,24 +97,24 @@ class Agent:
         """Raise now what would fail after random play."""
         with closing(probe.opened(Run(EXTERNAL), self._objects)[1]) as env:
             first = FirstEpisodes(Run(), describe(env))
-        run = configured(self._asked, self._objects, first.facts, self._base).run
+        run = make_external_plan(self._request, self._objects, first.facts).run
         architecture(run, first.description)
         if self._place:
             make_directory(run, self._place)
-        self._first = FirstEpisodes(replace(run, step_cost=self._asked.get("step_cost")), first.description)
-        if run.init or self._base is not None:  # a trained policy takes no random actions
+        self._first = FirstEpisodes(replace(run, step_cost=self._request.stated.get("step_cost")), first.description)
+        if run.init or self._request.base is not None:  # a trained policy takes no random actions
             self._begin(self._first)
 
     def _begin(self, first: FirstEpisodes) -> None:
         self._objects.stand_in = partial(StandIn, self.observation_space, self.action_space, first.examples())
-        made = configured(self._asked, self._objects, first.facts, self._base)
+        made = make_external_plan(self._request, self._objects, first.facts)
         self._start(open_run(made, self._objects, self._place, self._segments))
 
     def _continue(self, directory: Path) -> None:
         if (old := load_config(directory / "config.yaml")).env != EXTERNAL:
             raise ConfigError(f"run: {directory} was trained on {old.env}; init= starts a new run from its policy")
-        settings = requeue.repeated(directory, self._asked)
-        self.result = requeue.finished(directory, settings, self._objects)
+        settings = requeue.find_changes(directory, self._request)
+        self.result = requeue.get_finished_result(directory, settings, self._objects)
         if self.result is None:
             self._start(Pending(self._segments.resume(directory, self._objects, settings)))
         else:

@@ -12,12 +12,13 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.config.batch import SIMULATORS
-from slipstream.config.defaults import Facts
+from slipstream.config.facts import EXPENSIVE_SECONDS, Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.envs import random_play
 from slipstream.envs.description import Description, describe
-from slipstream.envs.random_play import EVIDENT, EXPENSIVE, RandomPlay, random_actions
+from slipstream.envs.random_play import RandomPlay, random_actions
+from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.experience.streams import Message
 from slipstream.rollout import Array
 from slipstream.training.session import probe
@@ -34,9 +35,9 @@ class FirstEpisodes:
         self.rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
         self.episodes: list[_Episode] = []
         self.steps = self.ended = 0
-        self.begun = self.waited = self.longest = 0.0
+        self.begun, self.cost = 0.0, StepCost()
         size = 8 * int(np.prod(description.shape))
-        self.most = min(probe.STEPS, run.total_steps // 20, max(EXAMPLES, MOST_BYTES // size))
+        self.most = min(probe.STEPS, max(MIN_TIMED_STEPS, run.total_steps // 20), max(EXAMPLES, MOST_BYTES // size))
 
     def open(self, first: Message, total_reward: float, length: int) -> _Episode:
         """See `Controller.open`."""
@@ -52,15 +53,15 @@ class FirstEpisodes:
         """Whether training can begin; the limits are those of any other environment."""
         if max(self.steps, len(self.episodes)) >= self.most or self.ended >= probe.EPISODES:
             return True
-        return self.steps > EVIDENT * (len(self.episodes) - self.ended or 1) and self.expensive
+        return self.steps >= MIN_TIMED_STEPS * (len(self.episodes) - self.ended or 1) and self.expensive
 
     @property
     def expensive(self) -> bool:
         """Whether steps are slow, and come no faster from all episodes than from the usual number of simulators."""
         if self.run.step_cost is not None:
             return self.run.step_cost == "expensive"
-        seconds = min(self.waited - self.longest, SIMULATORS * (time.perf_counter() - self.begun))
-        return self.steps > EVIDENT and seconds >= EXPENSIVE * (self.steps - 1)
+        scarce = SIMULATORS * (time.perf_counter() - self.begun) >= EXPENSIVE_SECONDS * self.steps
+        return scarce and bool(self.cost.expensive)
 
     def examples(self) -> list[object]:
         """Some of the observations."""
@@ -82,6 +83,7 @@ class FirstEpisodes:
         if self.steps:
             played = random_play.play(env, self.steps, self.steps, self.rng, lambda _: False, recorded)
         env.close()
+        played.cost = self.cost  # of the program's steps, not of their recording
         return replace(probe.facts_of(run, played, relabels=False), expensive=expensive, lockstep=0)
 
 
@@ -94,7 +96,7 @@ class _Episode:
 
     def advance(self, m: Message) -> None:
         owner, seconds = self.owner, time.perf_counter() - self.answered
-        owner.waited, owner.longest = owner.waited + seconds, max(owner.longest, seconds)
+        owner.cost.samples.append((0.0, seconds))
         owner.steps, owner.ended = owner.steps + 1, owner.ended + (m.terminated or m.truncated)
         self._answer(m)
 

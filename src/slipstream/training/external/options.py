@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from slipstream.config import defaults
 from slipstream.config.checks import check_run
+from slipstream.config.facts import Access
 from slipstream.config.files import run_from_dict, run_to_dict
+from slipstream.config.plan import Plan
 from slipstream.config.registry import find_algorithm
+from slipstream.config.request import Request, read_request
+from slipstream.config.resolver import draft_run
 from slipstream.config.run import EXTERNAL, Run, UserObjects
-from slipstream.config.values import Json, flat, nested, without_aliases
+from slipstream.config.values import Json, flat, nested
 from slipstream.errors import ConfigError, brief
-from slipstream.training.session.configure import Configuration, Examine, chosen, configure
+from slipstream.training.session.planning import Examine, make_plan
 
 OF_THE_PROGRAM = {
     "the program decides how many episodes are open": ("workers", "copies", "exclusive", "waits"),
@@ -24,43 +27,49 @@ OF_THE_PROGRAM = {
 FIXED = {"workers": 1, "exclusive": False, "waits": True}
 
 
-def checked(settings: Json) -> Json:
-    """The user's options by dotted names.
+def read_external_request(settings: Json, base: Run | None) -> Request:
+    """Build the request of an agent.
 
     Raises:
-        ConfigError: one is unknown, or has no meaning for an external environment.
+        ConfigError: an option is unknown, or has no meaning for an external environment.
     """
-    settings = dict(without_aliases(settings))
-    algorithm = chosen(settings)
-    asked = flat(nested(settings)) | ({"algorithm": algorithm} if algorithm else {})
-    name = defaults.implied(asked)[0] or "ppo"
-    if not (find_algorithm(name).SPLIT or find_algorithm(name).prepare):
-        raise ConfigError(
-            f"algorithm: {name} has no learner, which an external environment needs; ppo, appo, impala, dqn, sac, td3, "
-            "tqc and xqc have one"
-        )
-    usual = flat(run_to_dict(Run()))
+    request, usual = read_request(EXTERNAL, settings, base, preset=False), flat(run_to_dict(Run()))
+    _require_learner(request.stated.get("algorithm", "ppo"))
     for why, names in OF_THE_PROGRAM.items():
         for option in names:
-            if (value := asked.pop(option, None)) and value != usual.get(option):
+            if (value := request.stated.get(option)) and value != usual.get(option):
                 raise ConfigError(f"{option}: {brief(value)} is not for an external environment, as {why}")
-    if not asked.get("init"):  # whose algorithm decides which hyperparameters there are
-        run_from_dict(nested(asked | {"algorithm": name}))
-    return asked
+        request = _drop_options(request, names)
+    draft_run(_drop_options(request, ("init",)), Access())
+    return request
 
 
-def configured(asked: Json, objects: UserObjects, examine: Examine, base: Run | None) -> Configuration:
-    """The derived configuration, or `base`, under the user's options; raises ConfigError if that is not valid."""
+def _drop_options(request: Request, prefixes: tuple[str, ...]) -> Request:
+    def keep(options: Json) -> Json:
+        return {name: value for name, value in options.items() if not name.startswith(prefixes)}
+
+    return replace(request, arguments=keep(request.arguments), file=keep(request.file))
+
+
+def _require_learner(algorithm: str) -> None:
+    if not (find_algorithm(algorithm).SPLIT or find_algorithm(algorithm).prepare):
+        raise ConfigError(
+            f"algorithm: {algorithm} has no learner, which an external environment needs; ppo, appo, impala, dqn, sac, "
+            "td3, tqc and xqc have one"
+        )
+
+
+def make_external_plan(request: Request, objects: UserObjects, examine: Examine) -> Plan:
+    """Resolve an agent's request for one actor with independent episodes; raises ConfigError if it is not valid."""
+    asked = request.stated
     split = {name: value for name, value in asked.items() if name.startswith("split.")}
-    others = {name: value for name, value in asked.items() if name not in split}
-    made = configure(EXTERNAL, objects, others | FIXED, preset=False, base=base, examine=examine)
-    run = replace(made.run, copies=1, update="lock")
-    checked({"algorithm": run.algorithm})
+    plan = make_plan(_drop_options(request, ("split.",)).with_arguments(FIXED), objects, examine=examine)
+    run = replace(plan.run, copies=1, update="lock")
+    _require_learner(run.algorithm)
     if not run.has_replay:
         batch = run.split.batch if "minibatches" in vars(run.algo) else max(run.split.batch, Run.copies)
         run = replace(run, split=replace(run.split, schedule="independent", batch=batch))
     elif run.step_cost == "expensive" and "replay.throttle" not in asked:  # no step is dropped
         run = replace(run, replay=replace(run.replay, throttle=False))
     check_run(run := run_from_dict(nested(split), run))
-    warnings = tuple(text.removesuffix("; see `slipstream check`") for text in made.warnings)
-    return replace(made, run=run, division=None, shape=(), warnings=warnings)
+    return replace(plan, run=run, layout_notes=(), warnings=plan.facts.warnings if plan.facts else plan.warnings)

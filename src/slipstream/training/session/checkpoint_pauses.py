@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.files import run_to_dict
+from slipstream.config.process_layout import Topology
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, checksum
@@ -61,7 +62,7 @@ class Checkpointing:
     def _late(self) -> list[int]:
         """The processes that have still to pause; independent actors never do."""
         run = self.context.run
-        first = run.worker_count if run.split.schedule == "independent" else 0
+        first = run.worker_count if run.processes.topology is Topology.INDEPENDENT else 0
         return [i for i in self.supervisor.running if i >= first and self.store.rows[i, Counter.PAUSED] < self.requests]
 
     def checkpoint(self) -> Path | None:
@@ -87,7 +88,9 @@ class Checkpointing:
         # independent actor finishes its step.
         run = self.context.run
         supervisor, phases = self.supervisor, self.store.rows[:, Counter.PHASE]
-        self._wait(limit if run.exclusive or run.split.schedule == "independent" else 1.0, lambda index: True)
+        self._wait(
+            limit if run.exclusive or run.processes.topology is Topology.INDEPENDENT else 1.0, lambda index: True
+        )
         for index in supervisor.running:
             supervisor.pool.interrupt(index)
         self._wait(0.5, lambda index: True)

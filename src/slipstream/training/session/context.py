@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
+from slipstream.config.facts import Facts
 from slipstream.config.files import FORMAT, run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
@@ -75,7 +76,7 @@ class Context:
         seconds_before, first_step: training time of such segments, and the step at which the first began.
         environment_changed: returns are not comparable with those of the checkpoint.
         episodes_restart: the change concerns the environments of training, not only those of evaluations.
-        random_returns: of the episodes of random play before a new run.
+        facts: what was measured before a new run whose configuration is derived.
         signals: the names of the stop signals that have arrived.
         stop_reason: why the segment ends before `total_steps`.
         next_options: the changes with which another segment is to follow.
@@ -92,7 +93,7 @@ class Context:
     first_step: int = 0
     environment_changed: bool = False
     episodes_restart: bool = False
-    random_returns: tuple[float, ...] = ()
+    facts: Facts | None = None
     signals: list[str] = field(default_factory=list)
     stop_reason: str | None = None
     next_options: Json | None = None

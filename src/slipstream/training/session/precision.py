@@ -6,8 +6,10 @@ import json
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from typing import Literal
 
 from slipstream.config import machine
+from slipstream.config.plan import Origin, Plan, Source
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.store.checkpoint import write_file
@@ -15,7 +17,6 @@ from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
-from slipstream.training.session.configure import Configuration
 
 DENSE = 0.5  # the fraction of changed windows above which the convolutions on differences save too little
 
@@ -34,16 +35,21 @@ def measure(run: Run, objects: UserObjects, file: Path) -> None:
     write_file(file, json.dumps({"density": density}).encode())
 
 
-def with_precision(made: Configuration, objects: UserObjects, launcher: Launcher | None) -> Configuration:
-    """The configuration with `precision: auto` decided where that takes a measurement, and the reason."""
-    run = made.run
+def with_precision(plan: Plan, objects: UserObjects, launcher: Launcher | None) -> Plan:
+    """Return the plan with `precision: auto` decided where that takes a measurement, and the reason."""
+    run = plan.run
     if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.native_bfloat16():
-        return made
+        return plan
     if isinstance(compute_path.choose(run, objects), str):
-        return made
+        return plan
     density = probe.in_worker(measure, run, objects, launcher)[0]["density"]
     if density is None:
-        return made
-    precision = "bfloat16" if density > DENSE else "float32"
+        return plan
+    precision: Literal["bfloat16", "float32"] = "bfloat16" if density > DENSE else "float32"
     why = f"precision {precision}: {density:.0%} of the first convolution's windows differ from the background"
-    return replace(made.with_run(precision=precision), reasons=(*made.reasons, *([why] if density else [])))
+    return replace(
+        plan,
+        run=replace(run, precision=precision),
+        origins=plan.origins | {"precision": Origin(Source.DERIVED, why)},
+        notes=(*plan.notes, *([why] if density else [])),
+    )

@@ -57,7 +57,7 @@ def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, as
     while not (ended := pool.ended()):
         time.sleep(POLL)
         if why := asked():
-            raise Interrupted(f"stopped by {why} before training began")
+            raise Interrupted.by(why, " before training began")
         if (begun is None and pool.begun(0)) or (pool.room / BEAT).exists() or pool.in_debugger(0):
             (pool.room / BEAT).unlink(missing_ok=True)
             begun = time.monotonic()

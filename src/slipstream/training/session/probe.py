@@ -5,27 +5,29 @@ from __future__ import annotations
 import dataclasses
 import json
 import tempfile
-import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.config.defaults import Facts
+from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
-from slipstream.envs import history, random_play
+from slipstream.envs import history, random_play, registry
 from slipstream.envs.core.goals import outermost
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.description import describe
-from slipstream.envs.random_play import EVIDENT, RandomPlay
+from slipstream.envs.random_play import RandomPlay
+from slipstream.envs.shared_state import Act, Player, RemotePlayer, find_shared_state
 from slipstream.envs.space_changes import space_changes
+from slipstream.envs.step_cost import MIN_TIMED_STEPS
 from slipstream.envs.turn_based.game import MOST_MOVES
-from slipstream.errors import ConfigError, RunFailed
+from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, one_line
 from slipstream.rollout import Environment
 from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment, seed_worker
@@ -40,8 +42,9 @@ FLAT = 100  # steps of random play from which equal returns mean sparse rewards
 RARE = 20  # episodes for each one that finds a goal, from which that is luck
 RANGES = 512  # the most features whose ranges the configuration stores
 COSTS = 3  # the most distinct rewards that count as fixed costs
-CODES = 16  # bytes below it would be nearly black as brightness
-CHEAP = 0.25  # seconds to make an environment and step it 100 times, below which copies are compared
+MAX_CATEGORIES = 32  # distinct bytes in a small grid up to which they are not brightness
+MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
+MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
 
@@ -51,9 +54,8 @@ def opened(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
     for policies in others:
         try:
             return _one(replace(run, policies=policies), objects)
-        except ConfigError as e:
-            if not str(e).startswith("policies: agents that share"):
-                raise
+        except AgentSpacesDiffer:
+            continue
     return _one(replace(run, policies=last), objects)
 
 
@@ -62,49 +64,106 @@ def _one(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 
 
 def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
-    """The play from which a run's configuration is derived. The clock decides only whether steps are expensive."""
-    if run.init:
-        return _timed_policy(run, objects, env)
-    rng, steps = np.random.default_rng(seeds(run, Role.EVALUATION, 4)), min(STEPS, run.total_steps // 20)
-    played = random_play.play(env, steps, EPISODES, rng, lambda p: p.calls > EVIDENT and _is_expensive(run, p))
+    """Play the steps from which a run's configuration is derived. The clock limits only expensive steps."""
+    rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
+    if run.init:  # random actions may harm a real machine
+        with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
+            if run.total_steps and not run.exclusive:
+                act = _make_act(run, objects, env)
+                return random_play.timed(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
+        return RandomPlay.of(env)
+    steps = max(min(STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
+    played = random_play.play(env, steps, EPISODES, rng, partial(_costs_too_much, run))
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
         # a game that never ends is rejected now
         return random_play.play(env, MOST_MOVES + 1, 1, rng, lambda p: p.seconds > ENDLESS)
     return played
 
 
+def _costs_too_much(run: Run, played: RandomPlay) -> bool:
+    """Tell whether random play has had its share of expensive steps; a warm-up does not count."""
+    steps = len(played.cost.samples)
+    if steps < MIN_TIMED_STEPS or (steps % MAX_EXPENSIVE_STEPS and played.seconds < MAX_EXPENSIVE_SECONDS):
+        return False
+    enough = steps >= MAX_EXPENSIVE_STEPS or steps * (played.cost.seconds or 0) >= MAX_EXPENSIVE_SECONDS
+    return enough and _is_expensive(run, played)
+
+
 def _is_expensive(run: Run, played: RandomPlay) -> bool:
-    return played.expensive if run.step_cost is None else run.step_cost == "expensive"
+    return bool(played.cost.expensive) if run.step_cost is None else run.step_cost == "expensive"
 
 
-def _timed_policy(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
-    """A few steps of the policy that is fine-tuned, as random actions may harm a real machine."""
+def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
+    """Return what acts before training: the policy that `init` names, or else random play."""
+    if not run.init:
+        return lambda obs, mask, rng: random_play.random_actions(env.head, env.agents, rng, mask)
     from slipstream.training.trained.loading import load
 
-    steps = 0 if run.exclusive else min(EVIDENT + 1, run.total_steps // 20)
-    with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
-        if steps and (policy := load(run.init, torso=objects.torso)).description.fits(describe(env)):
-            space_changes(policy.description, describe(env))
-            return random_play.timed(env, lambda obs, mask: policy.choose(obs, True, mask), steps)
-    return RandomPlay.of(env)
+    policy = load(run.init, torso=objects.torso)
+    if not policy.description.fits(describe(env)):
+        raise ConfigError(f"init: {run.init} has other spaces")
+    space_changes(policy.description, describe(env))
+    return lambda obs, mask, rng: policy.choose(obs, True, mask)
 
 
-def independence(run: Run, objects: UserObjects) -> random_play.Independence:
-    """As `probe.independence`; a second copy is opened only where training would open one in the same process."""
-    two = run.copies > 1 and not run.exclusive
-    return random_play.independence(
-        lambda n: make_environment(run, objects, n, seeds(run, Role.EVALUATION, 5), training=True), two
-    )
+def _open_second_player(run: Run, objects: UserObjects) -> Player:
+    env = make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 5), training=True, first=1)
+    return Player(env, partial(_make_act, run, objects, env), seed=1)
 
 
-def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -> Facts:
+def compare_copies(
+    run: Run,
+    objects: UserObjects,
+    env: Environment,
+    played: RandomPlay,
+    facts: Facts,
+    note: Callable[[Facts], None] = lambda _: None,
+) -> Facts:
+    """Add to the facts whether a second copy disturbs `env`, if training would open one.
+
+    The copy is opened where training would open it: in this process, or in its own. `note` gets the facts that hold
+    if this process never returns.
+    """
+    alone = run.copies == 1 or (facts.waits if run.waits is None else run.waits)
+    only_one = run.exclusive or (run.workers == 1 and alone and run.copies in (1, Run.copies) and run.population == 1)
+    # Vectorized environments and the built-in families keep their copies apart themselves.
+    if only_one or not {"envs", "rngs"} <= set(vars(env)) or registry.family_of(objects.env or run.env).copies:
+        return facts
+    untested = replace(facts, unmeasured=facts.unmeasured | {"conflict": "the environment could not be stepped"})
+    if played.failures or not played.steps:
+        return untested
+    make = partial(_open_second_player, run, objects)
+    unopened = "a second environment cannot be opened beside the first"
+    with ExitStack() as cleanup:
+        try:
+            note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
+            other = RemotePlayer(make) if alone and run.backend == "process" else make()
+            cleanup.callback(other.close)
+            other.restart()
+        except Exception as error:
+            cause = error if isinstance(error, SlipstreamError) else f"{type(error).__name__}: {error}"
+            return replace(facts, conflict=f"{unopened} ({one_line(cause)})")
+        note(untested)
+        player = Player(env, partial(_make_act, run, objects, env), seed=0)
+        with suppress(RunFailed):  # training reports an environment that keeps raising
+            return replace(facts, conflict=find_shared_state(player, other, facts.step_seconds, played.lengths))
+    return untested
+
+
+def facts_of(run: Run, played: RandomPlay, relabels: bool) -> Facts:
     """What the derived configuration depends on; `relabels`: the environment has a `compute_reward`."""
     d = played.description
     boxes = [leaf for leaf in leaves(d.action_space) if isinstance(leaf, spaces.Box)]
     space = d.observation_space
     grid = d.images and isinstance(space, spaces.Box) and bool(space.low.min() >= -1 and space.high.max() <= 1)
     hidden = history.hidden_state(played.transitions) if played.transitions is not None else ""
-    problems = [played.raised, played.not_finite, unsaved_statistics(played), *(f.outside() for f in played.features)]
+    problems = [
+        played.raised,
+        played.not_finite,
+        played.blind,
+        unsaved_statistics(played),
+        *(f.outside() for f in played.features),
+    ]
     offset, scale = _affine(played) if not d.goals else ((), ())
     return Facts(
         actions=d.head.kind if d.head.choices else "gaussian",
@@ -112,7 +171,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         features=int(np.prod(d.shape)),
         bytes=d.dtype == np.uint8 or grid,
         images=d.images,
-        codes=d.torso == "small" and d.dtype == np.uint8 and 0 < played.largest < CODES,
+        codes=1 < len(played.grid_values) <= MAX_CATEGORIES,
         goals=d.relabels and relabels,
         agents=d.agents,
         policies=run.policies,
@@ -128,13 +187,29 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool, conflict: str = "") -
         expensive=_is_expensive(run, played),
         offset=offset,
         scale=scale,
-        conflict=conflict,
-        waits=played.waits,
-        lockstep=played.lockstep,
+        waits=bool(played.cost.waits),
+        step_seconds=played.cost.seconds or 0.0,
+        unmeasured=_list_unmeasured(run, played, bool(hidden)),
+        lockstep=0 if _is_expensive(run, played) and not played.lengths else played.lockstep,
         vector_size=played.vector_size,
         returns=tuple(r for r in played.returns if np.isfinite(r)),
         warnings=tuple(filter(None, problems))[:3],
     )
+
+
+def _list_unmeasured(run: Run, played: RandomPlay, found_hidden_state: bool) -> dict[str, str]:
+    """Return `Facts.unmeasured`."""
+    described, unmeasured = played.description, {}
+    too_short = "init rules out random play" if run.init else f"random play had only {played.steps:,} steps"
+    if played.cost.seconds is None:
+        unmeasured["step_seconds"] = too_short
+    if not random_play.is_small(described):
+        unmeasured["hidden"] = f"the test needs one agent with at most {history.WIDEST} features and actions"
+    elif played.steps < MIN_HISTORY_STEPS and not found_hidden_state:
+        unmeasured["hidden"] = too_short
+    if played.steps < FLAT and described.team is None and not described.two_players:
+        unmeasured["sparse"] = too_short
+    return unmeasured
 
 
 def return_without_goal(played: RandomPlay) -> float | None:
@@ -217,18 +292,14 @@ def examine(run: Run, objects: UserObjects, file: Path) -> None:
     def write(known: Facts) -> None:
         write_file(file, json.dumps(dataclasses.asdict(known)).encode())
 
-    begun = time.perf_counter()
     beat_into(file.parent / "workers")
     seed_worker(run, objects, seeds(run, Role.EVALUATION, 3))
     run, env = opened(run, objects)
     with closing(env):
-        making, goals = time.perf_counter() - begun, relabels(env)
+        goals = relabels(env)
         write(facts_of(run, RandomPlay.of(env), goals))
         played = play(run, objects, env)
-    write(known := facts_of(run, played, goals))
-    cheap = played.steps and making + 100 * played.seconds / played.steps < CHEAP
-    if cheap and run.copies > 1 and not (run.exclusive or run.init or played.failures):
-        write(replace(known, conflict=independence(run, objects).conflict))
+        write(compare_copies(run, objects, env, played, facts_of(run, played, goals), write))
 
 
 def in_worker(
@@ -251,8 +322,8 @@ def in_worker(
         return json.loads(file.read_text(encoding="utf-8")), failed
 
 
-def facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> Facts:
-    """The facts of a run's environment. The environment is closed again when this returns.
+def measure_facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> Facts:
+    """Measure the facts of a run's environment. The environment is closed again when this returns.
 
     Raises:
         ConfigError: it cannot be trained as it is.

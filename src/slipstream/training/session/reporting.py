@@ -21,7 +21,7 @@ class Reporting:
     def __init__(self, context: Context) -> None:
         run, loaded = context.run, context.loaded
         self.context = context
-        self.usage = Usage(run.worker_count, run.hub_kinds)
+        self.usage = Usage(run.worker_count, run.processes.hub_kinds)
         self.health = Health(run, context.parts["actions"])
         first = loaded.state["steps"] + 1 if loaded is not None else None
         self.writer = Writer(context.directory, run.watch, context.parts["pieces"], first, context.log)

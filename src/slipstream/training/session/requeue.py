@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import json
 import os
+import warnings
+from dataclasses import replace
 from pathlib import Path
 
-from slipstream.config.files import load_config
+from slipstream.config.checks import check_resumed
+from slipstream.config.files import differences, load_config, run_from_dict
+from slipstream.config.request import Request
 from slipstream.config.run import UserObjects
-from slipstream.config.values import Json, flat, nested
-from slipstream.errors import reading
+from slipstream.config.values import Json, nested
+from slipstream.envs import registry
+from slipstream.errors import ConfigError, reading
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
 from slipstream.training.session.result import Result, from_summary
@@ -33,21 +38,37 @@ def can_continue(directory: Path) -> bool:
     return False
 
 
-def repeated(directory: Path, settings: Json) -> Json:
-    """The first command's settings as `resume` takes them: without those that the run has turned into others."""
-    old, asked = load_config(directory / "config.yaml"), flat(nested(settings))
+def find_changes(directory: Path, request: Request) -> Json:
+    """Return the first command's options as `resume` takes them: without those that the run has turned into others."""
+    old, asked = load_config(directory / "config.yaml"), request.stated
     decided = {"init", *(("workers", "copies") if old.waits else ())}
     decided |= {name for name in ("workers", "precision") if asked.get(name) in (0, "auto")}
-    return {name: value for name, value in asked.items() if name not in decided}
+    decided |= {"update"} if asked.get("update") == old.update else set()
+    whole = {} if request.base is None else {"algorithm": request.base.algorithm, "seed": request.base.seed}
+    return whole | {name: value for name, value in asked.items() if name not in decided}
 
 
-def finished(directory: Path, settings: Json, objects: UserObjects) -> Result | None:
-    """The result of a run that has reached its steps or its target; None if there is more to train."""
+def get_finished_result(directory: Path, settings: Json, objects: UserObjects, env: str | None = None) -> Result | None:
+    """Return the result of a run that has reached its steps or its target; None if there is more to train.
+
+    Raises:
+        ConfigError: the run is another experiment than `env` and `settings` ask for.
+    """
     if not (checkpoint.found(directory) and (directory / "summary.json").exists()):
         return None
     state, old = checkpoint.newest(directory).state, load_config(directory / "config.yaml")
     total = settings.get("total_steps", old.total_steps)
     if state["steps"] < total and (state["solved_at"] is None or total != old.total_steps):
         return None
+    new = run_from_dict(nested(settings), old)
+    # The same class may be given as an object, by its module or by its file.
+    if env is not None and env.rpartition(":")[2] != old.env.rpartition(":")[2]:
+        new = replace(new, env=env if objects.env else registry.find(env))
+    try:
+        check_resumed(old, new.with_learners(old.replay.learners))
+    except ConfigError as error:
+        raise ConfigError(f"run: {directory} holds another experiment. {error}") from None
+    if changes := "; ".join(differences(old, replace(new, total_steps=old.total_steps))):
+        warnings.warn(f"{directory} has finished, so this is its result without these changes: {changes}", stacklevel=3)
     with reading(f"{directory / 'summary.json'}: damaged"):
         return from_summary(json.loads((directory / "summary.json").read_bytes()) | {"run": str(directory)}, objects)

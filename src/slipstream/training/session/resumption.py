@@ -86,9 +86,9 @@ def begin_recording(context: Context, states: dict[int, Path]) -> None:
         parts[-1]["episodes_restart"] = True
     if loaded is not None and run.recorded:
         replicated = context.store.layout.replicas or "optimizer.replicas" in loaded.arrays
-        had_learner = run_from_dict(loaded.state["config"]).has_learner
+        had_learner = run_from_dict(loaded.state["config"]).processes.has_learner
         if (
-            run.has_learner or had_learner or replicated
+            run.processes.has_learner or had_learner or replicated
         ):  # only the checkpoint has the last rollouts, or each worker's weights
             parts[-1]["checkpoint"] = loaded.path.name
             parts[-1]["states"] = {i: file.name for i, file in states.items()}

@@ -16,6 +16,7 @@ from slipstream.training.self_play.pool import Pool
 from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
+from slipstream.training.session.plan_alarm import PlanAlarm
 from slipstream.training.workers.job import Job
 from slipstream.watch.random_play import StillRandom
 from slipstream.watch.wrong_behaviour import EndsEarly
@@ -39,6 +40,7 @@ def make_services(run: Run) -> list[Service]:
         OpponentPool: run.self_play != "mirror",
         NoProgressAlarm: True,
         EarlyEndAlarm: True,
+        PlanAlarm: True,
         PeriodicEvaluation: run.evaluate_every,
         PeriodicVideo: run.watch.video_every,
     }
@@ -93,7 +95,7 @@ class NoProgressAlarm(Service):
     def start(self, context: Context) -> None:
         """See `Service.start`."""
         self.context = context
-        self.check: StillRandom = StillRandom(context.run, context.random_returns)
+        self.check: StillRandom = StillRandom(context.run, context.facts.returns if context.facts else ())
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, NoProgressAlarm))
         elif context.loaded is not None or _is_game(context.parts["environment"]):

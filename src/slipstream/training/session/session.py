@@ -12,6 +12,7 @@ from pathlib import Path
 
 from slipstream.config.files import save_config
 from slipstream.config.machine import one_thread
+from slipstream.config.plan import Plan
 from slipstream.config.registry import short_name
 from slipstream.envs import description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
@@ -25,7 +26,6 @@ from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.supervisor import Supervisor
 from slipstream.training.session import resumption
 from slipstream.training.session.checkpoint_pauses import Checkpointing
-from slipstream.training.session.configure import Configuration
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 from slipstream.training.session.prepare import prepare
 from slipstream.training.session.reporting import Reporting
@@ -53,12 +53,12 @@ class Session:
         launcher: Launcher | None,
         services: Sequence[Service] = (),
         *,
-        configuration: Configuration | None = None,
+        plan: Plan | None = None,
         changes: Sequence[str] = (),
     ) -> None:
-        """`configuration`: how a new run got its options. `changes`: what differs from the checkpoint's options."""
+        """`plan`: how a new run got its options. `changes`: what differs from the checkpoint's options."""
         self.context, self.show, self.launcher = context, show, launcher
-        self.configuration, self.changes = configuration, list(changes)
+        self.plan, self.changes = plan, list(changes)
         self.notebook = terminal.notebook() if show == "auto" and context.previous is None else None
         self.has_stepped = False  # whether anything was collected, or kept for debugging
         self.outcome: Outcome = "failed"
@@ -147,7 +147,7 @@ class Session:
         context, run, directory = self.context, self.context.run, self.context.directory
 
         def start(index: int, incarnation: int) -> None:
-            kind = run.hub_kinds[index - run.worker_count] if index >= run.worker_count else ""
+            kind = run.processes.hub_kinds[index - run.worker_count] if index >= run.worker_count else ""
             state = states.get(index) if context.supervisor.seats[index].restarts == 0 else None
             job = Job(
                 run,
@@ -159,17 +159,23 @@ class Session:
                 state=state and state.absolute(),
                 moment_sizes=tuple(context.parts["moment_sizes"]),
             )
-            acting = context.local_actor or KINDS["actor" if run.has_learner else "worker"]
+            acting = context.local_actor or KINDS["actor" if run.processes.has_learner else "worker"]
             self.pool.start(index, KINDS[kind] if kind else acting, job)
 
         for stale in (f for kind in ("*.state", "*.spans") for f in (directory / "workers").glob(kind)):
             stale.unlink()
         context.supervisor = Supervisor(
-            run.worker_count, self.pool, context.store, context.log, limits=run.limits, start=start, hubs=run.hubs
+            run.worker_count,
+            self.pool,
+            context.store,
+            context.log,
+            limits=run.limits,
+            start=start,
+            hubs=run.processes.hubs,
         )
         context.meter = Meter(context.store, run.target_window)
         context.meter.episodes.agents = context.parts.get("agents", [])
-        who = f"{run.workers} actors" if run.has_learner else f"{run.update}, {run.workers} workers"
+        who = f"{run.workers} actors" if run.processes.has_learner else f"{run.update}, {run.workers} workers"
         title = f"{run.env}  {short_name(run.algorithm)}, {who} x {run.copies} environments"
         self.checkpointing, self.reporting = Checkpointing(context), Reporting(context)
         context.view = terminal.view(self.show, title, run.total_steps, self.notebook)
@@ -181,24 +187,24 @@ class Session:
             service.start(context)
             cleanup.callback(service.close)
         # the first round or batch waits for all
-        if run.update_rule.meets or run.server_waits or run.joint_batch or run.split.schedule:
+        if run.update_rule.meets or run.server_waits or run.processes.joint_batch or run.processes.is_scheduled:
             context.store.rows[:, Counter.ACTIVE] = 1
         used = context.loaded.state["incarnations"] if context.loaded is not None else {}
         context.supervisor.start({i: int(used.get(str(i), -1)) + 1 for i in range(context.store.layout.workers)})
 
     def _announce(self) -> None:
         context, run = self.context, self.context.run
-        made = self.configuration or Configuration(run)
+        notes, warnings = (self.plan.describe(), self.plan.warnings) if self.plan else ([], ())
         quiet = context.previous is not None and not self.changes  # it has only taken turns with a service
         if not quiet:
             context.view.say(f"run {context.directory}")
-            for text in [*made.reasons, *made.shape, *context.parts["said"]]:
+            for text in [*notes, *context.parts["said"]]:
                 context.say(text)
             if not any(context.parts["path"] in text for text in context.parts["said"]):
                 context.log("info", context.parts["path"])
             if context.parts["init"] and context.loaded is None:
                 context.say(context.parts["init"])
-            for text in [*made.warnings, *context.parts["ignored"], *compute_path.patches(run)]:
+            for text in [*warnings, *context.parts["ignored"], *compute_path.patches(run)]:
                 context.warn(text)
         for change in self.changes:
             context.say(f"changed: {change}")
@@ -225,7 +231,7 @@ class Session:
         self.reporting.measure_memory()
         self.checkpointing.halt()
         episodes.poll(context.store, target)
-        if failure is not None and self.configuration is not None and not self._has_stepped():
+        if failure is not None and self.plan is not None and not self._has_stepped():
             raise failure
         saved = self.checkpointing.save(patience=1.0 if context.signal else 3.0 if failure else 60.0)
         context.ended = time.perf_counter()
@@ -286,7 +292,7 @@ class Session:
         if context.signal:
             context.log("info", f"stopped by {context.signal}")
             rest = f"; {resume}" if saved else f", which could not be saved; {resume} from the checkpoint before it"
-            raise Interrupted(f"stopped by {context.signal} at step {result.steps:,}{rest}")
+            raise Interrupted.by(context.signal, f" at step {result.steps:,}{rest}")
         if saved is None:
             raise RunFailed(f"the final checkpoint could not be written (disk full?) in {context.directory}")
         return result

@@ -10,6 +10,7 @@ from time import perf_counter
 
 import numpy as np
 
+from slipstream.config.process_layout import Topology
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.snapshot import generator_from, generator_state
@@ -200,8 +201,10 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
     outbox = make_sink(run, store, actor.env, actor.policy.network, actor.context.index)
     asking = ask(actor, store) if run.split.inference == "server" else []
     row, control, parts = store.row, store.control, len(actor.collectors)
-    rounds = outbox.tally if isinstance(outbox, RolloutRing) and run.split.schedule == "rounds" else None
-    independent = run.split.schedule == "independent"  # it neither pauses nor saves its state, and may end anywhere
+    rounds = outbox.tally if isinstance(outbox, RolloutRing) and run.processes.topology is Topology.ROUNDS else None
+    independent = (
+        run.processes.topology is Topology.INDEPENDENT
+    )  # it neither pauses nor saves its state, and may end anywhere
 
     def stopped() -> bool:
         return bool(control[Word.STOP])

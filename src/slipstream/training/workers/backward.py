@@ -12,6 +12,7 @@ import numpy as np
 import torch
 
 from slipstream.config.contracts import Algorithm
+from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.nets import device
@@ -68,7 +69,9 @@ class Backward:
         self.derivatives: list[list[Any]] = [[] for _ in self.each]
         plain = run.precision == "float32" and not run.compile and not self.twins
         self.autograd = run.autograd or not plain or run.split.threads > 1  # for an auxiliary loss
-        corrected = run.decoupled or run.split.schedule == "independent"  # the NumPy derivatives have no such weights
+        corrected = (
+            run.decoupled or run.processes.topology is Topology.INDEPENDENT
+        )  # the NumPy derivatives have no such weights
         if plain and self.algorithm.differentiate is not None and not corrected:
             from slipstream.compat import by_hand
 

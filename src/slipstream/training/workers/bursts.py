@@ -237,12 +237,12 @@ class Bursts:
 def bursts_of(gradients: Gradients, store: Store, rule: object, source: object = None) -> Callable[[], None]:
     """What to call after an update to follow it with a burst; it does nothing where the run has none."""
     run, net = gradients.context.run, gradients.policy.network
-    rounds = rule if isinstance(rule, sync.Rule) and run.joint_batch and not gradients.shares_kl else None
+    rounds = rule if isinstance(rule, sync.Rule) and run.processes.joint_batch and not gradients.shares_kl else None
     locked = run.update == "lock" or (run.update == "sync" and run.worker_count == 1) or rounds is not None
     plain = (
         run.algo.optimizer == "adam"
         and run.rule == Rule()
-        and not ((run.cluster and not run.has_learner) or run.check_reads or weight_decay(run))
+        and not ((run.cluster and not run.processes.has_learner) or run.check_reads or weight_decay(run))
     )
     if locked and plain and len(gradients.policy.gradient) <= LARGEST:
         if (

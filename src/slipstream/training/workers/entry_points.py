@@ -46,7 +46,7 @@ def describe(run: Run, objects: UserObjects, file: Path) -> None:
         "weights": weights,
         "moments": store_contents.first_moments(run, parts, file.parents[1]),
     }
-    described = Description.from_dict(parts["environment"]) if run.exclusive and run.has_learner else None
+    described = Description.from_dict(parts["environment"]) if run.exclusive and run.processes.has_learner else None
     if described is not None and relabels(run) and (described.relabels or run.hierarchy.every):
         model = store_contents.reward_model(run, dataclasses.replace(objects, description=described))
         first["reward_model"] = np.frombuffer(model, np.uint8)

@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackward | Backward:
     """The backward pass for a policy's kind of network."""
     run = context.run
-    if run.joint_batch and find_algorithm(run.algorithm).standardize is not None:  # that comes before the loss
+    if (
+        run.processes.joint_batch and find_algorithm(run.algorithm).standardize is not None
+    ):  # that comes before the loss
         run = replace(run, algo=replace(run.algo, normalize_advantages=False))
     if isinstance(policy.network, Compiled):
         return CompiledBackward(run, policy.network, policy.target)
@@ -65,7 +67,7 @@ class Gradients:
         self.auxiliary: dict[str, Array] = {}  # data of the auxiliary loss
         self.steps = 0  # environment steps that are counted when it is done with
         self.loss = self.norm = 0.0  # fingerprints of the last gradient, for the record
-        self.joint = run.joint_batch
+        self.joint = run.processes.joint_batch
         self.shares_kl = self.joint and bool(vars(run.algo).get("target_kl"))
         self.sums: Array | None = None  # of its advantages, until those of all workers have been applied
         self.kl: Array | None = None  # likewise the samples of the last minibatch, and their summed KL divergence

@@ -51,7 +51,7 @@ class Life:
 def live(life: Life, job: Job) -> None:
     """A process from its start to its end. A restored worker keeps its saved incarnation if its environment can."""
     run, index, directory = job.run, job.index, job.directory
-    mine = run.recorded and (not run.has_hub or index >= run.worker_count)  # a server or learners keep it alone
+    mine = run.recorded and (not run.processes.hubs or index >= run.worker_count)  # a server or learners keep it alone
     recorder = Recorder(directory / "schedule.bin") if mine else None
     store = Store(job.store_path, index, recorder)
     store.row[Counter.PHASE] = Phase.STARTING

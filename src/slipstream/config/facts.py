@@ -1,0 +1,115 @@
+"""What the resolver knows of an environment and of the machine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from slipstream.config.run import Run
+
+EXPENSIVE_SECONDS = 5e-3  # of an average step
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The machine that a plan is for.
+
+    Attributes:
+        missing_kernels: why there are no compiled kernels; empty if there are.
+        compiles: tells whether the kernels cover the options of a run.
+    """
+
+    cores: int
+    missing_kernels: str
+    compiles: Callable[[Run], bool]
+
+
+@dataclass(frozen=True)
+class Access:
+    """How workers can get at an environment, which is known without opening it.
+
+    Attributes:
+        by_id: it is named by an id, so it may have a preset.
+        own_torso: the user gives the feature extractor in Python.
+        most_copies: in one process, where its family has a limit.
+        borrowed: why the user's own object is stepped, which has `borrowed_copies` environments; else empty.
+        unsendable: why the user's objects cannot be sent to another process; empty if they can.
+    """
+
+    by_id: bool = False
+    own_torso: bool = False
+    most_copies: int | None = None
+    borrowed: str = ""
+    borrowed_copies: int = 1
+    unsendable: str = ""
+
+
+@dataclass(frozen=True)
+class Facts:
+    """What is known of an environment before it is trained.
+
+    A fact that is named in `unmeasured` is neither true nor false, and its field only holds what is assumed.
+
+    Attributes:
+        actions: kind of the policy's distribution: categorical, multi, gaussian or mixed.
+        bounded: all continuous actions have bounds.
+        features: size of an encoded observation.
+        bytes: observations need no normalization: they are bytes, or images within [-1, 1].
+        images: they go through convolutions.
+        codes: they are a small grid of bytes with so few distinct values that these are categories.
+        goals: it is goal-conditioned and has a `compute_reward`.
+        policies: the parameter sharing that its agents' spaces allow.
+        turns, mixed_strategies: see `Description`.
+        largest: absolute value among a game's observations.
+        length: the mean of the episodes of random play; 0 if none ended.
+        hidden: what the history predicts that the observation does not; empty if nothing was found.
+        sparse: random play found no reward to seek; the return above which an episode has found one, else None.
+        ranges: `Run.explore_ranges`.
+        dimensions: the number of continuous actions.
+        step_seconds: the cost of an average step; `expensive` is its class in `Run.step_cost`.
+        unmeasured: why `hidden`, `sparse`, `conflict` or `step_seconds` was not measured, by that name.
+        offset, scale: `Run.observation_offset` and `Run.observation_scale`.
+        conflict: why two copies cannot be open at once; empty if nothing speaks against it.
+        returns: of the episodes of random play.
+        warnings: what went wrong in random play.
+        waits: its steps spent most of their time waiting off the CPU.
+        most_copies: in one process, where its family has a limit.
+        lockstep: the length of all episodes of random play, or its steps if none ended; 0 if lengths vary.
+        vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
+    """
+
+    actions: str
+    bounded: bool = True
+    features: int = 1
+    bytes: bool = False
+    images: bool = False
+    codes: bool = False
+    goals: bool = False
+    agents: int = 1
+    policies: str = "shared"
+    two_players: bool = False
+    hidden: str = ""
+    sparse: float | None = None
+    ranges: tuple[float, ...] = ()
+    dimensions: int = 0
+    expensive: bool = False
+    offset: tuple[float, ...] = ()
+    scale: tuple[float, ...] = ()
+    conflict: str = ""
+    returns: tuple[float, ...] = ()
+    warnings: tuple[str, ...] = ()
+    most_copies: int | None = None
+    turns: bool = False
+    mixed_strategies: bool = False
+    largest: float = 0.0
+    length: float = 0.0
+    waits: bool = False
+    vector_size: int = 0
+    lockstep: int = 0
+    step_seconds: float = 0.0
+    unmeasured: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def game(self) -> bool:
+        """Whether it is a game in turns, on either path."""
+        return self.two_players or self.turns

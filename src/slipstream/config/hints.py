@@ -1,0 +1,78 @@
+"""What a user may have meant by an unknown option. A hint names only options that the run would accept."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS
+from slipstream.config.registry import find_algorithm, find_rule, hyperparameters, names, short_name
+from slipstream.config.run import Run
+from slipstream.errors import nearest
+
+# Names of other libraries whose meaning may differ from that of ours; the first option that the run accepts is named.
+OTHER_NAMES = {
+    "total_steps": ("steps", "timesteps", "num_steps", "max_steps"),
+    "algo.learning_rate": ("lr",),
+    "run": ("run_dir", "log_dir", "logdir", "output", "output_dir", "save_dir", "tensorboard_log"),
+    "workers": ("n_workers",),
+    "replay.batch": ("batch_size",),
+    "algo.minibatches": ("batch_size",),
+    "algo.rollout_steps": ("n_steps", "horizon", "batch_size"),
+    "algo.entropy": ("ent_coef",),
+    "algo.initial_temperature": ("ent_coef",),
+    "algo.value_coefficient": ("vf_coef",),
+    "algo.max_gradient_norm": ("max_grad_norm",),
+    "algo.epochs": ("n_epochs",),
+    "algo.gamma": ("discount",),
+    "net.hidden": ("net_arch", "hidden_sizes"),
+    "net": ("policy_kwargs", "policy"),
+    "update": ("rule",),
+    "watch.wandb": ("track",),
+    "watch.checkpoint_every": ("checkpoint_freq",),
+    "device": ("cuda",),
+    "show": ("verbose", "progress_bar"),
+    "target_return": ("reward_threshold",),
+    "callbacks": ("callback",),
+    "evaluate_every": ("eval_freq",),
+    "evaluate_env_kwargs": ("eval_env",),
+    "time_limit": ("max_episode_steps",),
+}
+
+
+def list_accepted_options(run: Run) -> list[str]:
+    """List the dotted names of the options that the run's algorithm and update rule accept."""
+    algorithm, rule = find_algorithm(run.algorithm), find_rule(run.update)
+    refused = {
+        ("replay.",): not algorithm.REPLAY,
+        ("pool.",): run.self_play == "mirror",
+        ("split.schedule",): algorithm.REPLAY or not (algorithm.SPLIT or algorithm.prepare),
+        ("split.threads", "split.inference"): not run.processes.has_learner,
+        tuple(f"split.{name}" for name in QUEUE_OPTIONS): algorithm.REPLAY or not run.processes.has_learner,
+        ("compress", *(f"rule.{name}" for name in SERVER_OPTIONS)): not rule.served,
+        tuple(f"rule.{name}" for name in GOSSIP_OPTIONS): not rule.replicated,
+    }
+    prefixes = tuple(prefix for group, applies in refused.items() if applies for prefix in group)
+    options: list[str] = []
+    for name, value in vars(run).items():
+        options += [f"{name}.{leaf}" for leaf in vars(value)] if dataclasses.is_dataclass(value) else [name]
+    return [name for name in options if not name.startswith(prefixes)]
+
+
+def suggest_options(unknown: str, accepted: list[str]) -> list[str]:
+    """List the accepted options that an unknown one may stand for, the likeliest first."""
+    group, _, leaf = unknown.rpartition(".")
+    translated = [name for name, others in OTHER_NAMES.items() if leaf in others and name in accepted]
+    same_leaf = [name for name in accepted if name.rpartition(".")[2] == leaf]
+    siblings = [name for name in accepted if name.rpartition(".")[0] == group]
+    leaves = {name.rpartition(".")[2]: name for name in [*accepted, *siblings]}
+    similar = [leaves[name] for name in nearest(leaf, leaves, cutoff=0.75)]
+    return translated[:1] or same_leaf or similar or nearest(unknown, siblings or accepted)
+
+
+def explain_foreign_option(unknown: str, run: Run) -> str:
+    """Say which algorithms have a hyperparameter that the run's lacks; the text is empty for any other name."""
+    group, _, leaf = unknown.rpartition(".")
+    owners = [name for name in names("algorithm") if leaf in vars(hyperparameters(name)())]
+    if group not in ("", "algo") or not owners or leaf in vars(run.algo):
+        return ""
+    return f" It is a hyperparameter of {', '.join(owners)}, and not of {short_name(run.algorithm)}."

@@ -1,0 +1,47 @@
+"""The layout of a run's processes: which ones there are, and how experience and gradients pass between them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+class Topology(StrEnum):
+    """Which processes compute gradients, and from what."""
+
+    WORKERS = "workers that act, learn and apply their own gradients"
+    SERVER = "workers that act and learn, and a parameter server"
+    QUEUE = "actors, and a learner that takes their rollouts in order"
+    ROUNDS = "actors, and a learner that takes one rollout of each"
+    INDEPENDENT = "actors, and a learner that takes whichever rollouts are ready"
+    REPLAY = "actors, and a learner that samples from a replay buffer"
+
+
+@dataclass(frozen=True)
+class ProcessLayout:
+    """The processes of a run; `Run.processes` decides it.
+
+    Attributes:
+        hub_kinds: the processes besides the workers, in the order of their seats: server, learner or inference.
+        joint_batch: several workers compute each update together, as one worker would from their whole batch.
+    """
+
+    topology: Topology
+    hub_kinds: tuple[str, ...] = ()
+    joint_batch: bool = False
+
+    @property
+    def has_learner(self) -> bool:
+        """Whether the run has actors and a separate learner."""
+        return self.topology not in (Topology.WORKERS, Topology.SERVER)
+
+    @property
+    def is_scheduled(self) -> bool:
+        """Whether the actors fill the learner's batch together."""
+        return self.topology in (Topology.ROUNDS, Topology.INDEPENDENT)
+
+    @property
+    def hubs(self) -> tuple[str, ...]:
+        """The names of the processes besides the workers."""
+        names = {"inference": "inference server"}
+        return tuple(names.get(kind, f"{kind} {n}" if n > 1 else kind) for n, kind in enumerate(self.hub_kinds, 1))

@@ -1,0 +1,147 @@
+"""What a user asks for: options from a file and from arguments, with every alias expanded."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from types import ModuleType
+
+from slipstream.config import arguments as env_arguments
+from slipstream.config.files import read_config, run_from_dict, sample_schedules
+from slipstream.config.registry import hyperparameters, names, spec_of, spelled_out
+from slipstream.config.run import Run
+from slipstream.config.values import KWARGS, Json, coerce, flat, nested, without_aliases
+from slipstream.errors import ConfigError, brief
+
+SEARCH_HEADING = "# Found by `slipstream search"  # the first line of a file that a search has written
+
+
+@dataclass(frozen=True)
+class Request:
+    """A request for a new run. Options have their dotted names.
+
+    Attributes:
+        env: the name of the environment.
+        arguments: the options of the command line or of the call.
+        file: the options of a YAML file, which the arguments override.
+        base: a whole configuration, in the place of the preset or the derived one.
+        preset: whether the environment's preset applies.
+        inherited: the options that keep the meaning of the weights in `init`.
+    """
+
+    env: str
+    arguments: Json = field(default_factory=dict)
+    file: Json = field(default_factory=dict)
+    base: Run | None = None
+    preset: bool = True
+    inherited: Json = field(default_factory=dict)
+
+    @property
+    def stated(self) -> Json:
+        """The user's options."""
+        return self.file | self.arguments
+
+    @property
+    def exclusive(self) -> bool:
+        """Whether the options say that the environment can be open only once."""
+        return is_exclusive((vars(self.base) if self.base else {}) | self.stated)
+
+    def with_arguments(self, options: Mapping[str, object]) -> Request:
+        """Return the request with further arguments."""
+        return replace(self, arguments=self.arguments | dict(options))
+
+
+def is_exclusive(options: Json) -> bool:
+    """Tell whether options say `exclusive`, or its shorthand `workers=1, copies=1`."""
+    if options.get("exclusive") is not None:
+        return options["exclusive"] is True
+    return options.get("workers") == 1 and options.get("copies") == 1 and options.get("population", 1) == 1
+
+
+def expand_aliases(settings: Mapping[str, object]) -> Json:
+    """Return options by their dotted names, however they were spelled.
+
+    `algo` names the algorithm unless it is a mapping, a module stands for its name, a2c is a3c under sync, and a
+    function of the remaining progress becomes a value with a schedule.
+
+    Raises:
+        ConfigError: an option is given under two names.
+    """
+    options = {_normalize_name(name): value for name, value in settings.items()}
+    algorithm = options.pop("algorithm", None)
+    if isinstance(options.get("algo"), str | ModuleType):
+        algorithm = options.pop("algo")
+    groups = nested(without_aliases(options))
+    if isinstance(groups.get("algo"), dict):
+        groups["algo"] = sample_schedules(groups["algo"])
+    options = {_normalize_name(name): value for name, value in flat(groups).items()}
+    if algorithm:
+        options["algorithm"] = spec_of(algorithm) if isinstance(algorithm, ModuleType) else algorithm
+        options["algorithm"] = coerce(options["algorithm"], str, "algorithm")
+    return spelled_out(options)
+
+
+def _normalize_name(name: object) -> str:
+    """Ignore dashes and letter case, except in the names of the user's own arguments and hyperparameters."""
+    group, dot, leaf = str(name).partition(".")
+    group = group.replace("-", "_").lower()
+    if group in KWARGS:
+        return group + dot + leaf
+    leaf = leaf.replace("-", "_")
+    if group != "algo" or not leaf or leaf.islower() or algorithms_with(f"algo.{leaf.lower()}"):
+        leaf = leaf.lower()
+    return ("rule" if group == "update" and dot else group) + dot + leaf
+
+
+def algorithms_with(option: str) -> list[str]:
+    """List the built-in algorithms that have a hyperparameter, such as `algo.tau`."""
+    return [name for name in names("algorithm") if not find_foreign_options(name, {option: None})]
+
+
+def find_foreign_options(algorithm: str, options: Json) -> list[str]:
+    """List the hyperparameters among the options that an algorithm does not have."""
+    own = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters(algorithm))}
+    return [name for name in options if name.startswith("algo.") and name not in own]
+
+
+def read_request(
+    env: str | None, settings: Mapping[str, object], base: Run | None = None, preset: bool = True
+) -> Request:
+    """Build the request of a call; `settings["config"]` names its YAML file.
+
+    Raises:
+        ConfigError: the file cannot be read, or an option is given under two names.
+    """
+    arguments = expand_aliases(settings)
+    file: Json = {}
+    if (path := arguments.pop("config", None)) is not None:
+        if not isinstance(path, str | os.PathLike):
+            raise ConfigError(f"config: {brief(path)} is not the path of a YAML file")
+        file = expand_aliases(read_config(Path(path)))
+        if _is_whole_configuration(Path(path), file):
+            file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}
+            base, file = _load_large_arguments(run_from_dict(nested(file)), Path(path).parent), {}
+    named = coerce(file.pop("env", base.env if base else Run.env), str, "env")
+    return Request(env or named, arguments, file, base, preset)
+
+
+def _is_whole_configuration(path: Path, options: Json) -> bool:
+    """Tell whether a run or a search has written the file, so that no preset lies under it."""
+    with path.open("rb") as file:
+        of_a_search = file.readline().startswith(SEARCH_HEADING.encode())
+    return of_a_search or {"algorithm", "limits.max_restarts", "check_reads"} <= set(options)
+
+
+def _load_large_arguments(run: Run, directory: Path) -> Run:
+    """Replace references to the files beside a run's configuration by their values."""
+    loaded: Json = {}
+    for name in KWARGS:
+        stored = env_arguments.read(directory, kwargs := vars(run)[name])
+        loaded[name] = {
+            key: stored.get(value.key, value) if isinstance(value, env_arguments.External) else value
+            for key, value in kwargs.items()
+        }
+    return replace(run, **loaded)

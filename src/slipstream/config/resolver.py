@@ -1,0 +1,312 @@
+"""The resolver: one pure function from a request, an environment's facts and a machine to a plan.
+
+The precedence is: default, then preset or derived, then `init`, then file, then argument.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from itertools import pairwise
+
+from slipstream.config import defaults
+from slipstream.config.batch import REFERENCE, Division
+from slipstream.config.checks import check_run
+from slipstream.config.facts import Access, Facts, Machine
+from slipstream.config.files import run_from_dict
+from slipstream.config.options import Split
+from slipstream.config.plan import Origin, Plan, Source, list_values
+from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
+from slipstream.config.registry import defaults_of, names
+from slipstream.config.request import Request, find_foreign_options, is_exclusive
+from slipstream.config.run import Run
+from slipstream.config.values import KWARGS, Json, flat, nested
+from slipstream.errors import ConfigError
+
+MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
+# These select the preset or say what is trained, so every intermediate plan has them.
+DEFINING_OPTIONS = ("algorithm", "total_steps", "init", *KWARGS)
+# These follow from the other options, and later ones from earlier ones.
+LAYOUT_OPTIONS = ("split.schedule", "update", "workers", "copies", "algo.rollout_steps", "algo.minibatches")
+
+
+def resolve(request: Request, access: Access, facts: Facts | None, machine: Machine) -> Plan:
+    """Make the plan of a request; `facts` are needed if `is_derived`. The caller passes its run to `check_run`.
+
+    Stating a value that the plan already has changes nothing.
+
+    Raises:
+        ConfigError: an unknown option, a value of the wrong type, or one that the environment rules out.
+    """
+    blank = Plan(request, access, facts if is_derived(request, access) else None, machine, Run())
+    stated = _expand_shorthands(request)
+    plan = _build_plan(blank, stated)
+    if request.base is None:
+        plan = _ignore_redundant_options(blank, stated, plan)
+    return _record_stated_origins(plan)
+
+
+def resolve_again(plan: Plan, arguments: Mapping[str, object] | None = None, cores: int = 0) -> Plan:
+    """Make the plan of the same request with further arguments, or on another number of cores."""
+    machine = replace(plan.machine, cores=cores or plan.machine.cores)
+    return resolve(plan.request.with_arguments(arguments or {}), plan.access, plan.facts, machine)
+
+
+def is_derived(request: Request, access: Access) -> bool:
+    """Tell whether the configuration is derived from the environment, for lack of a preset or a whole one."""
+    algorithm = (request.inherited | request.stated).get("algorithm")
+    return request.base is None and not (request.preset and access.by_id and has_preset(request.env, algorithm))
+
+
+def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) -> Run:
+    """Return the options that are known without facts.
+
+    An algorithm that is still open is one that has the stated hyperparameters, and those named in `unparsed`.
+
+    Raises:
+        ConfigError: as `resolve`.
+    """
+    options = request.inherited | request.stated
+    if request.base is not None:
+        base = replace(request.base, env=request.env)
+    elif is_derived(request, access):
+        options = _get_preset_choices(request, access) | options
+        needed = options | dict.fromkeys(unparsed)
+        able = (name for name in ("ppo", "a3c", *names("algorithm")) if not find_foreign_options(name, needed))
+        base = run_from_dict({"env": request.env, "algorithm": options.get("algorithm") or next(able, "ppo")})
+    else:
+        base = run_from_dict({"env": request.env, **preset_under(request.env, options.get("algorithm"), options)})
+    run = run_from_dict(nested(options), base)
+    forced, _ = _find_forced_options(request, access, request.stated)
+    return replace(run, **{"exclusive": False, **forced}).as_new()
+
+
+def _expand_shorthands(request: Request) -> Json:
+    """Return the stated options with what two of them mean together."""
+    stated = {name: value for name, value in request.stated.items() if name != "workers" or value != 0 or request.base}
+    # PPO's learner also applies its gradients under the lock, so the rule alone does not ask for learning workers.
+    if request.base is None and stated.get("update") == "lock" and "algorithm" in stated:
+        stated.setdefault("split.schedule", None)
+    return stated
+
+
+def _ignore_redundant_options(blank: Plan, stated: Json, full: Plan) -> Plan:
+    """Return the plan of only those stated options whose values it would not have without them.
+
+    Rules give way to an option because it is stated, whatever its value. So a redundant option must not reach them.
+    """
+    wanted, reached = list_values(run_from_dict(nested(stated), full.run)), list_values(full.run)
+    kept = {name for name in stated if name in DEFINING_OPTIONS or name not in wanted}
+    if "copies" in stated and reached["copies"] != wanted["copies"]:  # workers x copies simulators get a worker each
+        kept |= {"workers", "copies"} & set(stated)
+    order = [*sorted(set(stated) - set(LAYOUT_OPTIONS)), *(name for name in LAYOUT_OPTIONS if name in stated)]
+    order = [name for name in order if name not in kept]
+
+    def try_options(chosen: set[str]) -> tuple[Plan, list[str]]:
+        """Return their plan, and the other stated options whose values it lacks."""
+        others = [name for name in order if name not in chosen]
+        with suppress(ConfigError):
+            plan = _build_plan(blank, {name: stated[name] for name in chosen}) if others else full
+            values = list_values(plan.run)
+            return plan, [name for name in others if name not in values or values[name] != wanted[name]]
+        return full, others
+
+    plan, lacking = try_options(kept)
+    while lacking:
+        kept.add(lacking[0])
+        plan, lacking = try_options(kept)
+    for name in [name for name in reversed(order) if name in kept]:  # a later option may have implied an earlier one
+        smaller, lacking = try_options(kept - {name})
+        if not lacking:
+            plan, kept = smaller, kept - {name}
+    return full if _find_objection(plan) else plan
+
+
+def _find_objection(plan: Plan) -> str:
+    """Return why the plan's options are invalid, or an empty text."""
+    try:
+        check_run(plan.run)
+    except ConfigError as error:
+        return str(error)
+    return ""
+
+
+def _record_stated_origins(plan: Plan) -> Plan:
+    """Name the user as the source of the stated options, and tell of those that have no effect."""
+    request, run, origins = plan.request, plan.run, dict(plan.origins)
+    wanted, values = list_values(run_from_dict(nested(request.stated), run)), list_values(run)
+    for options, origin in (
+        (request.file, Origin(Source.FILE, "as given in the file")),
+        (request.arguments, Origin(Source.ARGUMENT, "as given")),
+    ):
+        origins |= {name: origin for name in options if name in KWARGS or values.get(name) == wanted.get(name)}
+    notes, warnings = list(plan.notes), list(plan.warnings)
+    if "update" in request.stated and run.split.schedule and origins["split.schedule"].source is Source.DERIVED:
+        notes.append("update lock is the learner's; with --split.schedule none, every worker learns under the lock")
+    if request.stated.get("kernels") and plan.machine.missing_kernels:
+        warnings.append(f"kernels: True cannot take effect, as {plan.machine.missing_kernels}")
+    if request.stated.get("step_cost") and request.base is None and plan.facts is None:
+        warnings.append(f"step_cost: {run.step_cost} changes nothing, as {run.env} has a preset; see --no-preset")
+    return replace(plan, origins=origins, notes=tuple(notes), warnings=tuple(warnings))
+
+
+def _build_plan(blank: Plan, stated: Json) -> Plan:
+    """Lay the stated options over the whole configuration, the preset or the derived configuration."""
+    request = blank.request
+    forced, why = _find_forced_options(request, blank.access, stated)
+    origins = dict.fromkeys(request.inherited, Origin(Source.INIT, "as in the policy that init names"))
+    origins |= dict.fromkeys(stated, Origin(Source.ARGUMENT, "as given"))
+    origins |= dict.fromkeys(forced, Origin(Source.DERIVED, why or "the environment exists once"))
+    options = request.inherited | stated | forced
+    plan = replace(blank, origins=origins, notes=(why,) if why else ())
+    if request.base is not None:
+        run = run_from_dict(nested({**options, "exclusive": False, **forced}), replace(request.base, env=request.env))
+        return _set_run(plan, run, {}, Origin(Source.CONFIGURATION, "from the given configuration"))
+    return _apply_preset(plan, options) if plan.facts is None else _derive_plan(plan, plan.facts, options)
+
+
+def _set_run(plan: Plan, run: Run, origins: dict[str, Origin], others: Origin | None = None) -> Plan:
+    """Give the plan its run; the origins that the plan already has override `origins`."""
+    rest = dict.fromkeys(list_values(run), others or Origin(Source.DEFAULT))
+    return replace(plan, run=run.as_new(), origins=rest | origins | plan.origins)
+
+
+def _find_forced_options(request: Request, access: Access, stated: Json) -> tuple[Json, str]:
+    """Return what follows from an environment that exists once or cannot be pickled, with the reason."""
+    options = (vars(request.base) if request.base else {}) | stated
+    forced: Json = {"exclusive": True} if request.exclusive else {}
+    reason = ""
+    if why := access.borrowed:
+        size = access.borrowed_copies
+        forced = {"exclusive": size == 1, "backend": "thread", "workers": 1, "copies": size}
+        fixed = {"workers": 1, "copies": size, "backend": "thread", "population": 1, "cluster": ""}
+        for option, only in (fixed | ({} if size == 1 else {"evaluate_every": 0, "watch.video_every": 0})).items():
+            if stated.get(option, only) != only:
+                raise ConfigError(f"{option}: {stated[option]} needs several environments, and {why}; give its class")
+        reason = f"one environment, in a thread of this process: {why}"
+    elif options.get("backend", Run.backend) == "process" and (why := access.unsendable):
+        if "backend" in stated or options.get("cluster"):
+            raise ConfigError(f"backend: process needs what can be sent to other processes, and {why}; use thread")
+        forced["backend"] = "thread"
+        reason = f"workers are threads of this process: {why}"
+    if forced.get("exclusive"):
+        forced |= {option: 1 for option in ("workers", "copies") if option not in stated}
+    return forced, reason
+
+
+def _apply_preset(plan: Plan, options: Json) -> Plan:
+    """Lay the options over the environment's preset."""
+    env, limit = plan.request.env, plan.access.most_copies
+    preset = preset_under(env, options.get("algorithm"), options)
+    tuned = run_from_dict({"env": env, **preset})
+    origins = dict.fromkeys(["algorithm", *flat(preset)], Origin(Source.PRESET, f"from the preset of {env}"))
+    plan = _set_run(plan, run_from_dict(nested(options), tuned), origins)
+    sized = "workers" in options and ("algo.rollout_steps" in options or ("copies" in options and limit != 1))
+    division = Division(
+        plan.run,
+        frozenset(options),
+        plan.run.workers if sized and plan.run.workers != "auto" else tuned.worker_count or REFERENCE,
+        tuned.update,
+        fixed=bool(tuned.workers),
+        sized=sized,
+        most_copies=limit,
+    )
+    return _divide_batch(plan, division)
+
+
+def _get_preset_choices(request: Request, access: Access) -> Json:
+    """Return the algorithm and the budget of a preset that leaves the other options to be derived."""
+    return left_to_derive(request.env) if request.preset and access.by_id else {}
+
+
+def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
+    """Lay the options over the derived configuration of the best algorithm that accepts them."""
+    chosen = _get_preset_choices(plan.request, plan.access)
+    origins = dict.fromkeys(chosen, Origin(Source.PRESET, f"from the preset of {plan.request.env}"))
+    draft = draft_run(replace(plan.request, arguments=options, file={}), plan.access)
+    options = chosen | {name: value for name, value in list_values(draft).items() if name in options}
+    limited, why, warnings = _limit_copies(facts, options)
+    origins |= plan.origins | dict.fromkeys(limited, Origin(Source.DERIVED, why))
+    plan = replace(plan, origins=origins, warnings=tuple(f"{text}; see `slipstream check`" for text in warnings))
+    options |= limited
+    facts = replace(facts, most_copies=plan.access.most_copies, waits=False if facts.vector_size else facts.waits)
+    if options.get("step_cost"):
+        facts = replace(facts, expensive=options["step_cost"] == "expensive")
+
+    refused: list[Plan] = []
+    ruled_out = ""
+    for algorithm, reason, objection in defaults.rank_algorithms(facts, options):
+        if not objection:
+            candidate = _derive_for_algorithm(plan, facts, options, algorithm, reason + ruled_out)
+            if not (objection := _find_objection(candidate)):
+                return candidate
+            refused.append(candidate)
+        ruled_out = ruled_out or f"; {algorithm} is ruled out ({objection})"
+    # Either `check_run` or the unknown hyperparameter tells the user what is wrong.
+    return refused[0] if refused else _derive_for_algorithm(plan, facts, options, "ppo", "the default")
+
+
+def _limit_copies(facts: Facts, options: Json) -> tuple[Json, str, list[str]]:
+    """Return the options that a vectorized environment or shared state dictate, the reason, and all warnings."""
+    warnings = list(facts.warnings)
+    if size := facts.vector_size:
+        if options.get("copies", size) != size:
+            raise ConfigError(f"copies: {options['copies']} is not the {size} of the vectorized environment")
+        return {"copies": size}, "the environment is vectorized", warnings
+    if not facts.conflict:
+        return {}, "", warnings
+    if options.get("copies", 1) != 1:
+        raise ConfigError(f"copies: {options['copies']} is too many, as {facts.conflict}; use workers=1, copies=1")
+    if not options.get("cluster") and is_exclusive({"workers": 1, **options, "copies": 1}):
+        warnings.append(f"{facts.conflict}. Training uses one environment")
+        return {"workers": 1, "copies": 1, "exclusive": True}, facts.conflict, warnings
+    return {"copies": 1}, facts.conflict, [*warnings, f"{facts.conflict}. Each worker has one environment"]
+
+
+def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: str, reason: str) -> Plan:
+    """Lay the options over the derived configuration of one algorithm."""
+    derived = defaults.derive(algorithm, facts, options, plan.access.own_torso)
+    own = flat(preset_for("", algorithm))  # what the algorithm says of any environment
+    layers = [
+        (own, dict.fromkeys(own, Origin(Source.PRESET, "from the algorithm's file"))),
+        (derived.options, {name: Origin(Source.DERIVED, why) for name, why in derived.reasons.items()}),
+    ]
+    (below, below_origins), (above, above_origins) = layers[:: 1 if defaults_of(algorithm) in defaults.TUNED else -1]
+    unset = {name for name in ("waits", "step_cost") if options.get(name) is None}
+    values = below | above | {name: value for name, value in options.items() if name not in unset}
+    run = run_from_dict(nested(values | {"env": plan.request.env, "algorithm": algorithm}))
+    plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(Source.DERIVED, reason)})
+    tuned_workers, workers = (below | above).get("workers"), defaults.reference_workers(options)
+    division = Division(
+        plan.run,
+        frozenset(options),
+        tuned_workers or workers,
+        run.update,
+        fixed=bool(tuned_workers),
+        sized=bool(run.workers == workers and {"copies", "algo.rollout_steps"} & set(options)),
+        most_copies=facts.most_copies,
+        agents=1 if facts.game else facts.agents,
+        light=_has_light_network(plan, facts),
+    )
+    return _divide_batch(replace(plan, notes=(*(f"  {note}" for note in derived.notes), *plan.notes)), division)
+
+
+def _has_light_network(plan: Plan, facts: Facts) -> bool:
+    """Tell whether the network is a small MLP in kernels; a larger one learns faster if every worker has gradients."""
+    run = plan.run
+    weights = sum(a * b for a, b in pairwise((facts.features, *run.net.hidden)))
+    plain = run.net.torso in ("auto", "mlp") and run.net.core == "none" and run.policies == "shared"
+    compiled = not plan.access.own_torso and plan.machine.compiles(replace(run, split=Split()))
+    single = not (facts.images or facts.game or run.hierarchy.every)
+    return plain and compiled and single and weights <= MAX_LIGHT_WEIGHTS
+
+
+def _divide_batch(plan: Plan, division: Division) -> Plan:
+    """Divide the batch among the workers that help on the machine, or on each population member's part of it."""
+    cores = max(1, plan.machine.cores // max(1, plan.run.population))
+    run, notes = division.on(cores)
+    before = list_values(plan.run)
+    origin = Origin(Source.DERIVED, "a process for each simulator" if run.waits else f"the layout on {cores} cores")
+    changed = {name: origin for name, value in list_values(run).items() if name not in KWARGS and value != before[name]}
+    return replace(plan, run=run, origins=plan.origins | changed, layout_notes=tuple(notes))

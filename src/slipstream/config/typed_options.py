@@ -1,0 +1,256 @@
+"""The keywords of `train` as TypedDicts. `make docs` generates this file from the options."""
+
+from collections.abc import Callable, Mapping, Sequence
+from os import PathLike
+from types import ModuleType
+from typing import Literal, TypedDict
+
+
+class NetOptions(TypedDict, total=False):
+    torso: str
+    parts: bool | None
+    centre: bool
+    background: bool | None
+    hidden: Sequence[int]
+    value_hidden: Sequence[int] | None
+    orthogonal: bool
+    activation: Literal["tanh", "relu", "silu"]
+    sparse: bool | None
+    standardize_rnd: bool | None
+    relative_goals: bool
+    core: Literal["none", "lstm", "attention"]
+    core_size: int
+    fast_lstm: bool | None
+    window: int
+    heads: int
+    critic: Literal["auto", "shared", "separate", "central"]
+    log_std: float
+
+
+class RuleOptions(TypedDict, total=False):
+    quorum: int
+    max_staleness: int | None
+    stale: Literal["accept", "scale", "drop"]
+    pipeline: int
+    neighbours: Literal["random", "ring"]
+    every: int
+    staleness_scaling: bool
+    delay_compensation: Literal["none", "constant", "adaptive"]
+    delay_lambda: float
+    delay_momentum: float
+
+
+class SplitOptions(TypedDict, total=False):
+    schedule: Literal["rounds", "independent"] | None
+    queue: int
+    batch: int
+    max_lag: int
+    threads: int
+    double_buffer: bool
+    inference: Literal["local", "server"]
+    inference_batch: int
+    inference_wait: float
+
+
+class ReplayOptions(TypedDict, total=False):
+    kind: str
+    capacity: int
+    place: str
+    batch: int
+    sequence: int
+    burn_in: int
+    start: int
+    samples_per_insert: float
+    updates_per_step: float
+    throttle: bool
+    alpha: float
+    beta: float
+    hindsight: Literal["none", "auto", "future", "final", "episode"]
+    relabelled: float
+    moved: bool
+    filtered: bool
+    demonstrations: object
+    demonstrated: float
+    clip_demonstrations: bool | None
+    list_cells: bool | None
+    learners: int
+    save_mib: int
+
+
+class PoolOptions(TypedDict, total=False):
+    every: int
+    share: float
+    weighting: Literal["hard", "even"]
+    anchors: Sequence[str]
+    epsilon: float
+
+
+class HierarchyOptions(TypedDict, total=False):
+    every: int
+    reach: float
+    lower: str
+    frozen: bool
+
+
+class LimitsOptions(TypedDict, total=False):
+    max_restarts: int
+    max_env_failures: int
+    max_nonfinite: int
+    hang_seconds: float
+    lock_seconds: float
+    max_seconds: float
+    stop_seconds: float
+
+
+class WatchOptions(TypedDict, total=False):
+    every: float
+    tensorboard: bool
+    wandb: str
+    mlflow: str
+    histograms_every: float
+    checkpoint_every: float
+    keep_checkpoints: int
+    video_every: int
+    max_staleness: float
+
+
+class AlgoOptions(TypedDict, total=False):
+    rollout_steps: int
+    gamma: float
+    gae_lambda: float
+    optimizer: Literal["adam", "rmsprop", "sgd"]
+    learning_rate: float | Callable[[float], float]
+    learning_rate_schedule: Sequence[float] | Literal["constant", "linear", "cosine"]
+    epsilon: float
+    rmsprop_decay: float
+    entropy: float | Callable[[float], float]
+    entropy_schedule: Sequence[float] | Literal["constant", "linear", "cosine"]
+    schedule_steps: int
+    value_coefficient: float
+    max_gradient_norm: float
+    normalize_advantages: bool
+    hindsight: int
+    epochs: int
+    minibatches: int
+    clip_range: float | Callable[[float], float]
+    clip_schedule: Sequence[float] | Literal["constant", "linear", "cosine"]
+    value_clip: float
+    target_kl: float
+    normalize_over: Literal["minibatch", "rollout"]
+    magnet: float
+    magnet_tau: float
+    desired_kl: float
+    decoupled: bool | None
+    rho_bar: float
+    c_bar: float
+    n_step: int
+    double: bool
+    dueling: bool
+    quantiles: int
+    huber: bool
+    target_every: int
+    tau: float
+    explore: Literal["linear", "ladder"]
+    explore_start: float
+    explore_end: float | None
+    explore_steps: int
+    ladder_base: float
+    ladder_alpha: float
+    trace_lambda: float
+    sarsa: bool
+    critics: int
+    chosen: int
+    layer_norm: bool
+    temperature: float
+    initial_temperature: float
+    target_entropy: float | None
+    random_steps: int
+    random_share: float
+    lowest_reward: float | None
+    highest_reward: float | None
+    weight_decay: float
+    noise: float
+    target_noise: float
+    target_noise_clip: float
+    policy_every: int
+    action_cost: float
+    dropped: int
+    mean_of_critics: bool | None
+    critic_hidden: Sequence[int]
+    atoms: int
+    support: float
+    policy_delay: int
+
+
+class TrainOptions(TypedDict, total=False):
+    env_kwargs: Mapping[str, object]
+    algorithm: str | PathLike[str] | ModuleType
+    update: str
+    compress: str
+    workers: int | Literal["auto"]
+    copies: int
+    exclusive: bool | None
+    waits: bool | None
+    step_cost: Literal["cheap", "expensive"] | None
+    backend: Literal["process", "thread"]
+    cluster: str
+    self_play: Literal["mirror", "latest", "uniform", "pfsp"]
+    policies: str
+    agent_id: bool
+    seed: int
+    init: object
+    total_steps: int
+    time_limit: int
+    stagger: int
+    autoreset: Literal["next_step", "same_step"]
+    target_return: float | None
+    target_window: int
+    population: int
+    population_every: int
+    evaluate_every: int
+    evaluate_episodes: int
+    evaluate_env_kwargs: Mapping[str, object]
+    evaluate_target: float | None
+    evaluate_patience: int
+    normalize_observations: bool
+    normalize_epsilon: float
+    observation_offset: Sequence[float]
+    observation_scale: Sequence[float]
+    normalize_rewards: bool
+    unit_invariant: bool
+    reward_scale: float
+    explore: Literal["none", "counts", "rnd", "ucb"]
+    explore_bonus: float
+    explore_until: float | None
+    explore_ranges: Sequence[float]
+    correlated_noise: float
+    hindsight_info: bool | None
+    revised_traffic: bool | None
+    whole_batch: bool | None
+    whole_signal: bool | None
+    revised_adapters: bool | None
+    autograd: bool | None
+    record: bool
+    trace: bool
+    check_reads: bool
+    kernels: bool | None
+    precision: Literal["float32", "bfloat16", "auto"]
+    compile: bool
+    device: str
+    net: NetOptions
+    algo: AlgoOptions | Mapping[str, object] | str | ModuleType
+    rule: RuleOptions
+    split: SplitOptions
+    replay: ReplayOptions
+    pool: PoolOptions
+    hierarchy: HierarchyOptions
+    limits: LimitsOptions
+    watch: WatchOptions
+    num_envs: int
+    n_envs: int
+    num_workers: int
+    total_timesteps: int
+    buffer_size: int
+    learning_starts: int
+    n_eval_episodes: int
+    config: str | PathLike[str]

@@ -1,0 +1,215 @@
+"""Tests whether two copies of an environment share state, as two clients of one simulator do.
+
+A seeded environment must repeat its episode while the other copy is stepped. For an unseeded one, a coin decides before
+each step whether the other copy acts. Independent copies make that step independent of the coin, so a rank test of the
+changes of the observation has a known rate of false alarms.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import pickle
+import random
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from statistics import NormalDist
+from typing import cast
+
+import cloudpickle
+import numpy as np
+
+from slipstream.envs.core.sync_vector import Kept
+from slipstream.errors import RunFailed
+from slipstream.rollout import Array, Environment
+
+MIN_COMPARED_STEPS, MAX_COMPARED_STEPS, COMPARISON_SECONDS = 4, 24, 0.2
+CONFIRMATIONS = 6  # rounds in which only the disturbed episode must differ; chance does that once in 4 ** 6
+MIN_TRIALS, MAX_TRIALS, TRIAL_SECONDS = 32, 300, 2.0
+DISTURBING_STEPS = 3
+MAX_TESTED_FEATURES = 32
+FALSE_ALARM_RATE = 1e-4
+CLOSING_SECONDS = 20.0
+SHARED = "copies share state: stepping one changes the observations of another"
+
+Act = Callable[[Array, Array | None, np.random.Generator], Array]  # from observations and masks to raw actions
+
+
+class Player:
+    """One copy of an environment, which plays the same seed and the same random numbers after every `restart`."""
+
+    def __init__(self, env: Environment, make_act: Callable[[], Act], seed: int) -> None:
+        self.env, self.make_act, self.seed = env, make_act, seed
+
+    def restart(self) -> None:
+        """Begin the episode again."""
+        cast(Kept, self.env).rngs[:] = [np.random.default_rng(self.seed)]
+        self.rng, self.act = np.random.default_rng(self.seed), self.make_act()
+        self.obs, self.mask = self.env.reset()
+        self.lengths: list[int] = []
+        self.age = 0
+
+    def step(self) -> None:
+        """Make one step, or reset an episode that has ended."""
+        self.last = step = self.env.step(self.act(self.obs, self.mask, self.rng))
+        self.obs, self.mask, self.age = step.obs, step.mask, self.age + 1 if step.valid.any() else 0
+        if self.env.agents == 1 and (step.terminated[0] or step.truncated[0]) and step.lost is None:
+            self.lengths.append(self.age)
+            self.age = 0
+
+    def close(self) -> None:
+        """Close the environment."""
+        self.env.close()
+
+
+class RemotePlayer:
+    """A `Player` in a process of its own, which shares no module or class with this one."""
+
+    def __init__(self, make: Callable[[], Player]) -> None:
+        self.process = subprocess.Popen(
+            [sys.executable, "-c", f"from {__name__} import serve_player; serve_player()"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        )
+        self._call(make)
+
+    def _call(self, function: Callable[..., object]) -> None:
+        assert self.process.stdin is not None
+        assert self.process.stdout is not None
+        try:
+            cloudpickle.dump(function, self.process.stdin)
+            self.process.stdin.flush()
+            error = pickle.load(self.process.stdout)
+        except (OSError, EOFError):
+            error = "its process has ended"
+        if error:
+            self.close()
+            raise RunFailed(error)
+
+    def restart(self) -> None:
+        """Begin the episode again."""
+        self._call(Player.restart)
+
+    def step(self) -> None:
+        """Make one step."""
+        self._call(Player.step)
+
+    def close(self) -> None:
+        """Close the environment, and end its process."""
+        if self.process.returncode is None:
+            with suppress(subprocess.TimeoutExpired):
+                self.process.communicate(timeout=CLOSING_SECONDS)
+            self.process.kill()
+            self.process.wait()
+
+
+def serve_player() -> None:
+    """Execute the calls of a `RemotePlayer` until its pipe closes."""
+    calls, answers, player = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb", buffering=0), None
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(2, 1)  # the environment may print
+    with suppress(KeyboardInterrupt, BrokenPipeError):
+        while calls.peek(1):
+            try:
+                if player is None:
+                    player = pickle.load(calls)()
+                else:
+                    pickle.load(calls)(player)
+                pickle.dump("", answers)
+            except Exception as error:
+                pickle.dump(f"{type(error).__name__}: {error}", answers)
+    if player is not None:
+        player.close()
+
+
+@dataclass(frozen=True)
+class Seeding:
+    """Whether a seed determines an episode.
+
+    Attributes:
+        repeats: the same seed and actions gave the same trajectory.
+        global_generator: the environment uses `random` or `numpy.random`, which all environments of a process share.
+    """
+
+    repeats: bool
+    global_generator: bool
+
+
+def check_seeding(record_episode: Callable[[], bytes]) -> Seeding:
+    """Compare two trajectories of the same seed."""
+    before = _get_global_generators()
+    return Seeding(record_episode() == record_episode(), before != _get_global_generators())
+
+
+def _get_global_generators() -> object:
+    return random.getstate(), repr(np.random.get_state())  # noqa: NPY002
+
+
+def find_shared_state(
+    player: Player, other: Player | RemotePlayer, step_seconds: float, lengths_alone: Sequence[int]
+) -> str:
+    """Return how `other`, which has begun its episode, disturbs `player`; the text is empty if it does not."""
+    step_seconds = max(step_seconds, 1e-6)
+    steps = int(np.clip(COMPARISON_SECONDS / step_seconds, MIN_COMPARED_STEPS, MAX_COMPARED_STEPS))
+    generators = _get_global_generators()
+    alone = _record_trajectory(player, None, steps)
+    for _ in range(CONFIRMATIONS):
+        if _record_trajectory(player, other, steps) == alone:
+            return ""
+        if generators != _get_global_generators() or _record_trajectory(player, None, steps) != alone:
+            break
+    else:
+        return SHARED
+    trials = int(np.clip(TRIAL_SECONDS / step_seconds / (1 + DISTURBING_STEPS / 2), MIN_TRIALS, MAX_TRIALS))
+    if _changes_follow_the_coin(player, other, trials):
+        return SHARED
+    if _have_other_lengths(lengths_alone, player.lengths):
+        return "copies share state: stepping one changes the episode lengths of another"
+    return ""
+
+
+def _record_trajectory(player: Player, other: Player | RemotePlayer | None, steps: int) -> bytes:
+    """Return the observations, rewards and ends of some steps, before each of which `other` steps."""
+    player.restart()
+    arrays = [player.obs]
+    for index in range(steps):
+        if other is not None:
+            other.restart() if index == steps // 2 else other.step()
+        player.step()
+        arrays += [player.obs, player.last.reward, player.last.terminated, player.last.truncated]
+    return b"".join(array.tobytes() for array in arrays)
+
+
+def _changes_follow_the_coin(player: Player, other: Player | RemotePlayer, trials: int) -> bool:
+    """Tell whether any feature changes more, or less, after the other copy has stepped (Mann-Whitney U test)."""
+    coins, changes = np.random.default_rng(0).permutation(trials) < trials // 2, []
+    player.restart()
+    for coin in coins:
+        for _ in range(DISTURBING_STEPS * coin):
+            other.step()
+        before = player.obs.astype(np.float64).ravel()
+        player.step()
+        after = player.obs.ravel()
+        change = np.nan_to_num(np.abs(after - before))
+        moved = after.argmax() - before.argmax()  # of a one-hot state
+        changes.append([*change[:MAX_TESTED_FEATURES], change.sum(), moved])
+    table = np.array(changes)
+    ranks = (table[:, None] > table).sum(1) - (table[:, None] < table).sum(1)  # centred, and equal for ties
+    ranks = ranks[:, ranks.any(0)]
+    if not ranks.size:
+        return False
+    deviation = ranks.std(0, ddof=1) * math.sqrt(coins.sum() * (~coins).sum() / trials)
+    limit = -NormalDist().inv_cdf(FALSE_ALARM_RATE / 2 / ranks.shape[1])
+    return bool((np.abs(ranks[coins].sum(0)) > limit * deviation).any())
+
+
+def _have_other_lengths(alone: Sequence[int], disturbed: Sequence[int]) -> bool:
+    """Tell whether episodes of one fixed length have lost it more often than chance allows (Fisher's exact test)."""
+    if len(set(alone)) != 1:
+        return False
+    others = sum(length != alone[0] for length in disturbed)
+    return math.comb(len(disturbed), others) / math.comb(len(disturbed) + len(alone), others) < FALSE_ALARM_RATE

@@ -1,0 +1,67 @@
+"""The cost of an environment's steps, estimated robustly after a warm-up."""
+
+from __future__ import annotations
+
+import resource
+import sys
+import time
+from dataclasses import dataclass, field
+
+from slipstream.config.facts import EXPENSIVE_SECONDS
+from slipstream.rollout import Array, Environment, Step
+
+MIN_TIMED_STEPS = 12
+MIN_WAIT_SECONDS = 2e-4  # of an average step, from which a process for each environment pays
+
+
+@dataclass
+class StepCost:
+    """The seconds that each step so far has computed, and has waited off the CPU.
+
+    The first half of the steps is the warm-up, in which an environment may compile or connect. The estimate is the mean
+    of the second half without its costliest step. A median would miss a solver that is slow in every tenth step.
+    """
+
+    samples: list[tuple[float, float]] = field(default_factory=list)
+
+    def time_step(self, env: Environment, action: Array) -> Step:
+        """Make one step and record its cost."""
+        switches, cpu, wall = _count_voluntary_switches(), time.process_time(), time.perf_counter()
+        step = env.step(action)
+        wall = time.perf_counter() - wall
+        cpu = min(wall, time.process_time() - cpu)
+        # On a busy machine every step loses the CPU at times, so only a voluntary context switch makes a wait.
+        blocked = switches is None or _count_voluntary_switches() != switches
+        self.samples.append((cpu, wall - cpu if blocked else 0.0))
+        return step
+
+    def _select_settled(self) -> list[tuple[float, float]]:
+        return sorted(self.samples[len(self.samples) // 2 :], key=sum)[:-1]
+
+    @property
+    def seconds(self) -> float | None:
+        """The cost of an average step; None while too few are timed."""
+        if len(self.samples) < MIN_TIMED_STEPS:
+            return None
+        settled = self._select_settled()
+        return sum(map(sum, settled)) / len(settled)
+
+    @property
+    def expensive(self) -> bool | None:
+        """Whether an average step is expensive; None likewise."""
+        return None if (seconds := self.seconds) is None else seconds >= EXPENSIVE_SECONDS
+
+    @property
+    def waits(self) -> bool | None:
+        """Whether steps mostly wait off the CPU; None likewise."""
+        if len(self.samples) < MIN_TIMED_STEPS:
+            return None
+        computed, waited = zip(*self._select_settled(), strict=True)
+        return bool(sum(waited) > max(2 * sum(computed), MIN_WAIT_SECONDS * len(waited)))
+
+
+def _count_voluntary_switches() -> int | None:
+    """Return how often this thread has blocked. Only Linux counts a sleep as such a switch."""
+    if sys.platform == "linux":
+        return resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw
+    return None

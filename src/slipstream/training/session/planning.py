@@ -1,0 +1,130 @@
+"""Gathers the resolver's inputs for a call: the request, the environment's facts and the machine."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+import cloudpickle
+from gymnasium.vector import VectorEnv
+
+from slipstream.config import arguments
+from slipstream.config.facts import Access, Facts, Machine
+from slipstream.config.files import run_from_dict
+from slipstream.config.machine import free_memory, usable_cores
+from slipstream.config.plan import Plan
+from slipstream.config.request import Request, read_request
+from slipstream.config.resolver import draft_run, is_derived, resolve
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import KWARGS, Json
+from slipstream.envs import registry
+from slipstream.envs.core import instances
+from slipstream.errors import ConfigError
+from slipstream.nets.kernels import library
+from slipstream.training.assembly import compute_path
+from slipstream.training.assembly.fine_tuning import source
+from slipstream.training.assembly.user_objects import separated, user_objects_of
+from slipstream.training.processes.launcher import Launcher
+from slipstream.training.session import probe
+from slipstream.training.session.prepare import WORKER_MIB
+
+Examine = Callable[[Run, UserObjects], Facts]
+
+
+def make_request(
+    env: object,
+    torso: Callable[..., object] | None,
+    settings: Mapping[str, object],
+    base: Run | None = None,
+    preset: bool = True,
+) -> tuple[Request, UserObjects]:
+    """Split the arguments of `train` into a request and the Python objects that no file can hold."""
+    request = read_request(env if isinstance(env, str) else None, settings, base, preset)
+    borrow = request.exclusive and request.stated.get("backend") != "process"
+    kwargs = request.stated.get("env_kwargs", request.base.env_kwargs if request.base else None)
+    objects = user_objects_of(request.env if env is None else env, torso, kwargs, borrow)
+    return request if objects.env is None else replace(request, env=registry.name_of(objects.env)), objects
+
+
+def make_plan(
+    request: Request, objects: UserObjects, launcher: Launcher | None = None, examine: Examine | None = None
+) -> Plan:
+    """Resolve a request on this machine, after random play if its configuration is derived.
+
+    Args:
+        request: what the user asks for.
+        objects: what the run is given in Python; large arguments of the environment are added to it.
+        launcher: starts the process that examines the environment.
+        examine: finds the facts of the environment, in the place of that process.
+
+    Raises:
+        ConfigError: an unknown option or environment, or an environment that cannot be trained.
+        RunFailed: the environment cannot be made.
+    """
+    request = replace(
+        request,
+        env=registry.find(request.env) if objects.env is None else request.env,
+        file=_prepare_options(request.file, objects),
+        arguments=_prepare_options(request.arguments, objects),
+    )
+    if request.base is not None:
+        overridden: Json = {name: {} for name in KWARGS if name in request.stated}
+        request = replace(request, base=separated(replace(request.base, **overridden), objects))
+    elif init := request.stated.get("init"):
+        request = replace(request, inherited=source.inherited(source.read(init), request.stated))
+    access, facts = find_access(request, objects), None
+    if is_derived(request, access):
+        run = _make_probe_run(request, access)
+        facts = examine(run, objects) if examine else probe.measure_facts(run, objects, launcher)
+    return resolve(request, access, facts, describe_machine())
+
+
+def describe_machine() -> Machine:
+    """Describe this machine; only those cores count whose workers fit into the memory."""
+    kernels = library.find()
+    cores = max(1, min(usable_cores(), int(free_memory() // WORKER_MIB)))
+    return Machine(cores, kernels if isinstance(kernels, str) else "", compute_path.covers_original)
+
+
+def find_access(request: Request, objects: UserObjects) -> Access:
+    """Find how workers can get at the environment, without opening it."""
+    access = Access(
+        by_id=objects.env is None and not registry.is_python(request.env),
+        own_torso=objects.torso is not None,
+        most_copies=registry.family_of(objects.env or request.env).copies,
+    )
+    if isinstance(env := objects.env, instances.Instance) and env.borrowed:
+        why = env.why_borrowed or "it is an object, with workers=1 and copies=1"
+        return replace(access, borrowed=why, borrowed_copies=env.env.num_envs if isinstance(env.env, VectorEnv) else 1)
+    for name, thing in ({"env": objects.env, "torso": objects.torso} | objects.arguments).items():
+        try:
+            cloudpickle.dumps(thing)
+        except Exception as error:
+            return replace(access, unsendable=f"{name} cannot be pickled ({error})")
+    return access
+
+
+def _prepare_options(options: Json, objects: UserObjects) -> Json:
+    """Make `init` absolute, and move the environment's large and unstorable arguments to `objects`."""
+    options = dict(options)
+    if init := options.get("init"):
+        if not isinstance(init, str | os.PathLike):
+            raise ConfigError(
+                f"init: {type(init).__name__} is not a path; `policy.save(FILE)` makes a file of a policy"
+            )
+        options["init"] = str(Path(init).expanduser().absolute())
+    for name in KWARGS:
+        if isinstance(options.get(name), dict):
+            options[name] = arguments.separate(arguments.decode(options[name]), objects.arguments, name)
+    return options
+
+
+def _make_probe_run(request: Request, access: Access) -> Run:
+    """Return the options under which the environment is examined."""
+    run = draft_run(request, access)
+    if "algorithm" not in request.inherited | request.stated:  # PPO takes every action space
+        run = run_from_dict({"algorithm": "ppo"}, run)
+    copies = min(run.copies, access.most_copies or run.copies)
+    return replace(run, copies=copies, observation_offset=(), observation_scale=())

@@ -1,0 +1,161 @@
+"""What is measured before training is robust, and what is not measured is named."""
+
+from __future__ import annotations
+
+import random
+import time
+from pathlib import Path
+
+import gymnasium as gym
+import numpy as np
+import pytest
+from own_envs import Corridor
+
+import slipstream as ss
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.random_play import random_actions
+from slipstream.envs.shared_state import Player, find_shared_state
+from slipstream.envs.step_cost import StepCost
+
+
+class Plant(gym.Env):
+    """A noisy integrator that ignores its seed; its state is in `world`."""
+
+    observation_space = gym.spaces.Box(-np.inf, np.inf, (1,), np.float32)
+    action_space = gym.spaces.Discrete(2)
+
+    def __init__(self, world: dict, noise: random.Random, visible: bool = True) -> None:
+        self.world, self.noise, self.visible = world, noise, visible
+
+    def reset(self, *, seed=None, options=None):
+        self.world.update(x=self.noise.random(), t=0)
+        return np.float32([self.world["x"]]), {}
+
+    def step(self, action):
+        self.world["t"] += 1
+        self.world["x"] += action - 0.5 + self.noise.gauss(0, 1)
+        return (
+            np.float32([self.world["x"] if self.visible else self.noise.random()]),
+            0.0,
+            self.world["t"] >= 20,
+            False,
+            {},
+        )
+
+
+def make_player(plant: Plant, seed: int) -> Player:
+    env = Copies(lambda: plant, 1, np.random.SeedSequence(0), 0)
+    player = Player(env, lambda: lambda obs, mask, rng: random_actions(env.head, 1, rng, mask), seed)
+    player.restart()
+    return player
+
+
+@pytest.mark.parametrize("visible", [True, False])
+@pytest.mark.parametrize("shared", [True, False])
+def test_shared_state_is_found_without_a_seed(shared: bool, visible: bool) -> None:
+    for seed in range(8):
+        world, noise = {}, random.Random(seed)
+        players = [make_player(Plant(world if shared else {}, noise, visible), i) for i in range(2)]
+        assert bool(find_shared_state(*players, 1e-5, [] if visible else [20] * 10)) == shared
+
+
+class Client(Corridor):
+    """The client of a simulator whose clock is a file, or else a class attribute."""
+
+    clock = 0
+
+    def __init__(self, file: Path | None = None) -> None:
+        super().__init__()
+        self.file = file
+
+    def reset(self, **arguments):
+        Client.clock = 0
+        if self.file:
+            self.file.write_text("0")
+        return super().reset(**arguments)
+
+    def step(self, action):
+        time.sleep(0.002)
+        self.t = min(9, int(self.file.read_text()) if self.file else Client.clock)
+        result, Client.clock = super().step(action), self.t
+        if self.file:
+            self.file.write_text(str(self.t))
+        return result
+
+
+@pytest.mark.parametrize(("one_simulator", "workers"), [(True, 1), (False, 8)])
+def test_waiting_copies_are_compared_across_processes(one_simulator: bool, workers: int, tmp_path: Path) -> None:
+    file = tmp_path / "clock" if one_simulator else None
+    checked = ss.check_env(Client, env_kwargs={"file": file}, total_steps=1_000, waits=True, step_cost="cheap")
+    assert (min(8, checked.config["workers"]), checked.ok) == (workers, not one_simulator)
+
+
+def test_the_cost_of_a_step_leaves_out_a_warm_up_but_not_regular_waits() -> None:
+    assert StepCost([(0.1, 0.0)] * 11).expensive is None
+    warm = StepCost([(0.1, 0.1)] * 12 + [(1e-5, 0.0)] * 11 + [(0.0, 0.3)])
+    assert (warm.seconds, warm.expensive, warm.waits) == (pytest.approx(1e-5), False, False)
+    uneven = StepCost(([(1e-5, 0.0)] * 9 + [(1e-5, 0.1)]) * 10)
+    assert (uneven.expensive, uneven.waits) == (True, True)
+
+
+class Tiles(Corridor):
+    def __init__(self, values: int, beside_numbers: bool = False) -> None:
+        super().__init__()
+        grid, self.values = gym.spaces.Box(0, 255, (5, 5, 1), np.uint8), values
+        self.observation_space = gym.spaces.Dict(grid=grid, t=Corridor.observation_space) if beside_numbers else grid
+
+    def observe(self, t):
+        grid = (255 - self.np_random.integers(self.values, size=(5, 5, 1))).astype(np.uint8)
+        return grid if self.observation_space.shape else {"grid": grid, "t": t}
+
+    def reset(self, **arguments):
+        return self.observe(super().reset(**arguments)[0]), {}
+
+    def step(self, action):
+        t, *rest = super().step(action)
+        return self.observe(t), *rest
+
+
+@pytest.mark.parametrize(("values", "mixed", "torso"), [(5, False, "codes"), (5, True, "codes"), (200, False, "auto")])
+def test_categories_are_recognized_by_their_number(values: int, mixed: bool, torso: str) -> None:
+    checked = ss.check_env(lambda: Tiles(values, mixed), total_steps=4_000)
+    assert (checked.ok, checked.config["net"]["torso"]) == (True, torso)
+
+
+def test_a_constant_observation_and_untested_needs_are_named() -> None:
+    text = str(ss.check_env(lambda: Tiles(1), total_steps=500))
+    assert "the observation never changed" in text
+    assert "an LSTM (net.core) was not tested, as random play had only 25 steps" in text
+    assert "an exploration bonus (explore) was not tested" in text
+
+
+def test_episodes_that_never_ended_are_not_called_equal() -> None:
+    reasons = ss.check_env(lambda: gym.make("Pendulum-v1").unwrapped, total_steps=4_000).reasons
+    assert "  episodes are staggered over 200 steps, as none ended sooner in random play" in reasons
+
+
+def test_a_resume_reports_what_it_cannot_honour(tmp_path: Path) -> None:
+    common = {"run": tmp_path / "run", "resume": True, "total_steps": 200, "workers": 1, "show": "none"}
+    first = ss.train(Corridor, **common)
+    for env, options in (("CartPole-v1", {}), (Corridor, {"algorithm": "dqn"}), (Corridor, {"seed": 5})):
+        with pytest.raises(ss.ConfigError, match="holds another experiment"):
+            ss.train(env, **common, **options)
+    with pytest.warns(UserWarning, match="without these changes: algo.gamma"):
+        assert ss.train(Corridor, **common, algo={"gamma": 0.5}).steps == first.steps
+    ss.resume(first, total_steps=2_000, show="none")
+    assert "derived for a budget of 200 steps" in (first.directory / "log.jsonl").read_text()
+
+
+def test_a_misjudged_cost_and_missing_updates_are_reported(tmp_path: Path) -> None:
+    class SlowBeforeTraining(Corridor):
+        def step(self, action):
+            if not (tmp_path / "run").exists():
+                time.sleep(0.02)
+            return super().step(action)
+
+    options = {"total_steps": 1_500, "workers": 1, "replay": {"updates_per_step": 200}}
+    log = (
+        ss.train(SlowBeforeTraining, run=tmp_path / "run", show="none", **options).directory / "log.jsonl"
+    ).read_text()
+    assert "--step-cost cheap may learn more" in log
+    assert "planned updates" in log
