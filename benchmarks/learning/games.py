@@ -25,7 +25,7 @@ import slipstream as ss
 from benchmarks.common.figures import about
 from slipstream.commands.arena.tournament import arena
 from slipstream.envs import factories
-from slipstream.training.trained.evaluation import measure
+from slipstream.training.evaluation.evaluate import measure
 from slipstream.training.trained.loading import untrained
 
 NIM = f"{Path(__file__).parents[2] / 'examples/own_game.py'}:Nim"

@@ -24,12 +24,15 @@ if TYPE_CHECKING:
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.training.callbacks import Episode, Progress
+    from slipstream.training.evaluation.evaluate import evaluate
+    from slipstream.training.evaluation.intervals import Comparison
+    from slipstream.training.evaluation.result import Evaluation
+    from slipstream.training.evaluation.verdict import Verdict
     from slipstream.training.external.agent import Agent
     from slipstream.training.external.episode import AgentEpisode
     from slipstream.training.live_run import LiveRun, start
     from slipstream.training.session.result import Result
     from slipstream.training.train import resume, train
-    from slipstream.training.trained.evaluation import Evaluation, evaluate
     from slipstream.training.trained.loading import load
     from slipstream.training.trained.policy import Policy
 
@@ -39,7 +42,8 @@ _PLACES = {
     "Agent": "training.external.agent", "AgentEpisode": "training.external.episode",
     "Progress": "training.callbacks", "Episode": "training.callbacks",
     "load": "training.trained.loading", "Policy": "training.trained.policy",
-    "evaluate": "training.trained.evaluation", "Evaluation": "training.trained.evaluation",
+    "evaluate": "training.evaluation.evaluate", "Evaluation": "training.evaluation.result",
+    "Verdict": "training.evaluation.verdict", "Comparison": "training.evaluation.intervals",
     "check_env": "commands.check", "EnvCheck": "commands.check",
     "export": "commands.export.export", "Export": "commands.export.export",
     "replay": "commands.replay.execute", "Replay": "commands.replay.execute",
@@ -54,6 +58,7 @@ _PLACES = {
 __all__ = [  # not client_app and server_app, which need Flower
     "Agent",
     "AgentEpisode",
+    "Comparison",
     "ConfigError",
     "Diff",
     "EnvCheck",
@@ -70,6 +75,7 @@ __all__ = [  # not client_app and server_app, which need Flower
     "Run",
     "RunFailed",
     "SlipstreamError",
+    "Verdict",
     "Video",
     "check_env",
     "diff",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -142,12 +141,13 @@ def test_table_and_curve() -> None:
 
 
 class Fake:
-    """Stands for `slipstream.train`: writes metrics as a run of so many workers would."""
+    """Stands for the runner: writes metrics as a run of so many workers would."""
 
     def __init__(self, rate: Any = lambda run: 1000.0 * run.workers) -> None:
         self.rate, self.runs = rate, []  # type: ignore[var-annotated]
 
-    def __call__(self, env: Any, *, options: Any, run: Path, show: str) -> Any:
+    def __call__(self, trial: Any) -> Any:
+        options, run = trial.run, trial.directory
         self.runs.append(options)
         assert not run.exists()
         assert options.limits.max_seconds
@@ -197,7 +197,7 @@ def test_a_trial_without_an_update_is_an_error_after_longer_ones() -> None:
 
 def test_an_interruption_names_no_directory_that_is_gone() -> None:
     def train(*_: Any, **__: Any) -> Any:
-        raise Interrupted("stopped by SIGTERM at step 5; `slipstream resume /tmp/x` resumes")
+        raise Interrupted.by("SIGTERM", " at step 5; `slipstream resume /tmp/x` resumes")
 
     with pytest.raises(Interrupted) as e:
         tuning.tune(train, RUN, workers=[1])

@@ -23,7 +23,6 @@ from test_buffer import World
 
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
-from slipstream.commands.search.on_cluster import capacity
 from slipstream.config.files import load_config
 from slipstream.config.run import Rule
 from slipstream.experience.replay_buffer.buffer import describe, open_replay, size
@@ -38,6 +37,7 @@ from slipstream.training.cluster import connection
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, Source
 from slipstream.training.cluster.pool import spread
+from slipstream.training.trials.on_cluster import capacity
 
 SIZE, ACTORS, DEPTH = 8, 2, 3
 

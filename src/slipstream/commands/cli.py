@@ -6,7 +6,6 @@ import errno
 import os
 import signal
 import sys
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -40,7 +39,7 @@ USAGE = """slipstream: asynchronous deep reinforcement learning
   slipstream train ENV [options]    train a policy (ENV: a Gymnasium id, file.py:Class, openspiel:NAME, ...)
   slipstream resume RUN [options]   continue a run from its newest checkpoint
   slipstream serve [POLICY]         train on, or answer, simulators that connect over a socket
-  slipstream eval RUN               evaluate a trained policy
+  slipstream eval RUN               evaluate a trained policy or your own controller, or compare the two
   slipstream watch RUN              record a video of a trained policy, or show it in a window
   slipstream export RUN             export a policy to ONNX, torch or NumPy
   slipstream replay RUN             deterministic replay: execute a recorded run again, bit for bit
@@ -147,7 +146,7 @@ def _train(arguments: list[str], launcher: Launcher | None) -> int:
         resume=parsed.resume,
         **asked.settings,
     )
-    return _finished(result, parsed.json)
+    return _finished(result, parsed.json, show != "none")
 
 
 def _resume(arguments: list[str], launcher: Launcher | None) -> int:
@@ -166,14 +165,18 @@ def _resume(arguments: list[str], launcher: Launcher | None) -> int:
     parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
     changed = {"env": env, "config": parsed.config, **named(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
-    return _finished(resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed), parsed.json)
+    result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
+    return _finished(result, parsed.json, show != "none")
 
 
-def _finished(result: Any, as_json: bool) -> int:
+def _finished(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
     s = result.summary
+    code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step
     if as_json:
         put(s)
-        return 0
+        return code
+    if not verdict_shown and result.verdict is not None:
+        print(result.verdict)
     over = f" ({s['steps'] - s['steps_asked']:,} over the budget: rollouts are finished)"
     print(
         f"\n{s['steps']:,} steps{over if s['steps'] > s['steps_asked'] else ''}, {s['updates']:,} updates in "
@@ -211,83 +214,16 @@ def _finished(result: Any, as_json: bool) -> int:
     again = f"  slipstream replay {shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
     use = "serve" if s["env"] == EXTERNAL else "eval"
     print(f"\nrun: {d}\nnext:\n  slipstream {use} {shell_word(d)}\n{again}  tensorboard --logdir {shell_word(d)}")
-    return 0
+    return code
 
 
 # -- the other commands ----------------------------------------------------------------------------
 
 
-@dataclass(frozen=True)
-class Eval:
-    """Evaluate a run's latest policy in fresh environments."""
-
-    run: RunPath
-    """A run directory, or a checkpoint in it."""
-    episodes: int | None = None
-    """Number of episodes; default: 100, or 5 for traffic."""
-    sample: bool = False
-    """Sample actions instead of taking the deterministic action; the default in games of hidden information."""
-    deterministic: bool = False
-    """Take the deterministic action in those games, too."""
-    copies: int = 16
-    """Parallel environments."""
-    seed: int | None = None
-    """Seed of the episodes; default: the run's."""
-    env: str | None = None
-    """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
-    env_kwargs: Mapping = field(default_factory=dict)
-    """Environment arguments that override the run's, such as test data."""
-    save: str | None = None
-    """Save the episodes to this .npz file, for `--replay.demonstrations FILE`."""
-    baselines: bool = False
-    """Traffic: also simulate the same episodes with the untrained policy and with SUMO's controllers."""
-    json: bool = False
-    """Print one JSON object."""
-
-
-HINT_SECONDS = 60.0  # after this long, an evaluation prints why it may be slow
-CIRCLES = (
-    "slipstream: still playing. If the deterministic policy is stuck in a loop, an episode lasts until its limit of "
-    "steps; --sample samples actions as in training"
-)
-
-
 def _eval(arguments: list[str]) -> int:
-    a = tyro.cli(Eval, args=arguments, prog="slipstream eval")
-    from slipstream.training.trained.baselines import table
-    from slipstream.training.trained.evaluation import evaluate, keep
+    from slipstream.commands.evaluate import run_command
 
-    hint = threading.Timer(HINT_SECONDS, lambda: print(CIRCLES, file=sys.stderr, flush=True))
-    hint.daemon = True
-    if not (a.sample or a.baselines):
-        hint.start()
-    try:
-        e = evaluate(
-            a.run, a.episodes, deterministic=False if a.sample else a.deterministic or None, copies=a.copies,
-            seed=a.seed, env=a.env, save=a.save, env_kwargs=a.env_kwargs, baselines=a.baselines,
-        )  # fmt: skip
-    finally:
-        hint.cancel()
-    if not a.env_kwargs:  # the report shows it as the run's own
-        keep(a.run, e)
-    if a.json:
-        put(e.to_dict())
-        return 0
-    how = "deterministic actions" if e.deterministic else "sampled actions"
-    print(f"{e.episodes} episodes, {how}, checkpoint {e.checkpoint} ({e.steps:,} steps)")
-    spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
-    print("return  " + "  ".join(f"{name} {figure(value, 2)}" for name, value in spread.items()))
-    print(f"IQM     {figure(e.iqm, 2)}  (95 % bootstrap interval {figure(e.iqm_low, 2)} to {figure(e.iqm_high, 2)})")
-    print(f"length  mean {e.length:.1f}")
-    if e.success_rate is not None:
-        print(f"success {100 * e.success_rate:.1f} % of episodes")
-    for name, mean in e.agents.items():
-        print(f"of {name}  mean return {figure(mean, 2)}")
-    if e.cut:
-        print(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
-    if e.baselines:
-        print(f"\n{table(e.baselines)}")
-    return 0
+    return run_command(arguments)
 
 
 @dataclass(frozen=True)
@@ -377,11 +313,16 @@ def _search(arguments: list[str]) -> int:
 
 def _tune_workers(arguments: list[str]) -> int:
     from slipstream.commands.tune import tuning
-    from slipstream.training.train import train
+    from slipstream.training.segments import join_cluster
+    from slipstream.training.trials.runner import TrialRunner
 
     options, rest = tuning.parse(arguments)
     tell = (lambda line: None) if options.json else (lambda line: print(line, flush=True))
-    tuned = tuning.command(options, train, check_run(train_options(rest)[0]), tell)
+    configuration = check_run(train_options(rest)[0])
+    if configuration.cluster:
+        join_cluster(configuration)
+    with TrialRunner() as runner:
+        tuned = tuning.command(options, runner.train_one, configuration, tell)
     if options.json:
         put(tuned)
     return 0

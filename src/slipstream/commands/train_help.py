@@ -18,6 +18,7 @@ Options that you leave out come from the environment's preset, or are derived fr
 
   --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or ./file.py
   --total-steps N           environment steps, over all workers
+  --time-budget 10m         wall time instead: try several configurations, and deliver the best
   --workers N               worker processes; default: as many as help
   --num-envs N              parallel environments in each worker
   --seed N                  the seed of the run
@@ -28,7 +29,7 @@ Options that you leave out come from the environment's preset, or are derived fr
   --evaluate-every N        evaluate every N steps and keep the best policy
   --target-return X         stop at this mean return
   --run DIR                 the run directory; default: runs/<env>-<algorithm>-<time>; --resume continues it
-  --init RUN|FILE           start from a trained policy, or from a Stable-Baselines3 zip
+  --init RUN|FILE           start from a policy, a Stable-Baselines3 zip, file.py:controller or log.csv
   --config FILE             options from a YAML file; --no-preset derives them even where there is a preset
   --show auto|plain|none    progress display; --json prints one JSON object instead
   --notify URL|COMMAND      gets the run's summary when it ends

@@ -19,6 +19,7 @@ from slipstream.config.registry import (
     whole_spec,
 )
 from slipstream.config.run import Run
+from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import flat
 from slipstream.errors import ConfigError, unknown
 
@@ -298,6 +299,8 @@ def check_run(run: Run) -> Run:
         if getattr(run, name) != "auto" and getattr(run, name) < low:
             raise ConfigError(f"{name}: {getattr(run, name)} is too small; the minimum is {low}")
     _check_evaluation(run)
+    if parse_duration(run.time_budget) and (run.population > 1 or run.limits.max_seconds):
+        raise ConfigError("time_budget: is incompatible with population and with limits.max_seconds; use one of them")
     if run.population > 1 and run.cluster:
         raise ConfigError(f"population: {run.population} is incompatible with cluster: {run.cluster}; use one of them")
     if not 0 < run.reward_scale < float("inf"):

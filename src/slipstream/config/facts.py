@@ -66,6 +66,7 @@ class Facts:
         sparse: random play found no reward to seek; the return above which an episode has found one, else None.
         ranges: `Run.explore_ranges`.
         dimensions: the number of continuous actions.
+        penalizes_termination: terminal steps cost clearly more than any others, which marks them as failures.
         step_seconds: the cost of an average step; `expensive` is its class in `Run.step_cost`.
         unmeasured: why `hidden`, `sparse`, `conflict` or `step_seconds` was not measured, by that name.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
@@ -106,6 +107,7 @@ class Facts:
     waits: bool = False
     vector_size: int = 0
     lockstep: int = 0
+    penalizes_termination: bool = False
     step_seconds: float = 0.0
     unmeasured: dict[str, str] = field(default_factory=dict)
 

@@ -88,8 +88,8 @@ def run_to_dict(run: Run) -> Json:
     return {**options, **{name: arguments.stored_form(getattr(run, name)) for name in KWARGS}}
 
 
-def write_file(path: Path, data: bytes) -> None:
-    """Write a file so that a crash leaves the old one or the new one, on disk.
+def write_file(path: Path, data: bytes, durable: bool = True) -> None:
+    """Write a file so that a crash leaves the old one or the new one; `durable`: even a crash of the system.
 
     Raises:
         OSError: such as a full disk; nothing is left behind then.
@@ -101,7 +101,8 @@ def write_file(path: Path, data: bytes) -> None:
             view = memoryview(data)
             while view:
                 view = view[os.write(fd, view) :]
-            os.fsync(fd)
+            if durable:
+                os.fsync(fd)
         finally:
             os.close(fd)
         os.replace(temporary, path)

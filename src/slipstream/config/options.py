@@ -111,7 +111,7 @@ class Limits:
     lock_seconds: float = 5.0
     """Seconds for which a lock holder, server or learner may be suspended before it is restarted."""
     max_seconds: float = 0.0
-    """Stop after this many seconds of training; 0: never."""
+    """Stop after this many seconds of training, or sooner if the start was slow; 0: never. See also time_budget."""
     stop_seconds: float = 6.0
     """Seconds that workers get to finish their rollouts when the run stops."""
 

@@ -23,7 +23,7 @@ GROUPS = {  # of the options that are not nested; the rest of them are "general"
     ),
     "evaluation": (
         "target_return", "target_window", "evaluate_every", "evaluate_episodes", "evaluate_env_kwargs",
-        "evaluate_target", "evaluate_patience",
+        "evaluate_target", "evaluate_patience", "verdict",
     ),
 }  # fmt: skip
 TITLES = {

@@ -5,6 +5,7 @@ The precedence is: default, then preset or derived, then `init`, then file, then
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -21,6 +22,7 @@ from slipstream.config.presets import has_preset, left_to_derive, preset_for, pr
 from slipstream.config.registry import defaults_of, names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
+from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
 from slipstream.config.values import KWARGS, Json, flat, nested
 from slipstream.errors import ConfigError
 
@@ -163,7 +165,33 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
     if request.base is not None:
         run = run_from_dict(nested({**options, "exclusive": False, **forced}), replace(request.base, env=request.env))
         return _set_run(plan, run, {}, Origin(Source.CONFIGURATION, "from the given configuration"))
-    return _apply_preset(plan, options) if plan.facts is None else _derive_plan(plan, plan.facts, options)
+    if plan.facts is None:
+        return _apply_preset(plan, options)
+    derived = _derive_plan(plan, plan.facts, options)
+    if derived.run.has_slow_steps and plan.facts.step_seconds and math.isfinite(get_time_limit(derived.run)):
+        return _fit_into_time(plan, derived, plan.facts, options)
+    return derived
+
+
+def _fit_into_time(blank: Plan, plan: Plan, facts: Facts, options: Json) -> Plan:
+    """Derive a plan with slow steps for the steps that its time allows, unless the user has chosen their number."""
+    run, cores = plan.run, plan.machine.cores
+    steps = max(1, int(get_time_limit(run) * estimate_speed(run, facts.step_seconds, cores)))
+    if steps < run.total_steps == Run.total_steps:
+        plan = _derive_plan(blank, facts, options | {"total_steps": steps})
+        plan = replace(plan, notes=(*plan.notes, f"  the time allows about {steps:,} steps"))
+    fitted = shorten_rollouts(plan.run, facts.step_seconds, cores, frozenset(options))
+    if not run.time_budget or "total_steps" in options:  # `resume` continues a run that a limit has stopped
+        fitted = replace(fitted, total_steps=run.total_steps)
+    before, origin = (
+        list_values(replace(plan.run, total_steps=run.total_steps)),
+        Origin(Source.DERIVED, "to fit the time"),
+    )
+    changed = {
+        name: origin for name, value in list_values(fitted).items() if name not in KWARGS and value != before[name]
+    }
+    layout = (f"{fitted.workers} x {fitted.copies} environments, rollouts of {fitted.algo.rollout_steps} steps",)
+    return replace(plan, run=fitted, origins=plan.origins | changed, layout_notes=layout)
 
 
 def _set_run(plan: Plan, run: Run, origins: dict[str, Origin], others: Origin | None = None) -> Plan:

@@ -71,6 +71,9 @@ class Run:
     """A run, checkpoint, policy file or Stable-Baselines3 zip whose weights and normalization this run starts from."""
     total_steps: int = 1_000_000
     """Environment steps to train for, over all workers."""
+    time_budget: float | str = field(default=0.0, kw_only=True)
+    """Wall time of the whole call, as seconds or as 90s, 10m or 1h30m. The measured speed decides the steps, and
+    several configurations are tried where the time allows. 0: none."""
     time_limit: int = field(default=0, kw_only=True)
     """Truncate training episodes after this many steps; evaluation episodes stay whole. 0: no limit."""
     stagger: int = field(default=0, kw_only=True)
@@ -97,6 +100,9 @@ class Run:
     """Stop when the mean return of an evaluation reaches this value."""
     evaluate_patience: int = field(default=0, kw_only=True)
     """Stop after this many evaluations without a new best; 0: never."""
+    verdict: bool | None = on_in_new_runs(documented=True)
+    """Evaluate the final policy on fresh episodes, beside random play and constant actions; otherwise the verdict uses
+    the training episodes. Default: yes, but never for an exclusive or external environment."""
     normalize_observations: bool = False
     """Standardize observations by their running mean and standard deviation."""
     normalize_epsilon: float = field(default=0.0, kw_only=True)
@@ -227,6 +233,11 @@ class Run:
             return False
         layout = self.processes
         return layout.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not layout.joint_batch)
+
+    @property
+    def has_slow_steps(self) -> bool:
+        """Whether the environment's steps wait off the CPU or are expensive."""
+        return bool(self.waits) or self.step_cost == "expensive"
 
     @property
     def bonus(self) -> float:

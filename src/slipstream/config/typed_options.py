@@ -200,6 +200,7 @@ class TrainOptions(TypedDict, total=False):
     seed: int
     init: object
     total_steps: int
+    time_budget: float | str
     time_limit: int
     stagger: int
     autoreset: Literal["next_step", "same_step"]
@@ -212,6 +213,7 @@ class TrainOptions(TypedDict, total=False):
     evaluate_env_kwargs: Mapping[str, object]
     evaluate_target: float | None
     evaluate_patience: int
+    verdict: bool | None
     normalize_observations: bool
     normalize_epsilon: float
     observation_offset: Sequence[float]

@@ -61,6 +61,7 @@ class RandomPlay:
         not_finite: what was NaN or infinite first, in words.
         largest: the largest absolute value of an encoded observation of a game.
         failures: tracebacks of steps that raised.
+        terminal_steps: the indices in `rewards` at which a single agent's episode terminated.
         grid_values: the distinct bytes in observations whose images are all small grids.
         transitions: of a single agent with few features.
         wrappers: the classes of the environment's wrappers.
@@ -80,6 +81,7 @@ class RandomPlay:
     not_finite: str = ""
     largest: float = 0.0
     failures: list[str] = field(default_factory=list)
+    terminal_steps: list[int] = field(default_factory=list)
     grid_values: set[int] = field(default_factory=set)
     cost: StepCost = field(default_factory=StepCost)
     transitions: history.Transitions | None = None
@@ -103,6 +105,12 @@ class RandomPlay:
         """How often the environment raised, and what first, in words; empty if it did not."""
         first = self.failures[0].strip().splitlines()[-1] if self.failures else ""
         return first and f"the environment raised {len(self.failures)} times in random play, first {first}"
+
+    @property
+    def penalizes_termination(self) -> bool:
+        """See `Facts`."""
+        terminal, others = np.take(self.rewards, self.terminal_steps), np.delete(self.rewards, self.terminal_steps)
+        return bool(len(terminal) and len(others) and np.median(terminal) < min(0, 1.5 * np.quantile(others, 0.01)))
 
     @property
     def blind(self) -> str:
@@ -199,6 +207,8 @@ def play(
             played.grid_values.update(step.obs[0].ravel()[grid].tobytes())
         played.steps += max(int(step.valid.sum()), len(step.failures))
         played.rewards += step.reward[step.valid].tolist()
+        if d.team is None and step.terminated[0]:
+            played.terminal_steps.append(len(played.rewards) - 1)
         played.states.add(crc32(step.obs.tobytes()))
         numbers = env.encoder.numbers(step.obs).ravel() if played.features else step.obs
         if not played.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):

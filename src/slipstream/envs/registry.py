@@ -184,6 +184,11 @@ def factory_of(env: str | Factory) -> Factory:
     return env if not isinstance(env, str) else Named(env) if is_python(env) else gym.EnvFactory(env)
 
 
+def takes_index(env: str | Factory) -> bool:
+    """Tell whether an environment's class or function picks one of several simulators by `env_index`."""
+    return family_of(env).name in ("python", "gymnasium") and factories.takes_index(factory_of(env))
+
+
 def _gymnasium(r: Request) -> Environment:
     if r.time_limit or r.same_step or factories.takes_index(factory_of(r.env)):
         return make_single(r)
@@ -267,7 +272,10 @@ def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: 
     by_gymnasium = mode == "human" and "rgb_array" in modes and family_of(r.env).name == "gymnasium"
     if not (mode in modes or by_gymnasium):
         what = "images" if mode == "rgb_array" else "a window"
-        raise ConfigError(f"env: {r.name} does not render {what} ({mode!r}); its render_modes are {modes}")
+        raise ConfigError(
+            f"env: {r.name} does not render {what} ({mode!r}); its render_modes are {modes}. After "
+            "`slipstream eval RUN`, `slipstream report RUN` plots an episode's actions, observations and info"
+        )
     remedy = f"env: let the maker of {r.name!r} take render_mode, or give one that makes it with render_mode={mode!r}"
     if isinstance(r.env, instances.Instance) and r.env.borrowed:
         raise ConfigError(remedy)

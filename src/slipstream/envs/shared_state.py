@@ -13,6 +13,7 @@ import pickle
 import random
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -150,9 +151,17 @@ def _get_global_generators() -> object:
 
 
 def find_shared_state(
-    player: Player, other: Player | RemotePlayer, step_seconds: float, lengths_alone: Sequence[int]
-) -> str:
-    """Return how `other`, which has begun its episode, disturbs `player`; the text is empty if it does not."""
+    player: Player,
+    other: Player | RemotePlayer,
+    step_seconds: float,
+    lengths_alone: Sequence[int],
+    seconds: float = math.inf,
+) -> str | None:
+    """Return how `other`, which has begun its episode, disturbs `player`.
+
+    The text is empty if it does not, and None if the test of an unseeded environment would take more than `seconds`.
+    """
+    deadline = time.monotonic() + seconds
     step_seconds = max(step_seconds, 1e-6)
     steps = int(np.clip(COMPARISON_SECONDS / step_seconds, MIN_COMPARED_STEPS, MAX_COMPARED_STEPS))
     generators = _get_global_generators()
@@ -162,9 +171,13 @@ def find_shared_state(
             return ""
         if generators != _get_global_generators() or _record_trajectory(player, None, steps) != alone:
             break
+        if time.monotonic() > deadline:  # one environment is the safe choice
+            return SHARED
     else:
         return SHARED
     trials = int(np.clip(TRIAL_SECONDS / step_seconds / (1 + DISTURBING_STEPS / 2), MIN_TRIALS, MAX_TRIALS))
+    if trials * step_seconds * (1 + DISTURBING_STEPS / 2) > seconds:
+        return None
     if _changes_follow_the_coin(player, other, trials):
         return SHARED
     if _have_other_lengths(lengths_alone, player.lengths):

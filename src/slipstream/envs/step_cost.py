@@ -23,6 +23,7 @@ class StepCost:
     """
 
     samples: list[tuple[float, float]] = field(default_factory=list)
+    min_steps: int = MIN_TIMED_STEPS
 
     def time_step(self, env: Environment, action: Array) -> Step:
         """Make one step and record its cost."""
@@ -41,7 +42,7 @@ class StepCost:
     @property
     def seconds(self) -> float | None:
         """The cost of an average step; None while too few are timed."""
-        if len(self.samples) < MIN_TIMED_STEPS:
+        if len(self.samples) < self.min_steps:
             return None
         settled = self._select_settled()
         return sum(map(sum, settled)) / len(settled)
@@ -54,7 +55,7 @@ class StepCost:
     @property
     def waits(self) -> bool | None:
         """Whether steps mostly wait off the CPU; None likewise."""
-        if len(self.samples) < MIN_TIMED_STEPS:
+        if len(self.samples) < self.min_steps:
             return None
         computed, waited = zip(*self._select_settled(), strict=True)
         return bool(sum(waited) > max(2 * sum(computed), MIN_WAIT_SECONDS * len(waited)))

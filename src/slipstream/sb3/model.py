@@ -26,7 +26,7 @@ from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flat, nested
 from slipstream.envs.core.spaces import paths
 from slipstream.envs.external import StandIn
-from slipstream.errors import ArgumentError, reading
+from slipstream.errors import ArgumentError, ConfigError, reading
 from slipstream.sb3 import callbacks, original, saving
 from slipstream.sb3.learning import Learning
 from slipstream.sb3.networks import policy_name
@@ -157,6 +157,8 @@ class Model:
         return False
 
     def _user_options(self) -> Json:
+        if "time_budget" in (self.options or {}):
+            raise ConfigError("time_budget: is for ss.train; a model trains for the steps that learn is given")
         return flat(nested(self.options or {}))
 
     def _options(self, total: int) -> tuple[Json, Torso]:
@@ -172,7 +174,7 @@ class Model:
         device = str(self.device)
         options |= {"algorithm": self.ALGORITHM, "total_steps": total, "seed": self.seed, "device": device}
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
-        options |= {"exclusive": False, "workers": 1, "copies": self.n_envs}
+        options |= {"exclusive": False, "verdict": False, "workers": 1, "copies": self.n_envs}
         for name, schedule in (
             ("algo.learning_rate", "algo.learning_rate_schedule"),
             ("algo.clip_range", "algo.clip_schedule"),
@@ -352,6 +354,7 @@ class Model:
         """The action for one observation or a batch, and the hidden state of a recurrent policy, else None."""
         policy = self.trained
         if policy.state_size:
+            policy.reset()  # the caller keeps the hidden state
             policy.state = state
             if state is not None:
                 policy.starts = (

@@ -81,6 +81,7 @@ class Counter(IntEnum):
     ALONE = 63  # observations that an actor computed itself while the server was down
     REWARD = 64  # the sum of raw rewards,
     REWARDED = 65  # and their steps
+    OPEN_STEPS = 66  # of the rollout that is being collected, where steps are slow
     HISTOGRAM = 72  # STALENESS_BINS numbers from here on
 
 

@@ -55,6 +55,7 @@ class Word(IntEnum):
 
     TICK = 0
     STOP = 8  # 1: leave at the next rollout
+    FINISH = 9  # 1: independent actors send the rollout that they are collecting, and leave
     PAUSE = 16  # number of the newest pause request
     PAUSE_TICK = 24  # workers pause once they have pulled this tick or a later one; actors in rounds after this rollout
     RESUME = 32  # number of the newest pause request that is over

@@ -32,6 +32,25 @@ OPTIONS = (
 )  # fmt: skip
 
 
+@dataclass(frozen=True)
+class Usage:
+    """What training has shown about the use of a policy; 0 is unknown.
+
+    Attributes:
+        samples: its deterministic actions are clearly worse, so it samples by default.
+        environments: the number that training had open, and whether their steps wait off the CPU.
+    """
+
+    samples: bool = False
+    longest_episode: int = 0
+    environments: int = 0
+    waits: bool = False
+
+    def __post_init__(self) -> None:
+        if not all(isinstance(value, int) and value >= 0 for value in vars(self).values()):
+            raise ValueError("its usage is not whole numbers")
+
+
 @dataclass
 class PolicyFile:
     """The contents of a policy file.
@@ -57,6 +76,7 @@ class PolicyFile:
     steps: int = 0
     version: int = 0
     notes: Json = field(default_factory=dict)
+    usage: Usage = field(default_factory=Usage)
 
     def write(self, path: Path) -> None:
         """Write it atomically; of existing files, only a policy file is replaced.
@@ -69,7 +89,7 @@ class PolicyFile:
         if path.exists() and path.stat().st_size and not is_marked(path):
             raise ConfigError(f"{path} exists and is no policy file, so it is not overwritten")
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments")}
-        values = {MARKER: FORMAT, **values, "order": list(self.weights)}
+        values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -145,6 +165,7 @@ def _read_marked(path: Path) -> PolicyFile:
         raise ConfigError(f"{path}: the policy file is damaged (its checksum differs)")
     del values[MARKER]
     weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
+    values["usage"] = Usage(**values.get("usage", {}))
     return PolicyFile(weights=weights, moments=arrays["moments"], **values)
 
 

@@ -6,7 +6,8 @@ import fcntl
 import os
 import signal
 import threading
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
@@ -33,6 +34,17 @@ def claim(directory: Path) -> int:
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
     return fd
+
+
+@contextmanager
+def hold_directory(directory: Path) -> Iterator[None]:
+    """Hold the directory of several runs, whose owner stops them on SIGTERM; raises as `claim`."""
+    fd = claim(directory)
+    note_sigterm_handler(fd)
+    try:
+        yield
+    finally:
+        os.close(fd)
 
 
 def note_sigterm_handler(fd: int) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack, cast
 
+from slipstream.config.request import read_request
 from slipstream.config.run import Run
 from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import Json
@@ -57,6 +58,8 @@ def start(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
+    if read_request(None, settings).stated.get("time_budget", options and options.time_budget):
+        raise ConfigError("time_budget: a background run is a single attempt; use limits.max_seconds, or ss.train")
     pending = begin(
         env, run, torso, settings, show=show, options=options, launcher=None, callbacks=called, preset=preset
     )

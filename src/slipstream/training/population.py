@@ -12,13 +12,10 @@ from __future__ import annotations
 import dataclasses
 import json
 import math
-import os
 import shutil
-import threading
 import time
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,15 +28,16 @@ from slipstream.config.search_ranges import changeable
 from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import checkpoint
-from slipstream.store.run_lock import claim, note_sigterm_handler
+from slipstream.store.run_lock import hold_directory
 from slipstream.training.assembly.environment import indices
 from slipstream.training.assembly.user_objects import write_user_objects
-from slipstream.training.callbacks import Callbacks, Progress
-from slipstream.training.segments import Segments
+from slipstream.training.callbacks import Callbacks
+from slipstream.training.evaluation.judge import Allowance
+from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.result import Result, from_summary
-from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.trials.runner import TrialRunner
+from slipstream.training.trials.trial import Trial
 from slipstream.watch import terminal
-from slipstream.watch.warnings import Warnings
 
 FILE = "population.json"
 SHARE = 0.25  # the fraction of members that are replaced, and that are copied
@@ -67,8 +65,8 @@ class Population:
         self.view = terminal.view("plain" if show == "auto" else show, title, run.total_steps, place)
         self.ranges = changeable(run)
         self.jobs = min(run.population, usable_cores())
-        self.warned: set[str] = set()
-        self.over = threading.Event()
+        self.show = show
+        self.runner = TrialRunner(self.jobs, lambda name, text: self.view.warn(f"{name}, {text}"), self._save_all)
         self.results: dict[int, Result] = {}
         self.solved = False  # a target reached in an earlier segment does not stop this one
         self.begun = time.perf_counter()
@@ -126,24 +124,19 @@ class Population:
         total, every = self.base.total_steps, interval(self.base)
         self.view.say(f"run {self.directory}: {self.base.population} members, {self.jobs} at a time")
         self._write()
-        with _alone(self.directory), stop_signals(save=self._save_all) as asked, ThreadPoolExecutor(self.jobs) as pool:
+        with hold_directory(self.directory), self.runner:
             while True:
                 bound = min(total, self.steps + every)
-                futures = [pool.submit(self._slice, life, bound) for life in self.now()]
-                while wait(futures, 0.1).not_done:
-                    if asked:
-                        self.over.set()
-                for future in futures:
-                    if error := future.exception():
-                        raise error
-                if not self.results:
-                    raise RunFailed(f"every member has failed; their logs are in {self.directory / 'members'}")
-                if asked:
+                try:
+                    self.runner.map(partial(self._slice, bound=bound), self.now())
+                except Interrupted as e:
                     raise Interrupted.by(
-                        asked[0],
+                        e,
                         f" at step {min(life['steps'] for life in self.now()):,} of each member; "
                         f"`slipstream resume {shell_word(self.directory)}` continues it",
-                    )
+                    ) from None
+                if not self.results:
+                    raise RunFailed(f"every member has failed; their logs are in {self.directory / 'members'}")
                 ranked = self._rank()
                 self._keep(ranked[0])
                 self.steps = bound
@@ -154,7 +147,8 @@ class Population:
                 self.round += 1
                 self._write()
         self._write()
-        return self._result(ranked[0])
+        result = dataclasses.replace(self._result(ranked[0]), given=self.objects)
+        return add_verdict(result, Allowance(allot_seconds(result)), self.show)
 
     def _save_all(self) -> None:
         for config in self.directory.glob("*/**/config.yaml"):
@@ -164,47 +158,27 @@ class Population:
     def _slice(self, life: Life, bound: int) -> None:
         """One member, up to a step."""
         place = self.place(life)
-        if self.over.is_set():
+        if checkpoint.found(place) and checkpoint.newest(place).state["steps"] >= bound:  # before an interruption
+            self.results[life["member"]], life["new"] = _left(place, self.objects)
             return
-
-        def on_update(run: Progress) -> None:
-            if run.steps >= bound or self.over.is_set():
-                run.stop("another member's turn")
-
         returns: list[float] = []
-        callbacks = Callbacks(on_update=on_update, on_episode=lambda _, episode: returns.append(episode.total_reward))
-        for event, functions in self.callbacks.of.items():
-            callbacks.of[event] += functions
         first = life["member"] * indices(self.options(life))["end"]  # members train at the same time
-        objects = dataclasses.replace(self.objects, first_index=first)
-        if checkpoint.found(place):
-            if checkpoint.newest(place).state["steps"] >= bound:  # done before the population was interrupted
-                self.results[life["member"]], life["new"] = _left(place, self.objects)
-                return
-            segments = Segments("none", None, callbacks).resume(place, objects, {"total_steps": self.base.total_steps})
-            context = segments.session.context
-            new = not (place / "metrics.jsonl").exists()
-            if new and context.loaded is not None:  # with its parent's episodes and generators it would act alike
-                kept = context.loaded.workers.items()
-                context.loaded.workers = {i: f for i, f in kept if i >= context.run.worker_count}
-        else:
-            shutil.rmtree(place, ignore_errors=True)  # cut off before its first checkpoint
-            place.mkdir(parents=True)
-            save_config(self.options(life), place / "config.yaml")
-            write_user_objects(place, self.objects, self.base)
-            segments = Segments("none", None, callbacks).start(self.options(life), objects, place)
-        warnings = Warnings(place / "log.jsonl", self.warned)
+        trial = Trial(
+            f"member {life['member']}",
+            self.options(life),
+            place,
+            dataclasses.replace(self.objects, first_index=first),
+            lambda steps, _: "another member's turn" if steps >= bound else "",
+            (Callbacks(on_episode=lambda _, episode: returns.append(episode.total_reward)), self.callbacks),
+        )
         try:
-            result = segments.run()
+            result = self.runner.train(trial)
         except RunFailed as e:  # with options that are too bad to continue with
             self.view.say(f"member {life['member']} failed: {str(e).splitlines()[0]}")
             life["new"] = [life["steps"], None]
             return
-        finally:
-            for text in warnings.new():
-                self.view.warn(f"member {life['member']}, {text}")
         score = float(np.mean(returns)) if len(returns) >= ENOUGH else result.mean_return
-        if self.over.is_set():
+        if self.runner.stopping.is_set():
             return
         life["new"] = [result.steps, score if math.isfinite(score) else None]
         checkpoint.write_file(place / SLICE, json.dumps(life["new"]).encode())
@@ -294,17 +268,6 @@ def _left(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
     file = place / SLICE
     stored = json.loads(file.read_text(encoding="utf-8")) if file.exists() else [0, None]
     return result, stored if stored[0] == s["steps"] else [s["steps"], s["mean_return"]]  # if killed before that
-
-
-@contextmanager
-def _alone(directory: Path) -> Iterator[None]:
-    """Hold the directory: two processes in it would spoil it."""
-    fd = claim(directory)
-    note_sigterm_handler(fd)
-    try:
-        yield
-    finally:
-        os.close(fd)
 
 
 def _score(life: Life) -> float:

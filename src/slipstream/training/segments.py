@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import tempfile
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,6 +16,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
+from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
 from slipstream.config.values import Json, flat, nested
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
@@ -21,12 +24,16 @@ from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import capture_modules, separated, with_arguments
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, gpus_of_workers
+from slipstream.training.evaluation.judge import Allowance
 from slipstream.training.processes.launcher import Launcher
+from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.session import Session
 from slipstream.training.session.worker_trials import best_workers
 from slipstream.training.workers.job import Job
+
+START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
 
 
 class Segments:
@@ -38,8 +45,9 @@ class Segments:
         launcher: Launcher | None,
         callbacks: Callbacks,
         local_actor: Callable[[Job], None] | None = None,
+        deadline: float = math.inf,
     ) -> None:
-        self.local_actor = local_actor
+        self.local_actor, self.deadline, self.begun = local_actor, deadline, time.monotonic()
         self.show, self.launcher, self.callbacks = show, launcher, callbacks
 
     @property
@@ -81,11 +89,22 @@ class Segments:
         while True:
             session, self.launcher = self.session, None
             session.context.local_actor = self.local_actor
+            limit = session.context.run.limits.max_seconds or math.inf
+            session.context.deadline = min(self.deadline, self.begun + limit + START_SECONDS)
             result, context = session.run(), session.context
             if context.next_options is None or self.callbacks.progress.ending:
                 return result
             self.resume(context.directory, context.objects, context.next_options, context)
             self.session.notebook = session.notebook
+
+    def run_with_verdict(self) -> Result:
+        """Run all segments, and then judge the policy in the time that `limits.max_seconds` leaves."""
+        facts = self.session.context.facts
+        result, limit = self.run(), self.session.context.run.limits.max_seconds or math.inf
+        end = self.begun + limit + max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit) - START_SECONDS
+        seconds = min(allot_seconds(result), end - time.monotonic())
+        allowance = Allowance(seconds, "the run was asked to stop" if self.callbacks.progress.ending else "")
+        return add_verdict(result, allowance, self.show, facts.returns if facts else ())
 
 
 def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
+import statistics
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -15,23 +18,28 @@ from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import load_config, save_config
 from slipstream.config.plan import Plan
 from slipstream.config.request import read_request
-from slipstream.config.resolver import resolve_again
+from slipstream.config.resolver import resolve, resolve_again
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.time_limits import parse_duration
 from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import KWARGS
+from slipstream.envs import registry
 from slipstream.envs.core import instances
-from slipstream.errors import ConfigError, shell_word
+from slipstream.errors import ConfigError, reading, shell_word
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import stored_user_objects, write_user_objects
+from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments, write_user_objects
 from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
 from slipstream.training.segments import Segments, changed, join_cluster, with_best_workers
 from slipstream.training.session import requeue
-from slipstream.training.session.planning import make_plan, make_request
+from slipstream.training.session.conclusion import TIME_FRACTION
+from slipstream.training.session.planning import describe_machine, find_access, make_plan, make_request
 from slipstream.training.session.precision import with_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
+from slipstream.training.time_budget.budget import TimeBudget
+from slipstream.training.time_budget.ledger import Ledger, read_unfinished
 from slipstream.watch import notify as notifying
 from slipstream.watch.digits import figure
 
@@ -96,6 +104,11 @@ def train(
     if run and (resume or requeue.requeued()) and requeue.can_continue(Path(run)):
         request, objects = make_request(env, torso, settings, options)
         changes = requeue.find_changes(Path(run), request)
+        if read_unfinished(Path(run)):
+            changes = {
+                name: value for name, value in request.stated.items() if name not in ("time_budget", "init", *KWARGS)
+            }
+            return finish(reopen(run, env, torso, changes, Segments(show, launcher, called)), notify)
         done = requeue.get_finished_result(Path(run), changes, objects, request.env if env or request.base else None)
         return done or finish(reopen(run, env, torso, changes, Segments(show, launcher, called)), notify)
     return finish(
@@ -109,7 +122,7 @@ def train(
 class Pending(NamedTuple):
     """A run that is ready to start; `made_directory` is None unless the run is new."""
 
-    work: Segments | Population
+    work: Segments | Population | TimeBudget
     made_directory: bool | None = None
 
 
@@ -117,9 +130,11 @@ def finish(pending: Pending, notify: str = "") -> Result:
     """Train to the end, then send the notification. A new run that fails before its first step is removed."""
     work, place = pending.work, str(pending.work.directory)
     try:
-        result = work.run()
+        result = work.run_with_verdict() if isinstance(work, Segments) else work.run()
     except BaseException as e:
         unused = isinstance(work, Segments) and work.session.plan is not None and not work.session.has_stepped
+        if isinstance(work, TimeBudget):
+            unused = not any(work.directory.glob("attempts/*/metrics.jsonl"))
         if unused and pending.made_directory is not None:
             discard(work.directory, pending.made_directory)
         if notify:
@@ -144,8 +159,9 @@ def begin(
     preset: bool = True,
 ) -> Pending:
     """The session of a new run, as `train` is asked for it; nothing is trained yet."""
+    segments = Segments(show, launcher, callbacks)  # a limit of time counts from here
     request, objects = make_request(env, torso, settings, options, preset)
-    return open_run(make_plan(request, objects, launcher), objects, run, Segments(show, launcher, callbacks))
+    return open_run(make_plan(request, objects, launcher), objects, run, segments)
 
 
 def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
@@ -162,6 +178,10 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
     write_user_objects(directory, objects, ready)
+    if seconds := parse_duration(ready.time_budget):
+        plan = resolve_again(plan, {"workers": ready.workers} if plan.run.workers == "auto" else {})
+        ledger = replace(Ledger.for_plan(plan, seconds), used=time.monotonic() - segments.begun)
+        return Pending(TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks), new)
     if ready.population > 1:
         return Pending(Population(ready, objects, directory, segments.show, segments.callbacks))
     segments.launcher = reclaim(segments.launcher)
@@ -224,9 +244,14 @@ def reopen(
             f"{directory} is one policy or checkpoint, not a run; {run_of_it}"
             f"`slipstream train ENV --init {shell_word(directory)}` starts a new run from it"
         )
+    if (ledger := read_unfinished(directory)) is not None:
+        return Pending(_reopen_budget(directory, ledger, stored_user_objects(run, env, torso), settings, segments))
     if not (directory / "population.json").exists():
         checkpoint.newest(directory)  # else there is nothing to continue from, whatever the options
     old = load_config(directory / "config.yaml")
+    if seconds := parse_duration(settings.pop("time_budget", 0)):
+        settings.setdefault("total_steps", _estimate_total_steps(directory, seconds))
+        segments.deadline = segments.begun + (1 - TIME_FRACTION) * seconds
     if isinstance(env, str) and (env == old.env or ":" not in env):  # an id, which must be the run's
         settings["env"], env = env, None
     if (settings.get("workers", 1), settings.get("copies", 1)) != (1, 1) and old.exclusive:
@@ -249,3 +274,33 @@ def reopen(
         write_user_objects(directory, objects, new)
         return Pending(Population(new, objects, directory, segments.show, segments.callbacks, resumed=True))
     return Pending(segments.resume(directory, objects, settings))
+
+
+def _reopen_budget(
+    directory: Path, ledger: Ledger, objects: UserObjects, settings: dict[str, Any], segments: Segments
+) -> TimeBudget:
+    """Continue an interrupted time budget for the time that it has left, or for a new `time_budget`."""
+    request, facts = ledger.restore_inputs()
+    if seconds := parse_duration(settings.pop("time_budget", 0)):
+        ledger.seconds = ledger.used + seconds
+    if objects.env is not None and objects.env == request.env:
+        objects.env = None
+    named = registry.name_of(objects.env or request.env).rpartition(":")[2]
+    changes = [name for name, value in settings.items() if value != request.stated.get(name)]
+    if changes := changes + ["env"] * (named != request.env.rpartition(":")[2]):
+        raise ConfigError(
+            f"{changes[0]}: {directory} has an unfinished time budget, whose attempts must stay comparable; resume it "
+            f"with no option but time_budget, or resume one of the runs in {directory / 'attempts'}"
+        )
+    plan = resolve(request, find_access(request, objects), facts, describe_machine())
+    plan = resolve_again(plan, cores=join_cluster(plan.run)) if plan.run.cluster else plan
+    with_arguments(plan.run, objects, directory)
+    return TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks)
+
+
+def _estimate_total_steps(directory: Path, seconds: float) -> int:
+    """Estimate the steps that a stored run will have after so many more seconds, from its latest speed."""
+    with reading(f"time_budget: {directory} has no record of its speed; give total_steps too"):
+        lines = (directory / "metrics.jsonl").read_bytes().splitlines()[-100:-1]
+        speed = statistics.fmean(json.loads(line)["steps_per_second"] for line in lines)
+    return int(checkpoint.newest(directory).state["steps"] + max(1, (1 - TIME_FRACTION) * seconds * speed))

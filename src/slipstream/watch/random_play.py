@@ -9,13 +9,12 @@ from collections.abc import Sequence
 from slipstream.config.run import Run
 from slipstream.errors import shell_word
 
-EPISODES = 10  # on each side of the comparison, at least
-EARLY = 0.1  # fraction of the budget whose episodes stand for random play where none was measured
+EPISODES = 5  # on each side of the comparison, at least
 LEAST_STEPS = 5_000  # below which a run is not expected to have learned
 
 
 class StillRandom:
-    """Compares the newest episodes with random play, once."""
+    """Compares the newest episodes, once, with those of random play before training."""
 
     def __init__(self, run: Run, random_returns: Sequence[float]) -> None:
         self.run, self.random = run, list(random_returns)
@@ -26,9 +25,7 @@ class StillRandom:
         if self.over:
             return None
         budget = self.run.total_steps
-        if len(self.random) < EPISODES <= episodes and steps <= EARLY * budget:
-            self.random += list(returns)[: 2 * EPISODES]
-        if steps < budget / 2 or episodes < 2 * EPISODES:
+        if steps < budget / 2 or episodes < 4 * EPISODES:
             return None
         self.over = True
         now = list(returns)[-min(episodes // 2, len(returns)) :]

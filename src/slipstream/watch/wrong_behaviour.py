@@ -17,7 +17,7 @@ ERRORS, FAR = 4.0, 0.25  # a gap is far if it exceeds both: standard errors, and
 class EndsEarly:
     """Warns once if episodes get shorter while their steps get more costly.
 
-    Where a policy reaches a goal sooner, its steps cost the same as before, or less.
+    A policy that reaches its goal sooner can look the same, so this is only for an environment that penalizes the end.
     """
 
     def __init__(self, budget: int) -> None:

@@ -1,6 +1,6 @@
 """`slipstream compare ENV`: the same task under a grid of algorithms and update rules, one run after another.
 
-Each run is a fresh `slipstream train` process (one_run.py). Runs are ordered by seed, so a slow period of the machine
+Each run is a fresh `slipstream train` process. Runs are ordered by seed, so a slow period of the machine
 affects all cells. A finished run writes `compare.json`; an interrupted comparison continues with the runs that lack
 one. report.py presents the results.
 """
@@ -26,7 +26,7 @@ import tyro
 
 from slipstream.commands.arguments import OptionalEnvName
 from slipstream.commands.compare import report
-from slipstream.commands.compare.one_run import collect, execute, machine, read_json
+from slipstream.commands.compare.one_run import collect, machine, read_json
 from slipstream.commands.compare.statistics import Comparison, Measured, require
 from slipstream.commands.compare.target import common_target
 from slipstream.config.checks import check_run
@@ -37,6 +37,7 @@ from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, unknown
 from slipstream.store.checkpoint import write_file
+from slipstream.training.trials.runner import TrialRunner
 
 SYNCHRONOUS = ("a2c", "ppo")
 EXPLORING = "as the environment's preset has them, with each of --explore"
@@ -359,7 +360,7 @@ def finished(job: Job) -> Json | None:
     return record or None
 
 
-def carry_out(job: Job) -> Json:
+def carry_out(job: Job, runner: TrialRunner) -> Json:
     """Start a run from scratch and record its result.
 
     Raises:
@@ -371,7 +372,7 @@ def carry_out(job: Job) -> Json:
             shutil.rmtree(job.directory)
     record = {"cell": job.cell.label, "seed": job.seed, "arguments": job.arguments, "machine": machine(),
               "date": time.strftime("%Y-%m-%d %H:%M:%S")}  # fmt: skip
-    record |= execute([*job.arguments, "--run", str(job.directory)])
+    record |= runner.train_in_fresh_process([*job.arguments, "--no-verdict", "--run", str(job.directory)])
     if record["code"] == ConfigError.exit_code and not (job.directory / "metrics.jsonl").exists():
         shutil.rmtree(job.directory, ignore_errors=True)
         raise ConfigError(f"{job.cell.label}: {str(record['error']).removeprefix('slipstream: ')}")
@@ -415,7 +416,10 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
         say(f"{size} = {report.counted(len(jobs), 'run')} in {out}\n({said})")
         try:
             aim = runs[0].target_return is not None
-            measured = [_measure(job, f"[{n + 1}/{len(jobs)}]", aim, say) for n, job in enumerate(jobs)]
+            with TrialRunner() as runner:  # one at a time, as their speed is compared
+                measured = runner.map(
+                    lambda n: _measure(jobs[n], runner, f"[{n + 1}/{len(jobs)}]", aim, say), range(len(jobs))
+                )
         except (KeyboardInterrupt, Interrupted) as e:
             raise Interrupted.by(e, f"; `slipstream compare --out {out}` resumes the comparison") from None
         target = runs[0].target_return
@@ -432,9 +436,9 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
     return result
 
 
-def _measure(job: Job, mark: str, aim: bool, say: Callable[[str], None]) -> Measured:
+def _measure(job: Job, runner: TrialRunner, mark: str, aim: bool, say: Callable[[str], None]) -> Measured:
     before = finished(job)
-    m = collect(job.directory, before or carry_out(job))
+    m = collect(job.directory, before or carry_out(job, runner))
     if m.failure is not None:
         how = f"FAILED: {m.failure.splitlines()[-1]}"
     else:

@@ -1,125 +1,23 @@
-"""One run of a comparison: a fresh `slipstream train` process, monitored to its end.
-
-RAM, CPU and GPU use are measured from outside; all other figures come from the run's files.
-"""
+"""The figures of one run of a comparison, from its files and from what was measured of its processes."""
 
 from __future__ import annotations
 
 import json
-import os
 import platform
 import re
-import shutil
-import subprocess
-import sys
-import tempfile
-import time
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import psutil
 
 from slipstream.commands.compare.statistics import MOVED, PHASES, Measured
 from slipstream.config.machine import usable_cores
 from slipstream.config.values import Json
-from slipstream.training.processes.launcher import die_with_parent
-from slipstream.training.processes.standby import VARIABLE
 from slipstream.version import __version__
-from slipstream.watch.usage import pss_mib
 
-SAMPLE_EVERY = 0.5  # seconds between samples of a run's processes
-GPU_EVERY = 2.0
-GPU_QUERY = ("nvidia-smi", "--query-gpu=utilization.gpu", "--format=csv,noheader,nounits")
 CURVE = {**{k: k for k in ("steps", "wall", "updates", "return")}, "episodes": "return_episodes"}  # keys in metrics
-STOP_SECONDS = 15.0  # a run that is told to stop saves a checkpoint, within 10 s
-
-
-class Tree:
-    """Peak RAM, CPU seconds and GPU use of a process and its descendants, by sampling."""
-
-    def __init__(self, pid: int) -> None:
-        self.pid, self.peak_mib = pid, 0.0
-        self.cpu: dict[int, float] = {}
-        self.gpu: list[float] = []
-        self.next_gpu = time.monotonic() if shutil.which(GPU_QUERY[0]) else float("inf")
-
-    def poll(self) -> None:
-        """Take a sample."""
-        pids = []
-        with suppress(psutil.Error):
-            root = psutil.Process(self.pid)
-            for process in [root, *root.children(recursive=True)]:
-                with suppress(psutil.Error):
-                    times = process.cpu_times()
-                    self.cpu[process.pid] = times.user + times.system
-                    pids.append(process.pid)
-        self.peak_mib = max(self.peak_mib, pss_mib(pids) or 0.0)
-        if time.monotonic() >= self.next_gpu:
-            self.next_gpu = time.monotonic() + GPU_EVERY
-            with suppress(OSError, ValueError, subprocess.SubprocessError):
-                said = subprocess.run(GPU_QUERY, capture_output=True, text=True, timeout=2, check=True).stdout
-                self.gpu.append(max(float(line) for line in said.split()) / 100)  # the busiest
-
-
-def execute(arguments: list[str]) -> Json:
-    """Carry out `slipstream <arguments>` in a fresh process that does not outlive this one, and watch it to its end.
-
-    Returns:
-        code: exit code (minus the signal that killed it); error: the end of what it wrote there; wall: seconds from
-        start to end; cpu_seconds: user and system time of the whole tree; peak_memory_mib: PSS of the tree (RSS where
-        the kernel does not tell); gpu: mean use of the busiest GPU, or none.
-    """
-    parent, begun = os.getpid(), time.monotonic()
-    with tempfile.TemporaryFile() as errors:
-        process = subprocess.Popen(
-            [sys.executable, "-m", "slipstream", *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-            stderr=errors, preexec_fn=lambda: die_with_parent(parent),
-            env={**os.environ, VARIABLE: "0"},  # no standby launcher, so that all resource use is the run's own
-        )  # fmt: skip
-        try:
-            used, tree = _watch(process)
-        except BaseException:
-            _end(process)
-            raise
-        wall = time.monotonic() - begun
-        errors.seek(0)
-        said = errors.read().decode(errors="replace")[-4000:].strip()
-    reaped = used.ru_utime + used.ru_stime  # rusage omits unreaped descendants; the samples omit the last moment
-    return {
-        "code": process.returncode, "error": said if process.returncode else None, "wall": wall,
-        "cpu_seconds": max(reaped, sum(tree.cpu.values())), "peak_memory_mib": round(tree.peak_mib, 1),
-        "gpu": float(np.mean(tree.gpu)) if tree.gpu else None,
-    }  # fmt: skip
-
-
-def _watch(process: subprocess.Popen[bytes]) -> tuple[Any, Tree]:
-    """Wait for a child; returns its resource usage (and its descendants') and what was sampled."""
-    tree, due = Tree(process.pid), 0.0
-    while True:
-        ended, status, used = os.wait4(process.pid, os.WNOHANG)
-        if ended:
-            process.returncode = os.waitstatus_to_exitcode(status)
-            return used, tree
-        if time.monotonic() >= due:
-            tree.poll()
-            due = time.monotonic() + SAMPLE_EVERY
-        time.sleep(0.02)
-
-
-def _end(process: subprocess.Popen[bytes]) -> None:
-    """Stop a child, gracefully if possible; a second Ctrl-C does not wait."""
-    try:
-        process.terminate()
-        process.wait(STOP_SECONDS)
-    except subprocess.TimeoutExpired:
-        pass
-    finally:
-        if process.returncode is None:
-            process.kill()
-            process.wait()
 
 
 def machine() -> Json:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -119,6 +120,12 @@ def export(
         file.parent.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
+    if not policy.deterministic:
+        print(
+            "warning: this policy samples its actions by default, but the exported action is the deterministic one; "
+            "sample from the exported distribution parameters, or export the format policy",
+            file=sys.stderr,
+        )
     return _proved(run, format, policy, file, tolerance, opset)
 
 

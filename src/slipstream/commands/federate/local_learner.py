@@ -28,7 +28,8 @@ from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.trained.evaluation import Policy, measure
+from slipstream.training.evaluation.evaluate import measure
+from slipstream.training.trained.policy import Policy
 from slipstream.training.workers.worker import Worker
 
 Arrays = dict[str, Array]

@@ -15,7 +15,7 @@ from slipstream.config.request import expand_aliases
 from slipstream.config.resolver import draft_run, is_derived
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
-from slipstream.errors import RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.run_directory import make_directory
@@ -90,6 +90,8 @@ def federate(
         device = {"workers": 1, "algorithm": draft_run(request, Access()).algorithm}
         request = request.with_arguments(device | {"explore": request.stated.get("explore", "none")})
     made = make_plan(request, objects).run
+    if made.time_budget:
+        raise ConfigError("time_budget: is not for federated learning, which ends after its rounds")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's default of 15 starves the devices on a busy machine
     from slipstream.commands.federate.client import app_of

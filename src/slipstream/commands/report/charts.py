@@ -11,10 +11,12 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.compare.statistics import PHASES
 from slipstream.commands.report.run_files import RunFiles, outline
 from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError
+from slipstream.training.evaluation.traces import PLOT_FILE
 from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.iqm import bootstrap, iqm
 
@@ -90,7 +92,26 @@ def named(runs: Sequence[RunFiles]) -> tuple[list[Lines], list[Lines]]:
     terms = dict.fromkeys(t for r in runs for t in r.metrics.terms if t not in drawn)
     said = dict.fromkeys(c for r in runs for c in r.metrics.columns if c.startswith("info_"))
     losses = [Lines(f"term-{i}", t.replace("_", " "), "", {t: t}) for i, t in enumerate(terms)]
-    return losses, [Lines(f"info-{i}", c[5:].replace("_", " "), "", {c: c[5:]}) for i, c in enumerate(said)]
+    about = "Each point is a mean over many steps; single steps reach further."
+    return losses, [
+        Lines(f"info-{i}", f"Mean {c[5:].replace('_', ' ')}", "", {c: c[5:]}, about=about) for i, c in enumerate(said)
+    ]
+
+
+def plot_episode(left: RunFiles) -> list[Chart]:
+    """Plot each column of the episode that the verdict or the last evaluation has kept, for each of its players."""
+    by_column: dict[str, list[Json]] = {}
+    for hue, (player, curves) in enumerate(read_json(left.directory / PLOT_FILE).items()):
+        for column, values in curves.items():
+            x, y = thin(np.arange(len(values), dtype=np.float64), np.array(values, np.float64))
+            if len(x):
+                curve = {"name": player, "hue": hue, "dash": hue, "x": _short(x), "y": _short(y)}
+                by_column.setdefault(column, []).append(curve)
+    common = {"kind": "lines", "unit": "", "x": "steps of the episode", "about": "", "extremes": True}
+    return [
+        {"name": f"episode-{index}", "title": column, "series": series, **common}
+        for index, (column, series) in enumerate(by_column.items())
+    ]
 
 
 # -- fewer points ------------------------------------------------------------------------------------

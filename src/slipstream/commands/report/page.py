@@ -8,6 +8,7 @@ import html
 import json
 import math
 import mimetypes
+import re
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ from slipstream.commands.report.charts import Chart, Groups
 from slipstream.commands.report.family import family
 from slipstream.commands.report.run_files import RunFiles, commands, groups
 from slipstream.config.values import Json
+from slipstream.training.evaluation.intervals import Comparison
 
 HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
@@ -137,9 +139,14 @@ def said(chart: Chart) -> str:
     if len(series) > 4:
         highest = max(series, key=lambda s: float(s["y"][-1]))
         return f"Highest at the end: {highest['name']}, {number(highest['y'][-1])}"
+    if chart.get("extremes"):
+        return "; ".join(f"{s['name']}: {number(min(s['y']), 3)} to {number(max(s['y']), 3)}" for s in series)
     if many:
         return "At the end: " + ", ".join(f"{s['name']} {number(s['y'][-1])}" for s in series)
-    text = f"{number(y[0], 3)} at first, {number(y[-1], 3)} at the end"
+    text = (
+        "The mean: " * str(chart["title"]).startswith("Mean ")
+        + f"{number(y[0], 3)} at first, {number(y[-1], 3)} at the end"
+    )
     return text + (f"; between {number(min(y), 3)} and {number(max(y), 3)}" if len(y) > 2 else "")
 
 
@@ -173,7 +180,10 @@ def content(runs: list[RunFiles], above: str = "") -> Content:
     shown("learning", "Learning", lines(charts.LEARNING))
     if len(runs) == 1 and (tree := family(first.directory)):
         add("population", "Population", part("family", tree))
-    shown("environment", "Metrics from the environment's info", lines(said_in_info))
+    if len(runs) == 1:
+        shown("attempts", "Attempts", [], _list_attempts(first))
+        shown("episode", "One episode", charts.plot_episode(first))
+    shown("environment", "Means of the environment's info", lines(said_in_info))
     shown("evaluation", "Evaluation", [charts.evaluation(by_group)], _evaluation(runs))
     shown("self-play", "Self-play", [*lines(charts.SELF_PLAY), charts.scores(by_group)])
     if len(runs) == 1 and (video := _video(first)):
@@ -186,7 +196,7 @@ def content(runs: list[RunFiles], above: str = "") -> Content:
     add("log", "Log", part("lines", _log(runs)))
     add("again", "Do it again", part("commands", _again(by_group)))
     links = "".join(f'<a href="#{name}">{e(heading)}</a>' for name, heading in sections.items())
-    top = part("figures", _figures(first) if len(runs) == 1 else _runs(runs))
+    top = part("figures", _show_verdict(first) + _figures(first) if len(runs) == 1 else _runs(runs))
     contents = f'<nav class="contents" aria-label="Contents">{links}</nav>'
     page.html = "\n".join([above, _head(runs, by_group), top, contents, *pieces])
     return page
@@ -211,6 +221,41 @@ def _head(runs: list[RunFiles], by_group: Groups) -> str:
     return part("head", f'<h1>{e(title)}</h1><p class="about">{e(" · ".join(about))}</p><p>{state}</p>', "header")
 
 
+def _show_verdict(left: RunFiles) -> str:
+    lines = left.summary.get("verdict", {}).get("lines", []) if left.state == "finished" else []
+    paragraphs = (re.sub(r"`([^`]+)`", r"<code>\1</code>", e(str(line)).replace("+/-", "&plusmn;")) for line in lines)
+    return f'<div class="verdict">{"".join(f"<p>{text}</p>" for text in paragraphs)}</div>' if lines else ""
+
+
+def _list_attempts(left: RunFiles) -> str:
+    """Tabulate the attempts of a time budget."""
+    state = read_json(left.directory / "budget.json")
+    rows = [
+        [
+            f"{attempt['number']}: {attempt['name']}" + " (delivered)" * (attempt["number"] == state["best"]),
+            number(attempt["steps"]),
+            duration(attempt["seconds"]),
+            attempt["failure"] or number(attempt["score"]),
+        ]
+        for attempt in state.get("attempts", [])
+    ]
+    return part("tried", table(["attempt", "steps", "time", "validation return"], rows, "Attempts")) if rows else ""
+
+
+def _show_evaluation_details(evaluation: Json) -> str:
+    """Show a single run's paired comparison, and the extremes of `info` on both sides."""
+    against, sides = evaluation.get("against"), {"": evaluation.get("info_ranges", {})}
+    text = f"<p>The policy is {e(str(Comparison(**against)))}.</p>" if against else ""
+    sides |= {f", of {against['name']}": evaluation["against_info_ranges"]} if against else {}
+    rows = [
+        [f"{name}{side}", *(number(ranges[name][key]) for key in ("min", "mean", "max"))]
+        for name in sides[""]
+        for side, ranges in sides.items()
+        if name in ranges
+    ]
+    return text + (table(["info, over all steps", "minimum", "mean", "maximum"], rows, "Info") if rows else "")
+
+
 def _figures(left: RunFiles) -> str:
     """The headline figures."""
     m, s = left.metrics, left.summary
@@ -219,7 +264,7 @@ def _figures(left: RunFiles) -> str:
     solved = f"; solved at step {number(s['solved_at'])}" if s.get("solved_at") is not None else ""
     over = f"mean of {number(episodes)} episodes{solved}" if episodes else "no episode has ended yet"
     shown = [
-        ("Return", number(m.last("return")), over),
+        ("Return in training", number(m.last("return")), over),
         ("Steps", number(m.last("steps")), f"of {number(budget)}"),
         ("Training time", duration(elapsed), f"{number(m.last('updates'))} updates"),
         ("Speed", number(m.speed), "steps a second"),
@@ -260,7 +305,8 @@ def _evaluation(runs: list[RunFiles]) -> str:
     head = ["run", "at step", "episodes", "mean", "std", "IQM (95 % interval)", "range", "actions"]
     if len(runs) == 1:  # whose name is known
         head, rows = head[1:], [row[1:] for row in rows]
-    return part("evaluated", table(head, rows, "Evaluation")) if rows else ""
+    details = _show_evaluation_details(runs[0].evaluation) if len(runs) == 1 else ""
+    return part("evaluated", table(head, rows, "Evaluation") + details) if rows else ""
 
 
 def _gpu(runs: list[RunFiles]) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import math
 import re
-import signal
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -17,7 +16,6 @@ from slipstream.commands.arguments import EnvName
 from slipstream.commands.json_output import put
 from slipstream.commands.search import results
 from slipstream.commands.search.metrics import metric_of
-from slipstream.commands.search.on_cluster import capacity
 from slipstream.commands.search.study import Search, open_study
 from slipstream.commands.train_options import Mapping, train_options
 from slipstream.config.checks import check_run
@@ -27,6 +25,8 @@ from slipstream.config.run import Run
 from slipstream.config.search_ranges import ranges_of
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, shell_word
+from slipstream.training.trials.on_cluster import capacity
+from slipstream.training.trials.runner import TrialRunner
 
 
 @dataclass(frozen=True)
@@ -142,7 +142,6 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
     )
     tell(f"{len(ranges)} options of {short_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
     again = f"the same command resumes the search in {shell_word(directory)}"
-    before = signal.signal(signal.SIGTERM, _terminated)
     try:
         work.carry_out(options.trials, jobs, options.max_seconds)
         best = results.best_trials(study, ranges, metric)
@@ -150,11 +149,10 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
             raise ConfigError(f"search: no trial came to its end; {again}, with more --trials or --max-seconds")
         candidates = best[: max(1, options.check)]
         if options.check:
-            results.check_again(candidates, base, metric, options.check_seeds, directory, tell)
-    except KeyboardInterrupt as e:
+            with TrialRunner() as runner:
+                results.check_again(candidates, base, metric, options.check_seeds, directory, tell, runner)
+    except (KeyboardInterrupt, Interrupted) as e:
         raise Interrupted.by(e, f"; {again}") from None
-    finally:
-        signal.signal(signal.SIGTERM, before)
     for file in {save, directory / "best.yaml"}:
         results.write_preset(file, provided, candidates[0], metric)
     shares = results.importances(study)
@@ -182,7 +180,3 @@ def _workers(base: Run, workers: int) -> Run:
         if _joint(base) or (base.processes.has_learner and base.workers)
         else dataclasses.replace(base, workers=workers)
     )
-
-
-def _terminated(*_: object) -> None:
-    raise KeyboardInterrupt("SIGTERM")

@@ -19,7 +19,8 @@ from slipstream.config.values import Json, flat, nested
 from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.checkpoint import write_file
-from slipstream.training.train import train
+from slipstream.training.trials.runner import TrialRunner
+from slipstream.training.trials.trial import Trial
 from slipstream.watch.digits import figure
 
 if TYPE_CHECKING:
@@ -56,7 +57,9 @@ def best_trials(study: optuna.Study, ranges: dict[str, Range | Choice], metric: 
     return list(by_settings.values())
 
 
-def check_again(candidates: list[Checked], base: Run, metric: Metric, seeds: int, directory: Path, tell: Tell) -> None:
+def check_again(
+    candidates: list[Checked], base: Run, metric: Metric, seeds: int, directory: Path, tell: Tell, runner: TrialRunner
+) -> None:
     """Run each on fresh seeds, with the workers that a run has, and put the best first; done ones are not run again."""
     for seed in range(FRESH, FRESH + seeds):
         for c in candidates:
@@ -69,7 +72,7 @@ def check_again(candidates: list[Checked], base: Run, metric: Metric, seeds: int
                 if not place.exists():
                     break
                 place = place.with_name(f"{c.number:04d}-{seed}.{n}")
-            c.again.append(metric.of(train(options=options, run=place, show="none")))
+            c.again.append(metric.of(runner.train_one(Trial(f"trial {c.number}", options, place))))
             write_file(place / "value.json", json.dumps(c.again[-1]).encode())
             tell(f"trial {c.number} again, seed {seed}: {metric.unit} {c.again[-1]:.1f}")
     candidates.sort(key=lambda c: c.median, reverse=metric.direction == "maximize")

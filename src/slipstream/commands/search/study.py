@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import json
 import logging
-import threading
 import time
 import warnings
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -16,17 +14,14 @@ import numpy as np
 
 from slipstream.commands.search.claims import Claims
 from slipstream.commands.search.metrics import Metric
-from slipstream.commands.search.on_cluster import train_there
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
 from slipstream.config.values import Json, flat, nested
 from slipstream.errors import ConfigError, SlipstreamError
-from slipstream.training.callbacks import Progress
-from slipstream.training.session.result import Result
-from slipstream.training.train import train
+from slipstream.training.trials.runner import TrialRunner
+from slipstream.training.trials.trial import Trial
 from slipstream.watch.digits import figure
-from slipstream.watch.warnings import Warnings
 
 if TYPE_CHECKING:
     import optuna
@@ -57,8 +52,8 @@ def open_study(directory: Path, same: Json, metric: Metric) -> optuna.Study:
     optuna.logging.set_verbosity(logging.ERROR)
     warnings.filterwarnings("ignore", category=optuna.exceptions.ExperimentalWarning)
     file = directory / JOURNAL
-    # Successive halving at reports 2, 4, 8 and 16.
-    pruner = optuna.pruners.SuccessiveHalvingPruner(min_resource=2, reduction_factor=2)
+    # An early return says little about the final one, so only the worst quarter is pruned, in the second half.
+    pruner = optuna.pruners.PercentilePruner(75.0, n_startup_trials=4, n_warmup_steps=LOOKS // 2)
     try:
         directory.mkdir(parents=True, exist_ok=True)
         study = optuna.create_study(
@@ -99,9 +94,7 @@ class Search:
         """`gpus`: the fraction of a GPU that a trial asks of the cluster."""
         self.study, self.base, self.ranges, self.metric = study, base, ranges, metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
-        self.over = threading.Event()  # set to stop the running trials
         self.claims, self.gpus = Claims(directory), gpus
-        self.warned: set[str] = set()
 
     def carry_out(self, trials: int, jobs: int, seconds: float) -> None:
         """Try until there are so many trials, or for so long.
@@ -111,24 +104,18 @@ class Search:
         """
         end = time.monotonic() + (seconds or float("inf"))
 
-        def work() -> None:
-            while not self.over.is_set() and time.monotonic() < end and len(self.finished()) < trials:
+        def work(_: int) -> None:
+            while not self.runner.stopping.is_set() and time.monotonic() < end and len(self.finished()) < trials:
                 if started := self._start(trials):
                     trial, chosen, claim = started
                     with claim:
                         self._try(trial, chosen, end)
                 else:  # the last ones are running; one of another process may yet be stopped
-                    self.over.wait(0.1)
+                    self.runner.stopping.wait(0.1)
 
-        with ThreadPoolExecutor(jobs) as pool:
-            futures = [pool.submit(work) for _ in range(jobs)]
-            try:
-                while wait(futures, 0.2).not_done:  # so that Ctrl-C is heard
-                    pass
-            finally:
-                self.over.set()
-        for future in futures:
-            future.result()
+        self.runner: TrialRunner = TrialRunner(jobs, self._warn)
+        with self.runner:
+            self.runner.map(work, range(jobs))
 
     def finished(self) -> list[Any]:
         """Trials that have finished, been pruned or failed; interrupted ones do not count."""
@@ -163,10 +150,11 @@ class Search:
 
         def should_stop(steps: int, mean_return: float) -> str:
             nonlocal looks, ended
-            if self.over.is_set() or time.monotonic() > end:
+            if self.runner.stopping.is_set() or time.monotonic() > end:
                 ended = "stopped"
                 return "the search ends"
-            if steps * LOOKS >= (looks + 1) * self.base.total_steps and mean_return == mean_return:
+            due = steps * LOOKS >= (looks + 1) * self.base.total_steps
+            if due and steps < self.base.total_steps and mean_return == mean_return:
                 looks = steps * LOOKS // self.base.total_steps
                 trial.report(self.metric.on_the_way(mean_return), looks)
                 if trial.should_prune() and "known" not in trial.user_attrs:  # what comes out is at least that
@@ -176,7 +164,9 @@ class Search:
 
         try:
             options = run_from_dict(nested(chosen), self.base)
-            result = self._train(options, f"{trial.number:04d}", should_stop)
+            place = self.directory / "trials" / f"{trial.number:04d}"
+            asked = Trial(f"trial {trial.number}", options, place, should_stop=should_stop)
+            result = self.runner.train(asked, self.cluster, self.gpus)
         except SlipstreamError as e:
             trial.set_user_attr("error", str(e))
             self.study.tell(trial, state=optuna.trial.TrialState.FAIL)
@@ -195,29 +185,16 @@ class Search:
         how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {figure(value)}"
         self.tell(f"trial {trial.number}: {how}  ({shown})")
 
-    def _train(self, options: Run, name: str, should_stop: Callable[[int, float], str]) -> Result:
-        """Train locally or on a node; `judge` returns a reason to prune."""
-        if self.cluster:
-            return train_there(options, should_stop, self.gpus)
-        place = self.directory / "trials" / name
-
-        def on_update(run: Progress) -> None:
-            if why := should_stop(run.steps, run.mean_return):
-                run.stop(why)
-
-        logged = Warnings(place / "log.jsonl", self.warned)
-        result = train(options=options, run=place, show="none", on_update=on_update)
-        for text in logged.new():
-            if text.startswith("warning"):  # alarms are to be expected of bad hyperparameters
-                self.tell(f"trial {int(name)}, {text}")
-        return result
+    def _warn(self, trial: str, text: str) -> None:
+        if text.startswith("warning"):  # alarms are to be expected of bad hyperparameters
+            self.tell(f"{trial}, {text}")
 
     def _give_up(self) -> None:
         """Raise ConfigError if nothing works."""
         ended = self.finished()
         errors = [t.user_attrs["error"] for t in ended if "error" in t.user_attrs]
         if len(errors) >= HOPELESS and len(errors) == len(ended):
-            self.over.set()
+            self.runner.stopping.set()
             raise ConfigError(f"search: all of the first {len(errors)} trials failed; the last: {errors[-1]}")
 
 

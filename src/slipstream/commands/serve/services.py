@@ -56,7 +56,10 @@ class Acting:
         """Raises ConfigError for a policy of several agents."""
         if policy.description.team is not None:
             raise ConfigError("serve: the protocol is for one agent, and this policy is multi-agent or hierarchical")
-        self.controller, self.lock = Trained(policy, deterministic=not sample), threading.RLock()
+        self.controller, self.lock = (
+            Trained(policy, deterministic=policy.deterministic and not sample),
+            threading.RLock(),
+        )
 
     def admit(self, observations: Space, actions: Space) -> None:
         """See `Service.admit`."""

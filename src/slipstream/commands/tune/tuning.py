@@ -25,7 +25,9 @@ from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted
+from slipstream.training.assembly.user_objects import user_objects_of
 from slipstream.training.session.worker_trials import NEAR
+from slipstream.training.trials import trial as trials
 
 COPIES = (1, 2, 4, 8, 16, 32)
 WARM_UP = 0.4  # seconds of a trial before its first metrics that count
@@ -75,7 +77,7 @@ def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: f
     """Train with the options of `run` for some seconds in a directory that is removed.
 
     Args:
-        train: `slipstream.train`, which lies above this file.
+        train: the `train_one` of a runner of trials.
         run: what to train; its limits and what it writes are replaced.
         seconds: of training, after the start of the workers.
         critical_batch: see `Trial`.
@@ -94,7 +96,7 @@ def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: f
         )  # fmt: skip
         with tempfile.TemporaryDirectory(prefix="slipstream-tune-") as place:
             directory = Path(place) / "run"
-            done = train(env, options=options, run=directory, show="none")
+            done = train(trials.Trial("trial", options, directory, user_objects_of(env or run.env, None)))
             lines = [
                 json.loads(line) for line in (directory / "metrics.jsonl").read_text(encoding="utf-8").splitlines()
             ]

@@ -32,9 +32,12 @@ class Infos:
         self.sums: dict[str, list[float]] = {}
         self.success: Array | None = None
         self.last: dict[int, Json] = {}
+        self.listener: Callable[[int, Json], None] | None = None  # gets each environment's whole `info`
 
     def add(self, copy: int, info: dict[str, Any], prefix: str = "") -> None:
         """Add one environment's `info`; the keys of a nested number are joined by slashes."""
+        if self.listener is not None and not prefix:
+            self.listener(copy, info)
         for name, value in info.items():
             if isinstance(value, np.ndarray) and value.size == 1:
                 value = value.item()
@@ -49,6 +52,9 @@ class Infos:
 
     def add_batch(self, info: dict[str, Any], rows: Array, prefix: str = "") -> None:
         """Add a vectorized environment's `info`, for the environments in `rows`."""
+        if self.listener is not None and info and not prefix:
+            for copy in np.flatnonzero(rows).tolist():
+                self.listener(copy, self._of_one(info, copy))
         for name, value in info.items():
             if isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < DEEPEST:
                 self.add_batch(value, rows, f"{prefix}{name}/")

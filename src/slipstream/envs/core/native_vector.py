@@ -169,6 +169,7 @@ class FirstOfBatch:
         self.shape, self.dtype, self.head, self.decoder = batch.shape, batch.dtype, batch.head, batch.decoder
         self.replace, self.save, self.restore, self.close = batch.replace, batch.save, batch.restore, batch.close
         self.mask: Array | None = None
+        self.infos = batch.infos
 
     @property
     def encoder(self) -> Observations:

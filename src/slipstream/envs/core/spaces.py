@@ -62,7 +62,7 @@ class Observations:
                 return _numbers(self.shape, self._affine, obs, lead)
             made = np.zeros((*lead, *self.shape), self.dtype)
             numbers = self.numbers(made)
-            for path, leaf, place, image in self._places:
+            for path, leaf, place, image in self.places:
                 value = obs
                 for key in path:
                     value = value[key]
@@ -97,7 +97,7 @@ class Observations:
         return self.parts.numbers if self.parts is not None else 0 if self.dtype == np.uint8 else math.prod(self.shape)
 
     @cached_property
-    def _places(self) -> list[tuple[tuple[Any, ...], Encoding, slice, bool]]:
+    def places(self) -> list[tuple[tuple[Any, ...], Encoding, slice, bool]]:
         """Of each part: the keys that lead to it, its encoding, where that goes, and whether it stays an image."""
         places: list[tuple[tuple[Any, ...], Encoding, slice, bool]] = []
         number, byte = 0, 0 if self.parts is None else 4 * self.parts.numbers
@@ -114,7 +114,7 @@ class Observations:
 
     def bytes_of(self, key: object) -> Array:
         """Indices of the bytes of one entry of a Dict whose images stay apart: its floats, then its images."""
-        own = sorted((image, place.start, place.stop) for path, _, place, image in self._places if path[0] == key)
+        own = sorted((image, place.start, place.stop) for path, _, place, image in self.places if path[0] == key)
         return np.concatenate([np.arange(a, b) if image else np.arange(4 * a, 4 * b) for image, a, b in own])
 
     def numbers(self, encoded: Array) -> Array:
@@ -374,8 +374,13 @@ class Actions:
         return None if finite.all() else finite, low, high - low
 
     def encode(self, action: Array) -> Array:
-        """Raw actions `[N, ...]` of which `decode` makes these, of spaces without parts."""
+        """Raw actions `[N, ...]` of which `decode` makes these."""
         space = self.space
+        if self.parts:
+            columns = np.split(action, np.cumsum([len(part.head.sizes) for part in self.parts])[:-1], -1)
+            pairs = sorted(zip(self.parts, columns, strict=True), key=lambda pair: pair[0].head.kind == "gaussian")
+            raw = np.concatenate([part.encode(own) for part, own in pairs], -1)
+            return np.asarray(raw.reshape(len(raw), *self.head.action_shape), self.head.action_dtype)
         if isinstance(space, spaces.Discrete):
             return np.asarray(action - space.start)
         flat = action.reshape(len(action), -1)

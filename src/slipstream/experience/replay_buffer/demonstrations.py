@@ -20,7 +20,7 @@ from slipstream.config.machine import free_memory
 from slipstream.envs.core.spaces import Actions, Observations, bounded
 from slipstream.errors import ConfigError, one_line, reading
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
-from slipstream.rollout import Array, Batch, Step
+from slipstream.rollout import Array, Batch
 from slipstream.store.checkpoint import write_file
 
 FILE = "demonstrations.npz"  # in a run's directory
@@ -37,25 +37,10 @@ LARGEST = float(np.finfo(np.float32).max)
 
 
 class Episodes:
-    """Records whole episodes of parallel environments."""
+    """Collects whole episodes for a file of demonstrations."""
 
-    def __init__(self, copies: int) -> None:
-        self.now: list[list[tuple[Any, ...]]] = [[] for _ in range(copies)]
+    def __init__(self) -> None:
         self.done: dict[str, list[Any]] = {name: [] for name in FIELDS}
-
-    def add(self, obs: Array, action: Array, step: Step, wanted: Array, cut: Array) -> None:
-        """One step of all environments; `wanted` are those whose episodes count, `cut` those that are ended here."""
-        final = {} if step.final is None else dict(zip(step.final[0].tolist(), step.final[1], strict=True))
-        ended = step.terminated | step.truncated | cut
-        for b in np.flatnonzero(step.valid & wanted).tolist():
-            self.now[b].append((obs[b].copy(), action[b], float(step.reward[b])))
-            if ended[b]:
-                self._end(b, np.array(final.get(b, step.obs[b])), bool(step.terminated[b]))
-
-    def _end(self, copy: int, last: Array, terminated: bool) -> None:
-        seen, actions, rewards = zip(*self.now[copy], strict=True)
-        self.now[copy] = []
-        self.end(np.stack([*seen, last]), np.stack(actions), np.array(rewards, np.float32), terminated)
 
     def end(self, obs: Array, action: Array, reward: Array, terminated: bool) -> None:
         """A whole episode."""
@@ -102,7 +87,7 @@ def keep(source: str, directory: Path, encoder: Observations, decoder: Actions) 
         arrays = from_minari(source, encoder)
     arrays["obs"] = _observations(arrays["obs"], encoder, source)
     arrays["action"] = _actions(arrays["action"], decoder, source)
-    made = Episodes(0)
+    made = Episodes()
     made.done = {name: [arrays[name]] for name in FIELDS}
     made.save(file)
 
@@ -202,7 +187,7 @@ def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
         ) from None
     try:
         data = minari.load_dataset(name)
-        made = Episodes(0)
+        made = Episodes()
         for e in data.iterate_episodes():
             seen = encoder.encode(e.observations, (len(e.rewards) + 1,))
             made.end(seen, np.asarray(e.actions), np.asarray(e.rewards, np.float32), bool(e.terminations[-1]))

@@ -11,6 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import cloudpickle
+
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
@@ -50,6 +52,16 @@ def user_objects_of(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, 
     """What a new run is given: callables, and the environments that this process has registered."""
     factory = None if isinstance(env, str) else environment_given(env, kwargs, borrow)
     return UserObjects(factory, torso, registrations.own(), module_state=module_state.capture(factory or env))
+
+
+def find_unsendable(objects: UserObjects, **others: object) -> str:
+    """Say which of the user's objects cannot be pickled for a worker process; the text is empty if all can."""
+    for name, thing in ({"env": objects.env, "torso": objects.torso} | objects.arguments | others).items():
+        try:
+            cloudpickle.dumps(thing)
+        except Exception as error:
+            return f"{name} cannot be pickled ({error})"
+    return ""
 
 
 def capture_modules(run: Run, objects: UserObjects) -> None:

@@ -12,6 +12,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run
 from slipstream.config.run import EXTERNAL, Run, UserObjects
+from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import Json, flat, nested
 from slipstream.errors import ConfigError, brief
 from slipstream.training.session.planning import Examine, make_plan
@@ -40,6 +41,8 @@ def read_external_request(settings: Json, base: Run | None) -> Request:
             if (value := request.stated.get(option)) and value != usual.get(option):
                 raise ConfigError(f"{option}: {brief(value)} is not for an external environment, as {why}")
         request = _drop_options(request, names)
+    if seconds := parse_duration(request.stated.get("time_budget", 0)):  # a program allows a single attempt
+        request = _drop_options(request, ("time_budget",)).with_arguments({"limits.max_seconds": seconds})
     draft_run(_drop_options(request, ("init",)), Access())
     return request
 

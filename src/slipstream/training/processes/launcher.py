@@ -17,6 +17,7 @@ import atexit
 import ctypes
 import faulthandler
 import gc
+import importlib
 import json
 import os
 import pickle
@@ -40,6 +41,7 @@ from slipstream.training.processes.launcher_channel import LENGTH, framed, recei
 PR_SET_PDEATHSIG = 1
 STOPPING = {signal.SIGINT, signal.SIGTERM}
 NEEDS_TORCH = signal.SIGUSR2
+JOB_MODULES = ("slipstream.training.evaluation.survey",)  # of higher layers, whose jobs must start quickly
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
 
@@ -265,6 +267,8 @@ def main() -> None:
         from slipstream.errors import ConfigError
         from slipstream.nets.kernels import library
 
+        for name in JOB_MODULES:
+            importlib.import_module(name)
         with suppress(ConfigError):  # each job meets it again
             library.find()
         if stays:  # one import serves all later commands

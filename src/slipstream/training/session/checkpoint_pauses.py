@@ -8,6 +8,7 @@ from pathlib import Path
 
 from slipstream.config.files import run_to_dict
 from slipstream.config.process_layout import Topology
+from slipstream.config.time_limits import TIME_TOLERANCE
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word, checksum
@@ -81,6 +82,9 @@ class Checkpointing:
     def halt(self) -> None:
         """Stop the workers at the boundary of their rollouts; kill what does not come in time."""
         limit = self.context.run.limits.stop_seconds
+        if self.context.is_out_of_time and not self.context.signal:
+            limit = max(limit, TIME_TOLERANCE * self.context.seconds)
+            self._drain_independent_actors(limit)
         if self.supervisor.running and not self._pause(limit, stopping=True):
             self.context.log("warning", f"workers {self._late()} did not finish their rollouts in {limit} s")
         self.store.control[Word.STOP] = 1
@@ -96,6 +100,13 @@ class Checkpointing:
         self._wait(0.5, lambda index: True)
         self._wait(CLOSING * limit, lambda index: bool(phases[index] == Phase.LEFT))
         supervisor.deactivate()
+
+    def _drain_independent_actors(self, seconds: float) -> None:
+        """Have them finish their rollouts, and the learner learn from the last, smaller batch."""
+        context, run = self.context, self.context.run
+        if run.processes.topology is Topology.INDEPENDENT and not (run.cluster or context.local_actor):
+            self.store.control[Word.FINISH] = 1
+            self._wait(seconds, lambda index: index < run.worker_count or context.steps < context.collected_steps)
 
     def _wait(self, seconds: float, awaited: Callable[[int], bool]) -> None:
         """Wait until the `awaited` among the processes have ended."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ from slipstream.config.files import FORMAT, run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.store.checkpoint import Loaded, SavedPolicy
+from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
 from slipstream.training.processes.supervisor import Supervisor
@@ -80,6 +82,7 @@ class Context:
         signals: the names of the stop signals that have arrived.
         stop_reason: why the segment ends before `total_steps`.
         next_options: the changes with which another segment is to follow.
+        deadline: the `time.monotonic` at which training ends.
         parts: the description of environment and network that is stored in parts.json.
         local_actor: takes the place of the actor, in a thread of this process.
     """
@@ -97,6 +100,7 @@ class Context:
     signals: list[str] = field(default_factory=list)
     stop_reason: str | None = None
     next_options: Json | None = None
+    deadline: float = math.inf
     save_soon: bool = False
     ended: float | None = None
     parts: Json = field(default_factory=dict)
@@ -120,6 +124,24 @@ class Context:
     def seconds(self) -> float:
         """Training time, with the earlier segments of the same call."""
         return self.seconds_before + (self.ended or time.perf_counter()) - self.meter.started
+
+    @property
+    def step_seconds(self) -> float:
+        """The mean time that a worker has needed to choose an action and make a step."""
+        rows = self.store.rows[: self.run.worker_count]
+        return float(rows[:, Counter.T_COLLECT].sum() / max(1, rows[:, Counter.STEPS].sum()))
+
+    @property
+    def collected_steps(self) -> int:
+        """Environment steps so far, with those that are not learned from yet, where steps are slow."""
+        rows, before = self.store.rows[: self.run.worker_count], self.loaded.state["steps"] if self.loaded else 0
+        return max(self.steps, int(before + rows[:, [Counter.STEPS, Counter.OPEN_STEPS]].sum()))
+
+    @property
+    def is_out_of_time(self) -> bool:
+        """Whether `limits.max_seconds` or the call's deadline is reached. A slow start leaves half of the former."""
+        limit = self.run.limits.max_seconds
+        return 0 < limit <= self.seconds or (time.monotonic() >= self.deadline and self.seconds >= limit / 2)
 
     @property
     def signal(self) -> str | None:

@@ -3,21 +3,41 @@
 from __future__ import annotations
 
 import json
+import os
 import time
 from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
+from slipstream.training.assembly.environment import indices, seed_worker
+from slipstream.training.evaluation.evaluate import against_training, measure
+from slipstream.training.evaluation.result import Evaluation
 from slipstream.training.processes.process_pool import Ended
 from slipstream.training.session.context import Context, Service
-from slipstream.training.trained.evaluation import Evaluation, against_training
-from slipstream.training.workers.entry_points import evaluate
+from slipstream.training.trained.policy import Policy
 from slipstream.watch.digits import figure
 
 FAILURES = 3  # in a row, after which evaluation is given up
+NICENESS = 10  # beside busy workers an evaluation gets a tenth of a core
+
+
+def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
+    """In a process of its own, at low priority: evaluate a policy and write the result."""
+    if run.backend == "process":
+        with suppress(OSError):
+            os.nice(NICENESS)
+    objects = replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
+    options = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
+    seed_worker(run, objects, seeds(run, Role.EVALUATION, 1))
+    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
+    checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 
 class PeriodicEvaluation(Service):

@@ -7,7 +7,6 @@ from contextlib import suppress
 
 from slipstream.config.facts import EXPENSIVE_SECONDS
 from slipstream.config.run import EXTERNAL
-from slipstream.store.counters import Counter
 from slipstream.training.session.context import Context, Service
 
 MAX_COST_RATIO = 4.0  # between the cost of a step in training and before it
@@ -50,10 +49,9 @@ class PlanAlarm(Service):
 
     def _compare_step_cost(self) -> None:
         run, facts = self.context.run, self.context.facts
-        rows = self.context.store.rows[: run.worker_count]
         if facts is None or run.env == EXTERNAL or not (before := facts.step_seconds):
             return
-        now = rows[:, Counter.T_COLLECT].sum() * facts.agents / max(1, rows[:, Counter.STEPS].sum())
+        now = self.context.step_seconds * facts.agents
         if run.step_cost == "expensive" and now < EXPENSIVE_SECONDS <= before and MAX_COST_RATIO * now < before:
             better = "cheap"
         elif run.step_cost == "cheap" and before < EXPENSIVE_SECONDS < now / MAX_COST_RATIO:

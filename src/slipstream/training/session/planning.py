@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-import cloudpickle
 from gymnasium.vector import VectorEnv
 
 from slipstream.config import arguments
@@ -25,7 +24,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.assembly.user_objects import separated, user_objects_of
+from slipstream.training.assembly.user_objects import find_unsendable, separated, user_objects_of
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
 from slipstream.training.session.prepare import WORKER_MIB
@@ -98,12 +97,7 @@ def find_access(request: Request, objects: UserObjects) -> Access:
     if isinstance(env := objects.env, instances.Instance) and env.borrowed:
         why = env.why_borrowed or "it is an object, with workers=1 and copies=1"
         return replace(access, borrowed=why, borrowed_copies=env.env.num_envs if isinstance(env.env, VectorEnv) else 1)
-    for name, thing in ({"env": objects.env, "torso": objects.torso} | objects.arguments).items():
-        try:
-            cloudpickle.dumps(thing)
-        except Exception as error:
-            return replace(access, unsendable=f"{name} cannot be pickled ({error})")
-    return access
+    return replace(access, unsendable=find_unsendable(objects))
 
 
 def _prepare_options(options: Json, objects: UserObjects) -> Json:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.machine import free_memory
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
+from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.store import checkpoint
+from slipstream.training.processes.job_errors import read_job_error, read_job_output
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.workers.entry_points import BEAT, describe
 
@@ -45,13 +44,13 @@ def prepare(
         )
     file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
-    wait_for(pool, directory, run.limits.hang_seconds, asked)
+    wait_for(pool, run.limits.hang_seconds, asked)
     described = checkpoint.read_part(file)
     file.unlink()
     return described
 
 
-def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, asked: Callable[[], str | None]) -> None:
+def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[], str | None]) -> None:
     """Wait for job 0 of a pool, which makes the environment, `seconds` after each heartbeat; raises as `prepare`."""
     begun = None
     while not (ended := pool.ended()):
@@ -66,25 +65,8 @@ def wait_for(pool: ProcessPool | ThreadPool, directory: Path, seconds: float, as
             time.sleep(0.1)  # for the dump
             raise RunFailed(
                 f"environment and network were not made in {seconds} s "
-                f"(limits.hang_seconds); where it hangs:\n{_printed(directory)}"
+                f"(limits.hang_seconds); where it hangs:\n{read_job_output(pool, 0)[-2000:]}"
             )
     (pool.room / BEAT).unlink(missing_ok=True)
     if ended[0].code != 0:
-        raise _error(ended[0].code, directory, pool.error(0))
-
-
-def _error(code: int, directory: Path, left: Path) -> SlipstreamError:
-    with suppress(OSError, ValueError):
-        error = json.loads(left.read_text(encoding="utf-8"))
-        if error["kind"] == "config":
-            return ConfigError(error["message"])
-        if error["kind"] == "failed":
-            return RunFailed(error["message"])
-        return RunFailed(f"the run could not be set up: {error['message']}\n{error['traceback']}")
-    return RunFailed(f"the run could not be set up (exit code {code})\n{_printed(directory)}")
-
-
-def _printed(directory: Path) -> str:
-    """The end of what worker 0 has printed."""
-    output = directory / "workers" / "0.txt"
-    return output.read_text(encoding="utf-8", errors="replace")[-2000:] if output.exists() else ""
+        raise read_job_error(pool, ended[0], "the run could not be set up")

@@ -17,6 +17,7 @@ from gymnasium import spaces
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import history, random_play, registry
 from slipstream.envs.core.goals import outermost
@@ -44,6 +45,7 @@ RANGES = 512  # the most features whose ranges the configuration stores
 COSTS = 3  # the most distinct rewards that count as fixed costs
 MAX_CATEGORIES = 32  # distinct bytes in a small grid up to which they are not brightness
 MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
+TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 
@@ -83,6 +85,9 @@ def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
 def _costs_too_much(run: Run, played: RandomPlay) -> bool:
     """Tell whether random play has had its share of expensive steps; a warm-up does not count."""
     steps = len(played.cost.samples)
+    if steps >= MIN_HURRIED_STEPS and played.seconds > max(1.0, TIME_FRACTION * get_time_limit(run)):
+        played.cost.min_steps = MIN_HURRIED_STEPS
+        return True
     if steps < MIN_TIMED_STEPS or (steps % MAX_EXPENSIVE_STEPS and played.seconds < MAX_EXPENSIVE_SECONDS):
         return False
     enough = steps >= MAX_EXPENSIVE_STEPS or steps * (played.cost.seconds or 0) >= MAX_EXPENSIVE_SECONDS
@@ -146,7 +151,10 @@ def compare_copies(
         note(untested)
         player = Player(env, partial(_make_act, run, objects, env), seed=0)
         with suppress(RunFailed):  # training reports an environment that keeps raising
-            return replace(facts, conflict=find_shared_state(player, other, facts.step_seconds, played.lengths))
+            seconds = max(3.0, 4 * TIME_FRACTION * get_time_limit(run))
+            if (conflict := find_shared_state(player, other, facts.step_seconds, played.lengths, seconds)) is not None:
+                return replace(facts, conflict=conflict)
+            return replace(facts, unmeasured=facts.unmeasured | {"conflict": "it ignores its seed, and time is short"})
     return untested
 
 
@@ -187,6 +195,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         expensive=_is_expensive(run, played),
         offset=offset,
         scale=scale,
+        penalizes_termination=played.penalizes_termination,
         waits=bool(played.cost.waits),
         step_seconds=played.cost.seconds or 0.0,
         unmeasured=_list_unmeasured(run, played, bool(hidden)),
@@ -312,7 +321,7 @@ def in_worker(
         pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
         try:
             pool.start(0, job, run, objects, file)
-            wait_for(pool, room, run.limits.hang_seconds, lambda: None)
+            wait_for(pool, run.limits.hang_seconds, lambda: None)
         except RunFailed as e:
             if not file.exists():  # a step that raises, crashes or hangs is left to training, which restarts workers
                 raise

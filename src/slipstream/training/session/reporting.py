@@ -62,7 +62,8 @@ class Reporting:
         for batch in entries:
             metrics = metrics | batch[-1]
         context.metrics = metrics
-        context.view.show(metrics, last)
+        shown = {"steps": context.collected_steps} if context.run.has_slow_steps and not last else {}
+        context.view.show(metrics | shown, last)
         self.writer.write(metrics, context.store)
         context.supervisor.output()
         self._alarms(metrics)

@@ -30,7 +30,9 @@ def can_continue(directory: Path) -> bool:
     """Whether a directory has a run to continue. One that was killed before it kept any weights is cleared."""
     if not (directory / "config.yaml").exists():
         return False
-    if any(directory.glob("checkpoints/[!.]*")) or (directory / "population.json").exists():
+    if any(directory.glob("checkpoints/[!.]*")) or any(
+        (directory / name).exists() for name in ("population.json", "budget.json")
+    ):
         return True
     ours = (directory / ".lock").exists() and not (directory / "summary.json").exists()
     if ours and trainer(directory) is None:
@@ -41,7 +43,7 @@ def can_continue(directory: Path) -> bool:
 def find_changes(directory: Path, request: Request) -> Json:
     """Return the first command's options as `resume` takes them: without those that the run has turned into others."""
     old, asked = load_config(directory / "config.yaml"), request.stated
-    decided = {"init", *(("workers", "copies") if old.waits else ())}
+    decided = {"init", "time_budget", *(("workers", "copies") if old.waits else ())}
     decided |= {name for name in ("workers", "precision") if asked.get(name) in (0, "auto")}
     decided |= {"update"} if asked.get("update") == old.update else set()
     whole = {} if request.base is None else {"algorithm": request.base.algorithm, "seed": request.base.seed}
@@ -58,7 +60,8 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
         return None
     state, old = checkpoint.newest(directory).state, load_config(directory / "config.yaml")
     total = settings.get("total_steps", old.total_steps)
-    if state["steps"] < total and (state["solved_at"] is None or total != old.total_steps):
+    ended_early = state["solved_at"] is not None or (directory / "budget.json").exists()
+    if state["steps"] < total and (not ended_early or total != old.total_steps):
         return None
     new = run_from_dict(nested(settings), old)
     # The same class may be given as an object, by its module or by its file.

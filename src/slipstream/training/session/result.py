@@ -11,6 +11,7 @@ from pathlib import Path
 from slipstream.config.files import write_file
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json
+from slipstream.training.evaluation.verdict import Verdict
 from slipstream.training.session.context import Context
 
 
@@ -43,6 +44,11 @@ class Result:
     summary: Json
     given: UserObjects = dataclasses.field(default_factory=UserObjects, repr=False, compare=False)
     """The run's Python objects, so that `slipstream.evaluate` need not be given them again."""
+
+    @property
+    def verdict(self) -> Verdict | None:
+        """How good the policy is; None for a finished run of a version without verdicts."""
+        return Verdict.from_dict(self.summary["verdict"]) if "verdict" in self.summary else None
 
     def __fspath__(self) -> str:
         return str(self.directory)
@@ -79,6 +85,7 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
         **({} if episodes.success_rate is None else {"success_rate": episodes.success_rate}),
         **({"ended": context.stop_reason} if context.stop_reason else {}),
     }  # fmt: skip
+    summary["step_seconds"] = context.step_seconds
     for service in context.services:
         summary |= service.summary()
     with suppress(OSError):

@@ -16,7 +16,8 @@ from slipstream.errors import ConfigError, shell_word
 OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
     "schedule.bin", "parameters.bin", "summary.json", "demonstrations.npz", "lower.safetensors", "init.safetensors",
-    "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers",
+    "arguments", "checkpoints", "outputs", "pool", "tensorboard", "workers", "verdict.json", "episode.json",
+    "budget.json", "attempts",
 )  # fmt: skip
 
 

@@ -115,6 +115,7 @@ class EarlyEndAlarm(Service):
         """See `Service.start`."""
         self.context, self.seen = context, 0
         self.check: EndsEarly = EndsEarly(context.run.total_steps)
+        self.check.over = context.facts is None or not context.facts.penalizes_termination
         if context.previous is not None and not context.environment_changed:
             self.check = next(s.check for s in context.previous.services if isinstance(s, EarlyEndAlarm))
         self.check.over |= _is_game(context.parts["environment"])

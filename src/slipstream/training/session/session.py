@@ -258,7 +258,7 @@ class Session:
             for service in context.services:
                 service.poll()
             solved = target is not None and episodes.solved_at is not None
-            if context.signal or context.stop_reason or solved or 0 < run.limits.max_seconds <= context.seconds:
+            if context.signal or context.stop_reason or solved or context.is_out_of_time:
                 break
             if run.exclusive and any(service.needs_turn() for service in context.services):
                 return True
@@ -271,7 +271,7 @@ class Session:
             service.finish(final)
         for service in context.services if saved is not None else ():
             service.on_checkpoint(saved)  # type: ignore[arg-type]
-        if not (final or context.stop_reason):
+        if not (final or context.stop_reason or context.is_out_of_time):
             context.next_options = {}
 
     def _conclude(

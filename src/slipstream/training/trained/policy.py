@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
+import warnings
+from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -14,7 +17,7 @@ import numpy as np
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
-from slipstream.envs import description
+from slipstream.envs import description, registry
 from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
 from slipstream.envs.core.spaces import paths
@@ -26,12 +29,15 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
-from slipstream.store.policy_file import PolicyFile
+from slipstream.store.policy_file import PolicyFile, Usage
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.assembly.environment import description_of, make_environment
 from slipstream.training.assembly.network import Compiled, flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.policy_contents import contents
+
+VERDICT_FILE = "verdict.json"  # in a run's directory
+ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
 
 
 class Policy:
@@ -62,12 +68,26 @@ class Policy:
         self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
         self.state: Array | None = None
         self.starts: Array = np.ones(0, bool)
+        self.usage = _read_usage(run, loaded)
+        self._warned_of_reset = False
         self.reset()
+        self._steps_until_warning //= 10  # until the user's first `reset`
 
     @property
     def deterministic(self) -> bool:
-        """Whether it acts deterministically by default: yes, except a stochastic policy under hidden information."""
-        return by_value(self.run) or not self.description.mixed_strategies
+        """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
+        return not self.usage.samples and (by_value(self.run) or not self.description.mixed_strategies)
+
+    def count_simulators(self, objects: UserObjects | None = None) -> int:
+        """Count the environments of training if they are scarce, as they wait or take an `env_index`; else return 0."""
+        indexed = registry.takes_index((objects or self.objects).env or self.run.env)
+        return self.usage.environments if self.usage.waits or indexed else 0
+
+    def snapshot(self) -> checkpoint.SavedPolicy:
+        """Copy the weights and statistics, from which another process can build the same policy."""
+        state = {"steps": self.steps, "version": self.version, "parts": {"environment": self.description.to_dict()}}
+        arrays = {"weights": self._flat.weights.copy(), "moments": self._moments.copy()}
+        return checkpoint.SavedPolicy(self.checkpoint, state, arrays)
 
     @cached_property
     def network(self) -> Any:
@@ -97,6 +117,7 @@ class Policy:
             raise ConfigError("save: the agents' ids must be texts, numbers or tuples of these to be stored")
         if self.file is not None:
             made.env, made.env_kwargs, made.notes = self.file.env, self.file.env_kwargs, self.file.notes
+        made.usage = self.usage
         made.notes = made.notes if notes is None else notes
         made.write(file := Path(path).expanduser())
         return file
@@ -105,9 +126,10 @@ class Policy:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
         if isinstance(self.env, Levels) or self.description.turns:
             self.env.forget()
+        self._steps_until_warning = 10 * (2 * self.usage.longest_episode or ASSUMED_EPISODE_STEPS)
         if row is None:
             self.state = None
-        else:
+        elif self.state is not None and row < len(self.starts):  # any other row has no hidden state yet
             self.starts[row] = True
 
     def act(
@@ -143,12 +165,23 @@ class Policy:
             elif not isinstance(e, ConfigError):
                 why = f"obs is not in {one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
             raise ArgumentError(f"act: {why}") from None
+        self._warn_of_missing_reset()
         raw = self.choose(rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
             self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
             return self.env.decided(raw)
         chosen = self.env.decoder.decode(raw)
         return self.env.decoder.unpack(chosen if many else chosen[0])
+
+    def _warn_of_missing_reset(self) -> None:
+        self._steps_until_warning -= 1
+        if self.state_size and self._steps_until_warning < 0 and not self._warned_of_reset:
+            self._warned_of_reset = True
+            warnings.warn(
+                f"this policy is recurrent (net.core {self.run.net.core}), and has kept its hidden state for longer "
+                "than an episode is expected to last; call policy.reset() at the start of each episode",
+                stacklevel=3,
+            )
 
     def _encoded(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
         """Observations and masks as rows, and whether they were a batch."""
@@ -200,6 +233,23 @@ class Policy:
         return int(np.ndim(obs)) > len(leaf.shape or ())
 
 
+def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> Usage:
+    """Gather what a run's checkpoint and its verdict say about the use of the policy."""
+    if isinstance(usage := loaded.state.get("usage"), Usage):  # of a policy file
+        return usage
+    samples = False
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        verdict = json.loads((checkpoint.home(loaded.path) / VERDICT_FILE).read_bytes())
+        samples = verdict["version"] == loaded.state["version"] and not verdict["deterministic"]
+    longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
+    return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits))
+
+
+def exists_once(run: Run, objects: UserObjects) -> bool:
+    """Tell whether only one environment can be open."""
+    return bool(run.exclusive) or (isinstance(objects.env, Instance) and objects.env.borrowed)
+
+
 def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
     """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", re.sub(r"^/.*/", "", policy.run.env.split(":")[-1]))
@@ -213,15 +263,13 @@ def _length(obs: Any, space: Any) -> int:
 
 
 def opened(policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None) -> Environment:
-    """Environments for a policy to act in: `copies`, or the one that there is.
+    """Environments for a policy to act in: `copies`, or as many as there are.
 
     Raises:
         ConfigError: they have other spaces than the policy was trained with.
     """
-    once = options.exclusive or (isinstance(objects.env, Instance) and objects.env.borrowed)
-    rows = make_environment(
-        options, objects, 1 if once else copies, seeds(options, Role.EVALUATION, 1), outputs=outputs
-    )
+    copies = 1 if exists_once(options, objects) else min(copies, policy.count_simulators(objects) or copies)
+    rows = make_environment(options, objects, copies, seeds(options, Role.EVALUATION, 1), outputs=outputs)
     check_spaces(policy, rows)
     return rows
 

@@ -74,7 +74,14 @@ class Actor:
         context.row[Counter.PULLED], begun = snap.version, perf_counter()
         for collector, rollout in zip(self.collectors, rollouts, strict=True):
             collector.rollout = rollout
-        if not together(self.collectors, snap.version, stopped):
+
+        def count_step() -> bool:
+            context.row[Counter.OPEN_STEPS] += context.run.copies * self.env.agents
+            return stopped()
+
+        whole = together(self.collectors, snap.version, count_step if context.run.has_slow_steps else stopped)
+        context.row[Counter.OPEN_STEPS] = 0
+        if not whole:
             return False
         context.spans.add(Counter.T_COLLECT, begun, snap.version, sum(r.samples for r in rollouts))
         return True
@@ -234,7 +241,7 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         if requested and (rounds is None or rounds.next > control[Word.PAUSE_TICK]):
             pause(actor, store, directory)
             continue
-        if over():
+        if over() or control[Word.FINISH]:
             if not independent:
                 write_state(actor, directory)
             break

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import os
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -11,13 +10,11 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.store import checkpoint
 from slipstream.training.workers.job import Job
 
 BEAT = "heartbeat"
-LOW = 10  # how much lower the priority of evaluations is: beside busy workers they get a tenth of a core
 
 
 def beat_into(room: Path) -> None:
@@ -89,25 +86,6 @@ def serve(job: Job) -> None:
     from slipstream.training.workers.parameter_server import serve
 
     serve(job)
-
-
-def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
-    """In a process of its own, at low priority: evaluate a policy and write the result."""
-    import json
-
-    if run.backend == "process":
-        with suppress(OSError):
-            os.nice(LOW)
-
-    from slipstream.training.assembly.environment import indices, seed_worker
-    from slipstream.training.trained.evaluation import measure
-    from slipstream.training.trained.policy import Policy
-
-    objects = dataclasses.replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
-    options = dataclasses.replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
-    seed_worker(run, objects, seeds(run, Role.EVALUATION, 1))
-    evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
-    checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 
 KINDS = {"worker": worker, "actor": actor, "learner": learner, "inference": infer, "server": serve}

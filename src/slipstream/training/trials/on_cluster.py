@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import dataclasses
 import tempfile
 import time
-from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
-from slipstream.config.run import Run, UserObjects
+from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
-from slipstream.training.callbacks import Progress
 from slipstream.training.cluster import connection
 from slipstream.training.session.result import Result
-from slipstream.training.train import train
+from slipstream.training.session.run_directory import discard
+from slipstream.training.trials.trial import Trial
 
 EVERY = 0.5  # seconds between a trial's progress reports
 
@@ -36,22 +36,24 @@ class Desk:
         return self.said
 
 
-def _there(options: Run, desk: Any) -> Result:
-    """On a node: the run."""
+def _train_for_desk(trial: Trial, seconds: float, desk: Any) -> tuple[Result, dict[str, bytes]]:
+    """On a node: train, and return the result with the files of the run."""
     import ray
 
     last = 0.0
 
-    def on_update(run: Progress) -> None:
+    def should_stop(steps: int, mean_return: float) -> str:
         nonlocal last
-        if time.monotonic() >= last + EVERY:
-            last = time.monotonic()
-            if why := ray.get(desk.say.remote(run.steps, run.mean_return)):
-                run.stop(why)
+        if time.monotonic() < last + EVERY:
+            return ""
+        last = time.monotonic()
+        return str(ray.get(desk.say.remote(steps, mean_return)))
 
     with tempfile.TemporaryDirectory() as place:
-        result = train(options=options, run=f"{place}/run", show="none", on_update=on_update)
-    return dataclasses.replace(result, given=UserObjects())
+        deadline = time.monotonic() + seconds
+        result = replace(trial, directory=Path(place), should_stop=should_stop, deadline=deadline).train_here()
+        files = {str(file.relative_to(place)): file.read_bytes() for file in Path(place).rglob("*") if file.is_file()}
+    return replace(result, given=UserObjects()), files
 
 
 def capacity(address: str, device: str) -> tuple[int, int, int]:
@@ -69,8 +71,8 @@ def capacity(address: str, device: str) -> tuple[int, int, int]:
     return sum(cores), max(cores), 0 if device == "cpu" else sum(node.gpus for node in suitable)
 
 
-def train_there(options: Run, should_stop: Callable[[int, float], str], gpus: float = 0.0) -> Result:
-    """Train on any node with room; `judge(steps, mean return)` returns a reason to prune the trial, if any.
+def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
+    """Train from the start on any node with room, and copy the run into the trial's directory. No callback is called.
 
     With a fraction of a GPU in `gpus`, Ray chooses the GPU and shows the trial only that.
 
@@ -80,19 +82,25 @@ def train_there(options: Run, should_stop: Callable[[int, float], str], gpus: fl
     import ray
 
     desk = ray.remote(Desk).options(num_cpus=0).remote()
-    options = dataclasses.replace(options, device="cuda") if gpus else options
+    options, should_stop = replace(trial.run, device="cuda") if gpus else trial.run, trial.should_stop
+    sent = Trial(trial.name, options, trial.directory, trial.objects), trial.deadline - time.monotonic()
     resources = {"num_cpus": max(1, options.worker_count), "num_gpus": gpus}
-    work = ray.remote(_there).options(**resources, max_retries=0).remote(options, desk)
+    work = ray.remote(_train_for_desk).options(**resources, max_retries=0).remote(*sent, desk)
     why = ""
     try:
         while not ray.wait([work], timeout=EVERY)[0]:
             said = ray.get(desk.poll.remote(why))
             why = why or (should_stop(*said) if said is not None else should_stop(0, float("nan")))
-        result: Result = ray.get(work)
-        return result
+        result: Result
+        result, files = ray.get(work)
     except ray.exceptions.RayTaskError as e:
         raise (e.cause if isinstance(e.cause, SlipstreamError) else RunFailed(f"on a node: {e.cause!r}")) from None
     except ray.exceptions.RayError as e:
         raise RunFailed(f"its node is gone ({type(e).__name__})") from None
     finally:
         ray.kill(desk)
+    discard(trial.directory, made=False)
+    for name, content in files.items():
+        (trial.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (trial.directory / name).write_bytes(content)
+    return replace(result, directory=trial.directory, given=trial.objects)

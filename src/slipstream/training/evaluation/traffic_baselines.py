@@ -9,8 +9,10 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.run import Hierarchy, Run, UserObjects
-from slipstream.envs.traffic import scenes
 from slipstream.errors import ConfigError
+from slipstream.training.evaluation.contestants import Contestant, Schedule
+from slipstream.training.evaluation.episodes import PlayedEpisode
+from slipstream.training.evaluation.players import PolicyPlayer
 from slipstream.training.trained.loading import untrained
 from slipstream.training.trained.policy import Policy, opened
 
@@ -24,12 +26,16 @@ COLUMNS = {  # heading and format
 }
 
 
-def check(options: Run, objects: UserObjects) -> None:
-    """Raise ConfigError unless the environment has baselines."""
-    if not scenes.owns(objects.env or options.env):
-        raise ConfigError(
-            f"baselines: are for traffic (sumo:...), not for {options.env}; games have `slipstream arena`"
-        )
+def play_with_baselines(side: Contestant, schedule: Schedule) -> tuple[list[PlayedEpisode], dict[str, Figures]]:
+    """Play a policy's episodes, and return them with the figures of every controller on the same traffic."""
+    assert isinstance(side.player, PolicyPlayer)
+    played, simulated = [], []
+    with closing(side.open_environment(1, outputs=schedule.outputs)) as env:
+        for episode in side.play_batch(env, schedule):
+            played.append(episode)
+            if not episode.cut:
+                simulated.append((vars(env)["seeds"][0], vars(env)["figures"]))
+    return played, compare(side.player.policy, side.run, side.objects, simulated, side.player.deterministic)
 
 
 def compare(

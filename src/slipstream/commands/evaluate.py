@@ -1,0 +1,116 @@
+"""`slipstream eval`."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+
+import tyro
+
+from slipstream.commands.arguments import RunPath
+from slipstream.commands.json_output import put
+from slipstream.commands.train_options import Mapping
+from slipstream.training.evaluation import traffic_baselines
+from slipstream.training.evaluation.evaluate import evaluate
+from slipstream.training.evaluation.intervals import Comparison
+from slipstream.training.evaluation.result import Evaluation, keep_evaluation
+from slipstream.watch.digits import figure
+
+MAX_SHOWN_INFOS = 20
+
+
+@dataclass(frozen=True)
+class Eval:
+    """Evaluate a run's latest policy, or your own controller, in fresh environments."""
+
+    run: RunPath
+    """A run directory, a checkpoint in it, a policy file, or a controller as `file.py:NAME`, which needs --env."""
+    episodes: int | None = None
+    """Number of episodes; default: 100, or 5 for traffic."""
+    sample: bool = False
+    """Sample actions instead of taking the deterministic action."""
+    deterministic: bool = False
+    """Take the deterministic action, also where the policy samples by default."""
+    copies: int | None = None
+    """Parallel environments; default: 16, but no more simulators than training had."""
+    seed: int | None = None
+    """Seed of the episodes; default: the run's."""
+    env: str | None = None
+    """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
+    env_kwargs: Mapping = field(default_factory=dict)
+    """Environment arguments that override the run's, such as test data."""
+    save: str | None = None
+    """Save every step to this .csv or .npz file; `--init` and `--replay.demonstrations` read both."""
+    baselines: bool = False
+    """Also play the same episodes at random and with constant actions; in traffic, with SUMO's controllers."""
+    against: str | None = None
+    """A controller, run or policy file that plays the same episodes, for a paired comparison."""
+    json: bool = False
+    """Print one JSON object."""
+
+
+def run_command(arguments: list[str]) -> int:
+    """Evaluate, print, and leave the result for the run's report."""
+    asked = tyro.cli(Eval, args=arguments, prog="slipstream eval")
+    evaluation = evaluate(
+        asked.run,
+        asked.episodes,
+        deterministic=False if asked.sample else asked.deterministic or None,
+        copies=asked.copies,
+        seed=asked.seed,
+        env=asked.env,
+        save=asked.save,
+        env_kwargs=asked.env_kwargs,
+        baselines=asked.baselines,
+        against=asked.against,
+    )
+    if not asked.env_kwargs:  # the report shows it as the run's own
+        keep_evaluation(asked.run, evaluation)
+    if asked.json:
+        put(evaluation.to_dict())
+    else:
+        parts = [_format_returns(evaluation), _format_info(evaluation), _format_comparisons(evaluation)]
+        print("\n\n".join("\n".join(lines) for lines in parts if lines))
+    return 0
+
+
+def _format_returns(e: Evaluation) -> list[str]:
+    how = "deterministic actions" if e.deterministic else "sampled actions"
+    player = f"{how}, checkpoint {e.checkpoint} ({e.steps:,} steps)" if e.checkpoint else f"controller {e.run}"
+    spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
+    lines = [
+        f"{e.episodes} episodes, {player}",
+        "return  " + "  ".join(f"{name} {figure(value, 2)}" for name, value in spread.items()),
+        f"IQM     {figure(e.iqm, 2)}  (95 % bootstrap interval {figure(e.iqm_low, 2)} to {figure(e.iqm_high, 2)})",
+        f"length  mean {e.length:.1f}",
+    ]
+    if e.success_rate is not None:
+        lines.append(f"success {100 * e.success_rate:.1f} % of episodes")
+    lines += [f"of {name}  mean return {figure(mean, 2)}" for name, mean in e.agents.items()]
+    if e.cut:
+        lines.append(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
+    return lines
+
+
+def _format_info(e: Evaluation) -> list[str]:
+    rows = {}
+    for name in list(e.info_ranges)[:MAX_SHOWN_INFOS]:
+        rows[name] = e.info_ranges[name]
+        if e.against is not None and name in e.against_info_ranges:
+            rows[f"{name}, of {e.against.name}"] = e.against_info_ranges[name]
+    lines = [
+        f"info {name:<{max(map(len, rows))}}  " + "  ".join(f"{key} {figure(value, 2)}" for key, value in row.items())
+        for name, row in rows.items()
+    ]
+    return lines + ["--json has the other numbers of info"] * (len(e.info_ranges) > MAX_SHOWN_INFOS)
+
+
+def _format_comparisons(e: Evaluation) -> list[str]:
+    lines = [] if e.against is None else [str(e.against)]
+    if any("delay" in figures for figures in e.baselines.values()):
+        return [*lines, traffic_baselines.table(e.baselines)]
+    for name, row in e.baselines.items():
+        margin = row.get("high", math.inf) - row["difference"]
+        cut = f"; its episodes were cut at {row['cut_at']:,} steps" if "cut_at" in row else ""
+        lines.append(f"{Comparison.from_margin(name, row['mean'], e.episodes, row['difference'], margin)}{cut}")
+    return lines

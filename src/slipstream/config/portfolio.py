@@ -1,0 +1,34 @@
+"""The candidates that a time budget tries, from portfolio.yaml."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from slipstream.config.checks import check_run
+from slipstream.config.plan import Plan
+from slipstream.config.resolver import resolve_again
+from slipstream.config.run import Run
+from slipstream.config.values import Json
+from slipstream.config.yaml_files import read_yaml
+from slipstream.errors import ConfigError
+
+SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
+
+
+def list_candidates(plan: Plan, actions: str) -> dict[str, Json]:
+    """Return the options of each candidate that suits the plan and differs from those before it, in their order.
+
+    The user's options stay as they are. A candidate's first option defines it, so stating that one rules it out.
+    """
+    fixed, candidates, runs = plan.request.inherited | plan.request.stated, {}, list[Run]()
+    for name, sections in read_yaml(Path(__file__).with_suffix(".yaml")).items():
+        options = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
+        if next(iter(options), None) in fixed or (options.get("algorithm") == "dqn" and actions != "categorical"):
+            continue
+        options = {option: value for option, value in options.items() if option not in fixed}
+        with suppress(ConfigError):
+            if (run := check_run(resolve_again(plan, options).run)) not in runs:
+                runs.append(run)
+                candidates[name] = options
+    return candidates

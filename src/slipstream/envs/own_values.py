@@ -1,0 +1,79 @@
+"""A batch's observations and actions as the environment itself has them, before encoding and after decoding."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+
+import numpy as np
+
+from slipstream.envs.core.spaces import Observations, decoded, leaves, nested
+from slipstream.envs.core.sync_vector import Copies
+from slipstream.envs.description import describe
+from slipstream.rollout import Array, Environment
+
+
+class _Tap:
+    """Keeps the last observation and action of one environment, and can replace its next action."""
+
+    def __init__(self, wrapped: Any) -> None:  # the user's object, which need not be a gymnasium.Env
+        self.wrapped = wrapped
+        self.obs = self.action = self.next_action = None
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self.wrapped, name)
+
+    def reset(self, **arguments: object) -> object:
+        return self._keep(self.wrapped.reset(**arguments))
+
+    def step(self, action: Any) -> object:
+        self.action = action if self.next_action is None else self.next_action
+        return self._keep(self.wrapped.step(self.action))
+
+    def _keep(self, result: object) -> object:
+        self.obs, self.next_action = result[0] if isinstance(result, tuple | list) and result else None, None
+        return result
+
+
+class OwnValues:
+    """Reads them exactly where the batch consists of single environments, and else decodes them.
+
+    It must be made before the batch is reset.
+    """
+
+    def __init__(self, env: Environment) -> None:
+        self.described, self.batch = describe(env), env if isinstance(env, Copies) else None
+        if isinstance(env, Copies) and not isinstance(env.envs[0], _Tap):
+            build = env.build
+            env.envs, env.build = list(map(_Tap, env.envs)), lambda: _Tap(build())
+
+    def get_observation(self, row: int, encoded: Array) -> object:
+        """Return a copy of one environment's observation; `encoded` are those of the batch."""
+        if self.batch is not None:
+            return copy.deepcopy(self.batch.envs[row].obs)
+        return _decode_observation(self.described.encoder, encoded[row : row + 1])
+
+    def get_last_action(self, row: int, raw: Array) -> object:
+        """Return the action of one environment's last step; `raw` were those of the batch."""
+        if self.batch is not None:
+            return self.batch.envs[row].action
+        return self.described.decoder.unpack(self.described.decoder.decode(raw)[row])
+
+    def set_next_action(self, row: int, action: object) -> None:
+        """Have one environment execute exactly this action, without the rounding of its raw form."""
+        if self.batch is not None:
+            self.batch.envs[row].next_action = action
+
+
+def _decode_observation(encoder: Observations, encoded: Array) -> object:
+    if encoder.dtype == np.uint8 and encoder.parts is None:
+        return encoded[0].copy()
+    flat = encoded.reshape(1, -1)
+    numbers = encoder.numbers(flat)
+    if (affine := encoder.affine(slice(None), (-1,))) is not None:
+        numbers = numbers / affine[1] + affine[0]
+    values = (
+        flat[0, place].reshape(leaf.shape or ()) if image else next(decoded(leaf, numbers[:, place]))[0]
+        for leaf, (_, _, place, image) in zip(leaves(encoder.space), encoder.places, strict=True)
+    )
+    return nested(encoder.space, (v.astype(leaf.dtype) for leaf, v in zip(leaves(encoder.space), values, strict=True)))

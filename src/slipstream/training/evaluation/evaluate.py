@@ -1,0 +1,262 @@
+"""Evaluation of a policy or a controller over whole episodes, on environments of its own."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import replace
+from numbers import Integral
+from pathlib import Path
+from typing import Any, ParamSpec
+
+from slipstream.config.files import run_from_dict
+from slipstream.config.machine import one_thread
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs import registry
+from slipstream.envs.controllers import Controller, import_controller, is_controller, name_controller
+from slipstream.envs.core import instances
+from slipstream.envs.description import Description
+from slipstream.envs.traffic import scenes
+from slipstream.errors import ConfigError, brief
+from slipstream.store import checkpoint
+from slipstream.training.assembly.user_objects import environment_given, separated, user_objects_of, with_arguments
+from slipstream.training.evaluation import players, traces, traffic_baselines
+from slipstream.training.evaluation.contestants import Contestant, Schedule
+from slipstream.training.evaluation.episodes import PlayedEpisode, PlayOptions
+from slipstream.training.evaluation.intervals import average_return, compare_paired
+from slipstream.training.evaluation.result import Evaluation, summarize_episodes, summarize_info
+from slipstream.training.trained.loading import load
+from slipstream.training.trained.policy import Policy, exists_once
+from slipstream.watch.digits import figure
+from slipstream.watch.wrong_behaviour import below_sampled
+
+DEFAULT_STREAMS = 16
+MIN_BASELINE_STEPS = 2_000
+FIRST_PROGRESS_SECONDS, PROGRESS_SECONDS = 5.0, 10.0
+Subject = str | os.PathLike[str] | Policy | Controller
+Arguments = ParamSpec("Arguments")
+
+
+def _env_may_come_second(function: Callable[Arguments, Evaluation]) -> Callable[Arguments, Evaluation]:
+    """Accept `evaluate(policy, env, episodes=10)`, the order of other libraries."""
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Evaluation:
+        if len(args) == 2 and "episodes" in kwargs and "env" not in kwargs:
+            kwargs, args = kwargs | {"env": args[1]}, args[:1]
+        return function(*args, **kwargs)
+
+    return call
+
+
+@_env_may_come_second
+def evaluate(
+    run: Subject,
+    episodes: Any = None,
+    *,
+    deterministic: bool | None = None,
+    copies: int | None = None,
+    seed: int | None = None,
+    max_episode_steps: int = 100_000,
+    env: Any = None,
+    torso: Callable[..., Any] | None = None,
+    save: str | os.PathLike[str] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+    baselines: bool = False,
+    against: Subject | None = None,
+) -> Evaluation:
+    """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
+
+    Every environment plays the same number of episodes, so long ones are not under-represented. Normalization is frozen
+    and returns are raw.
+
+    Args:
+        run: a run directory, a checkpoint in it, the result of `train`, a `Policy`, or a controller. A controller is a
+            function from an observation to an action, or a class with one instance for each episode; it needs `env`.
+        episodes: 100 by default; 5 for traffic. An environment here is taken as `env`.
+        deterministic: take the deterministic action, else a sample; default: `Policy.deterministic`.
+        copies: parallel environments. Default: 16, but no more simulators than training had, and one for a controller.
+        seed: of the episodes; default: the run's.
+        max_episode_steps: truncates an episode.
+        env: replaces the run's environment; anything that `train` takes.
+        torso: the torso's factory, for a run trained with a callable.
+        save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
+        env_kwargs: arguments that override the run's, such as test data.
+        baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
+            policy and SUMO's controllers instead.
+        against: a controller, a run or a policy that plays the same episodes, for a paired comparison.
+
+    Raises:
+        ConfigError: no policy there, an environment with other spaces, no episodes, or they cannot be saved.
+    """
+    if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
+        env, episodes = episodes, None
+    for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", 1 if copies is None else copies)):
+        if not isinstance(value, Integral):
+            raise ConfigError(f"{name}: {brief(value)} is not int")
+        if int(value) < 1:
+            raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
+    ours = _enter_subject(run, deterministic, env, torso, env_kwargs)
+    ours.run = ours.run if seed is None else run_from_dict({"seed": seed}, ours.run)
+    theirs = None if against is None else _enter_opponent(against, ours, deterministic, torso)
+    policy, file = ours.policy, None if save is None else Path(save)
+    if file is not None:
+        traces.check_destination(file, ours.description)
+    place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
+    home = None if policy is None or policy.file else checkpoint.home(policy.checkpoint)
+    plotted = 0 if ours.description and ours.description.images else traces.MAX_PLOTTED_STEPS
+    options = PlayOptions(max_episode_steps, trace_all=file is not None, trace_first=plotted)
+    schedule = replace(
+        _plan_episodes(ours, episodes, copies, options),
+        paired=baselines or theirs is not None,
+        outputs=home and home / "outputs" / "evaluation",
+    )
+    with one_thread(needs_torch=any(side and side.policy and not side.policy.compiled for side in (ours, theirs))):
+        if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
+            played, figures = traffic_baselines.play_with_baselines(ours, schedule)
+        else:
+            played = _play(ours, schedule)
+            figures = _play_baselines(ours, schedule, played) if baselines else {}
+        assert ours.description is not None
+        if file is not None:
+            traces.save_episodes(file, played, ours.description)
+        curves = {"policy" if policy else ours.name: traces.extract_curves(played, ours.description)}
+        evaluation = replace(_summarize(ours, played, place), baselines=figures, curves=curves)
+        if theirs is not None:
+            other = _play(theirs, replace(schedule, outputs=None, options=replace(options, trace_all=False)))
+            curves[f"against {theirs.name}"] = traces.extract_curves(other, ours.description)
+            comparison = compare_paired(played, other, theirs.name)
+            evaluation = replace(evaluation, against=comparison, against_info_ranges=summarize_info(other))
+    as_in_training = env is None and not env_kwargs
+    if (
+        policy
+        and as_in_training
+        and (text := against_training(evaluation, policy.run, policy.description, policy.training_returns))
+    ):
+        print(f"warning: {text}", file=sys.stderr)
+        return replace(evaluation, warning=text)
+    return evaluation
+
+
+def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> Contestant:
+    player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
+    return Contestant(str(checkpoint.home(policy.checkpoint)), run, objects, player, policy.description)
+
+
+def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> Contestant:
+    import_controller(controller)
+    return Contestant(
+        name_controller(controller), run, objects, functools.partial(players.ControllerPlayer, controller)
+    )
+
+
+def _enter_subject(
+    subject: Any, deterministic: bool | None, env: object, torso: Callable[..., Any] | None, env_kwargs: Json | None
+) -> Contestant:
+    """Load what is evaluated, with the options of its environment."""
+    if is_controller(subject):
+        if env is None:
+            raise ConfigError("env: a controller has no environment of its own; give env= in Python, or --env")
+        objects = user_objects_of(env, None, env_kwargs)
+        name = registry.find(str(env)) if objects.env is None else registry.name_of(objects.env)
+        run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1}).as_new()
+        return _enter_controller(subject, separated(run, objects), objects)
+    if not isinstance(subject, Policy):
+        policy = load(subject, env=env, torso=torso, env_kwargs=env_kwargs)
+        return _enter_policy(policy, policy.run, policy.objects, deterministic)
+    objects = replace(subject.objects, arguments=dict(subject.objects.arguments))
+    if env is not None:
+        objects.env = environment_given(env, borrow=bool(subject.run.exclusive))
+    run = with_arguments(subject.run, objects, checkpoint.home(subject.checkpoint), env_kwargs)
+    return _enter_policy(subject, run, objects, deterministic)
+
+
+def _enter_opponent(
+    subject: Any, ours: Contestant, deterministic: bool | None, torso: Callable[..., Any] | None
+) -> Contestant:
+    """Load the other side of a comparison, for the environment and the seeds of `ours`."""
+    if is_controller(subject):
+        return _enter_controller(subject, ours.run, ours.objects)
+    policy = subject if isinstance(subject, Policy) else load(subject, torso=torso)
+    shared: Json = {name: vars(ours.run)[name] for name in ("env", "env_kwargs", "seed", "exclusive", "backend")}
+    objects = replace(ours.objects, torso=policy.objects.torso, description=None)
+    return _enter_policy(policy, replace(policy.run, **shared), objects, deterministic)
+
+
+def _plan_episodes(side: Contestant, episodes: int | None, copies: int | None, options: PlayOptions) -> Schedule:
+    episodes = int(episodes or registry.family_of(side.objects.env or side.run.env).episodes)
+    if exists_once(side.run, side.objects):
+        return Schedule(episodes, 1, options)
+    # Nothing is known of the environment of a controller, which may be the client of a single simulator.
+    simulators = side.policy.count_simulators(side.objects) if side.policy else int(copies is None)
+    return Schedule(episodes, min(copies or DEFAULT_STREAMS, episodes), options, simulators and (copies or simulators))
+
+
+def _play(side: Contestant, schedule: Schedule) -> list[PlayedEpisode]:
+    """Play the episodes, with lines of progress on standard error if that takes long."""
+    played: list[PlayedEpisode] = []
+    finished = threading.Event()
+
+    def report_progress() -> None:
+        wait = FIRST_PROGRESS_SECONDS
+        while not finished.wait(wait):
+            limit = f"an episode is cut after {schedule.options.max_steps:,} steps"
+            state = f"mean return {figure(average_return(played[:]))}" if played else limit
+            print(f"{side.name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
+            wait = PROGRESS_SECONDS
+
+    threading.Thread(target=report_progress, daemon=True).start()
+    try:
+        with closing(side.play(schedule)) as episodes:
+            played.extend(episodes)
+    finally:
+        finished.set()
+        if side.policy is not None:
+            side.policy.reset()
+    return sorted(played, key=lambda episode: episode.key) if schedule.simulators else played
+
+
+def _play_baselines(ours: Contestant, schedule: Schedule, played: list[PlayedEpisode]) -> dict[str, dict[str, float]]:
+    assert ours.description is not None
+    makers: dict[str, players.MakePlayer] = {players.RANDOM_PLAY: players.Player}
+    for name, action in players.list_constant_actions(ours.description).items():
+        makers[name] = functools.partial(players.ConstantPlayer, action)
+    # A baseline may never reach the goal that ends an episode.
+    limit = min(schedule.options.max_steps, max(MIN_BASELINE_STEPS, 10 * max(episode.length for episode in played)))
+    schedule, figures = replace(schedule, outputs=None, options=PlayOptions(limit, detailed=False)), {}
+    for name, make in makers.items():
+        other = _play(Contestant(name, ours.run, ours.objects, make), schedule)
+        comparison = vars(compare_paired(played, other, name))
+        figures[name] = {key: value for key, value in comparison.items() if isinstance(value, float)}
+        figures[name] |= {"cut_at": limit} if any(episode.cut for episode in other) else {}
+    return figures
+
+
+def _summarize(side: Contestant, played: list[PlayedEpisode], place: str) -> Evaluation:
+    if not isinstance(player := side.player, players.PolicyPlayer):
+        return summarize_episodes(played, place, "", 0, True)
+    return summarize_episodes(played, place, player.policy.checkpoint.name, player.policy.steps, player.deterministic)
+
+
+def against_training(evaluation: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
+    """The warning of a deterministic evaluation that is far below the `returns` of training, if they are comparable."""
+    if (
+        not evaluation.deterministic
+        or run.time_limit
+        or env.turns
+        or env.two_players
+        or evaluation.cut > evaluation.loops
+    ):
+        return None
+    return below_sampled(evaluation.returns, returns, evaluation.loops)
+
+
+def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:
+    """Evaluate a loaded policy in the environment of `options`, without any output."""
+    side = _enter_policy(policy, options, policy.objects, None)
+    return _summarize(side, list(side.play(_plan_episodes(side, episodes, copies, PlayOptions(100_000)))), "")

@@ -1,0 +1,213 @@
+"""Judges a finished run: measures its policy beside baselines, and decides whether it samples its actions."""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.config.files import run_from_dict, write_file
+from slipstream.config.machine import usable_cores
+from slipstream.config.run import EXTERNAL, UserObjects
+from slipstream.config.values import Json
+from slipstream.envs import description
+from slipstream.errors import SlipstreamError, shell_word
+from slipstream.store import checkpoint
+from slipstream.training.evaluation import players, traces
+from slipstream.training.evaluation.episodes import PlayedEpisode
+from slipstream.training.evaluation.intervals import average_return, compare_paired, compare_unpaired, estimate_margin
+from slipstream.training.evaluation.survey import TEST_SEEDS, VALIDATION_SEEDS, Entrant, Survey
+from slipstream.training.evaluation.trend import find_trend
+from slipstream.training.evaluation.verdict import Verdict
+from slipstream.training.trained.policy import VERDICT_FILE, exists_once
+
+DETERMINISTIC, SAMPLED = "deterministic", "sampled"
+POLICY_EPISODES, BASELINE_EPISODES, VALIDATION_EPISODES = 100, 32, 1_000
+MAX_COPIES, MAX_PROCESSES = 16, 16
+MAX_EPISODE_STEPS = 100_000
+MIN_SECONDS = 0.3  # less would not even start the workers
+MIN_SAMPLING_GAIN = 0.05  # of the larger return, for a policy to give up its deterministic actions
+Played = dict[str, list[PlayedEpisode]]
+
+
+@dataclass(frozen=True)
+class Allowance:
+    """What a verdict may use.
+
+    Attributes:
+        seconds: of wall time.
+        refusal: why no fresh episode is to be played at all.
+        validation: only the policy is measured, on other seeds than those of a verdict.
+        max_steps: truncates an episode; 0: by what the time allows.
+        cores: 0: all.
+    """
+
+    seconds: float
+    refusal: str = ""
+    validation: bool = False
+    max_steps: int = 0
+    cores: int = 0
+    should_stop: Callable[[], bool] = lambda: False
+
+
+class Judge:
+    """Reads the newest checkpoint of a run, and changes none of its weights."""
+
+    def __init__(self, directory: Path, objects: UserObjects, summary: Json, random_returns: Sequence[float] = ()):
+        """`random_returns` are those of random play before training, if there was any."""
+        self.directory, self.objects, self.summary, self.random_returns = directory, objects, summary, random_returns
+        self.loaded = checkpoint.newest(directory)
+        self.run = run_from_dict(self.loaded.state["config"])
+        self.env = description.stored(self.loaded.state["parts"])
+
+    def pass_verdict(self, allowance: Allowance) -> Verdict:
+        """Make the verdict, and leave it in the run's directory."""
+        place, state = shell_word(self.directory), self.loaded.state
+        if self.env is not None and (self.env.two_players or self.env.turns):
+            advice = f"`slipstream arena {place} random` rates it."
+            verdict = Verdict(reason="the returns of self-play say nothing of its strength", advice=advice)
+        elif not state["version"] and not self.run.init:
+            reason = f"nothing was learned: the run ended after {state['steps']:,} steps, before its first update"
+            verdict = Verdict(reason=reason, advice="Give it more time or more steps.")
+        else:
+            verdict = self._measure(allowance)
+            verdict = replace(verdict, trend=find_trend(self.directory, float(np.std(state["returns"] or 0))))
+            verdict = replace(verdict, advice=self._advise(verdict))
+        with suppress(OSError):
+            kept = verdict.to_dict() | {"version": self.loaded.state["version"]}
+            write_file(self.directory / VERDICT_FILE, json.dumps(kept, indent=1).encode())
+        return verdict
+
+    def _measure(self, allowance: Allowance) -> Verdict:
+        reason = self.find_refusal() or allowance.refusal
+        if not reason and (survey := self._plan_survey(allowance)):
+            try:
+                played = survey.play(allowance.should_stop)
+            except SlipstreamError as error:
+                reason = f"its evaluation failed ({str(error).splitlines()[0]})"
+            else:
+                if DETERMINISTIC in played and math.isfinite(average_return(played[DETERMINISTIC])):
+                    return self._judge_fresh_episodes(played, survey)
+        return self._judge_training_episodes(reason or "that would have taken too much of the run's time")
+
+    def find_refusal(self) -> str:
+        """Say why the environment must not be stepped beyond training, if that is so."""
+        if self.run.env == EXTERNAL or self.objects.stand_in is not None:
+            return "only its own program can step the environment"
+        if exists_once(self.run, self.objects):
+            return "the environment exists once, and further steps could do harm"
+        return "" if self.run.verdict else "the option verdict is off"
+
+    def _list_entrants(self, validation: bool) -> dict[str, Entrant]:
+        assert self.env is not None
+        arrays = {name: self.loaded.arrays[name] for name in ("weights", "moments")}
+        saved = checkpoint.SavedPolicy(self.loaded.path, self.loaded.state, arrays)
+        episodes = VALIDATION_EPISODES if validation else POLICY_EPISODES
+        entrants = {
+            name: Entrant(players.StoredPolicy(self.run, self.objects, saved, name == DETERMINISTIC), episodes, True)
+            for name in (DETERMINISTIC, SAMPLED)
+        }
+        if not validation and not self.run.init:  # random actions may harm what is being fine-tuned
+            entrants[players.RANDOM_PLAY] = Entrant(players.Player, BASELINE_EPISODES)
+            for name, action in players.list_constant_actions(self.env).items():
+                entrants[name] = Entrant(partial(players.ConstantPlayer, action), BASELINE_EPISODES)
+        return entrants
+
+    def _plan_survey(self, allowance: Allowance) -> Survey | None:
+        """Size the rounds by the cost of training's steps. No more environments are opened than training had."""
+        run, lengths, summary = self.run, self.loaded.state["lengths"], self.summary
+        if allowance.seconds < MIN_SECONDS or self.env is None:
+            return None
+        entrants = self._list_entrants(allowance.validation)
+        processes = 1 if run.backend == "thread" else allowance.cores or usable_cores()
+        processes = min(run.worker_count, MAX_PROCESSES if run.waits else min(processes, MAX_PROCESSES))
+        affordable = allowance.seconds / max(1e-6, summary.get("step_seconds", 0.0) * self.env.agents)  # by a process
+        usual = float(np.mean(lengths or 0))
+        if affordable < usual:
+            return None
+        each = affordable / len(entrants) / 2
+        copies = int(np.clip(each / usual if usual else 4 / processes, 1, min(run.copies, MAX_COPIES)))
+        max_steps = min(MAX_EPISODE_STEPS, max(2 * max(lengths, default=1), int(each / copies)))
+        return Survey(
+            replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs),
+            self.objects,
+            entrants,
+            processes,
+            copies,
+            allowance.max_steps or max_steps,
+            time.monotonic() + allowance.seconds,
+            VALIDATION_SEEDS if allowance.validation else TEST_SEEDS,
+        )
+
+    def _judge_fresh_episodes(self, played: Played, survey: Survey) -> Verdict:
+        assert self.env is not None
+        played = {name: episodes for name, episodes in played.items() if math.isfinite(average_return(episodes))}
+        samples = SAMPLED in played and _is_sampling_clearly_better(played[DETERMINISTIC], played[SAMPLED])
+        own = played[SAMPLED if samples else DETERMINISTIC]
+        returns = [episode.total for episode in own]
+        baselines = [name for name in survey.entrants if name not in (DETERMINISTIC, SAMPLED)]
+        compared = {name: compare_paired(own, played[name], name) for name in baselines if name in played}
+        if players.RANDOM_PLAY not in compared and self.random_returns and not self.run.time_limit:
+            compared[players.RANDOM_PLAY] = compare_unpaired(returns, self.random_returns, players.RANDOM_PLAY)
+        unmeasured = tuple(name for name in baselines if name not in compared)
+        constants = [compared.pop(name) for name in players.list_constant_actions(self.env) if name in compared]
+        comparisons = (*compared.values(), *sorted(constants, key=lambda other: other.difference)[:1])
+        reported = [*own, *(episode for other in comparisons for episode in played.get(other.name, ()))]
+        traces.keep_curves(self.directory, {"policy": traces.extract_curves(own, self.env)})
+        return replace(
+            _summarize_returns(returns),
+            fresh=True,
+            deterministic=not samples,
+            deterministic_mean=average_return(played[DETERMINISTIC]),
+            sampled_mean=average_return(played[SAMPLED]) if SAMPLED in played else None,
+            cut_at=survey.max_steps * any(episode.cut for episode in reported),
+            comparisons=comparisons,
+            unmeasured=unmeasured,
+        )
+
+    def _judge_training_episodes(self, reason: str) -> Verdict:
+        state = self.loaded.state
+        returns = [r for r in state["returns"][-max(1, state["episodes"] // 4) :] if math.isfinite(r)]
+        if not returns:
+            return Verdict(reason=f"no training episode has ended and {reason}")
+        verdict = replace(_summarize_returns(returns), reason=reason, unmeasured=("constant actions",))
+        if not self.random_returns:
+            return replace(verdict, unmeasured=(players.RANDOM_PLAY, *verdict.unmeasured))
+        return replace(verdict, comparisons=(compare_unpaired(returns, self.random_returns, players.RANDOM_PLAY),))
+
+    def _advise(self, verdict: Verdict) -> str:
+        place, outcomes = shell_word(self.directory), {other.outcome for other in verdict.comparisons}
+        if self.run.env == EXTERNAL:
+            return "A larger total_steps continues the run."
+        longer = f"`slipstream resume {place} --total-steps {2 * self.loaded.state['steps']}` trains it further."
+        others = "A longer --time-budget" if "attempts" in self.summary else "--time-budget 10m"
+        if "worse" in outcomes:
+            more = longer if verdict.trend == "improving" else f"{others} tries other configurations."
+            return f"Do not use this policy yet. {more}"
+        if self.summary.get("solved_at") is not None:
+            return f"It has reached its target; `slipstream export {place}` writes it to a file."
+        if verdict.trend == "improving":
+            return longer
+        if verdict.trend == "falling":
+            return "A run with --evaluate-every keeps its best policy."
+        if not verdict.fresh or outcomes != {"better"}:
+            return f"`slipstream eval {place} --baselines` measures it on more episodes."
+        return f"{others} tries other configurations; `slipstream export {place}` writes this policy to a file."
+
+
+def _summarize_returns(returns: Sequence[float]) -> Verdict:
+    margin = estimate_margin(returns)
+    return Verdict(float(np.mean(returns)), margin if math.isfinite(margin) else None, len(returns))
+
+
+def _is_sampling_clearly_better(deterministic: list[PlayedEpisode], sampled: list[PlayedEpisode]) -> bool:
+    comparison = compare_paired(deterministic, sampled, SAMPLED)
+    scale = max(abs(comparison.mean), abs(comparison.mean + comparison.difference))
+    return comparison.outcome == "worse" and -comparison.difference > MIN_SAMPLING_GAIN * scale

@@ -1,0 +1,65 @@
+"""Makes a budget's directory a copy of its best attempt, and says how to train that attempt again."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from slipstream.config import arguments
+from slipstream.config.checks import check_run
+from slipstream.config.files import load_config
+from slipstream.config.plan import Plan
+from slipstream.config.resolver import resolve_again
+from slipstream.config.run import UserObjects
+from slipstream.config.values import Json, nested
+from slipstream.errors import ConfigError
+
+NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json")  # TensorBoard shows the attempts themselves
+
+
+def deliver(attempt: Path, directory: Path) -> None:
+    """Copy an attempt's files, each of which replaces the older one at once. The attempt keeps its own."""
+    staging = directory / ".delivery"
+    shutil.rmtree(staging, ignore_errors=True)
+    shutil.copytree(attempt, staging, ignore=shutil.ignore_patterns(".*", *NOT_COPIED), copy_function=_copy_file)
+    for path in sorted(staging.iterdir()):
+        if (old := directory / path.name).is_dir():
+            old.rename(staging / f".old-{path.name}")
+        os.replace(path, old)
+    shutil.rmtree(staging, ignore_errors=True)
+
+
+def _copy_file(source: str, target: str) -> None:
+    """Link the files of checkpoints, which are large and never change."""
+    with suppress(OSError):
+        if Path(source).parents[1].name == "checkpoints":
+            os.link(source, target)
+            return
+    shutil.copyfile(source, target)
+
+
+def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects) -> str:
+    """Write the plain command, or the call, that trains the attempt again."""
+    trained, request = load_config(attempt / "config.yaml"), plan.request
+    options = request.stated | options | {"workers": trained.workers}
+    plain = False
+    with suppress(ConfigError):
+        again = replace(resolve_again(plan, options | {"time_budget": 0.0}).run, precision=trained.precision)
+        plain = check_run(again) == trained and request.base is None and request.preset and not objects.arguments
+    options.pop("time_budget", None)
+    options = options if plain else {"config": str(attempt / "config.yaml")}
+    if objects.env is not None or objects.torso is not None:
+        keywords = [f"{name}={value!r}" for name, value in nested(options).items()] + ["torso=..."] * bool(
+            objects.torso
+        )
+        return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"
+    words = ["slipstream", "train", request.env]
+    for name, value in options.items():
+        value = json.dumps(arguments.stored_form(value)) if isinstance(value, dict) else value
+        words += [f"--{name.replace('_', '-')}", *map(str, value if isinstance(value, list | tuple) else [value])]
+    return shlex.join(words)

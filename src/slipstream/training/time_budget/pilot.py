@@ -1,0 +1,70 @@
+"""Measures the speed of a configuration by a short run that is thrown away."""
+
+from __future__ import annotations
+
+import json
+import math
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.envs import description
+from slipstream.training.session.result import Result
+from slipstream.training.trials.trial import Trial
+
+
+@dataclass(frozen=True)
+class Pilot:
+    """What a pilot run has shown.
+
+    Attributes:
+        speed: steps/s once it was learning.
+        overhead: the seconds of its start and its end.
+    """
+
+    speed: float
+    overhead: float
+    env: description.Description | None
+
+
+def fly_pilot(
+    train: Callable[[Trial], Result], run: Run, objects: UserObjects, seconds: float, deadline: float
+) -> Pilot:
+    """Train for `seconds` after the first batch, and at most until the `deadline`."""
+    run = replace(
+        run,
+        record=False,
+        target_return=None,
+        evaluate_every=0,
+        evaluate_target=None,
+        evaluate_patience=0,
+        evaluate_env_kwargs={},
+        watch=replace(run.watch, tensorboard=False, wandb="", mlflow="", video_every=0, checkpoint_every=0.0),
+    )
+    warm_up = run.replay.start * run.has_replay  # these steps come without updates, and so much faster
+    marks = [(time.monotonic(), 0)]  # the times at which the count of steps has changed
+
+    def should_stop(steps: int, mean_return: float) -> str:
+        if len(marks) > 2 and marks[-1][0] - marks[1][0] >= seconds:
+            return "the speed is measured"
+        if steps > max(warm_up, marks[-1][1]):
+            marks.append((time.monotonic(), steps))
+        return ""
+
+    with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
+        result = train(Trial("pilot", run, Path(place), objects, should_stop, deadline=deadline))
+        env = description.stored(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
+    wall = time.monotonic() - marks[0][0]
+    speed = max(1, result.steps) / result.seconds
+    if len(marks) > 2:
+        speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
+    return Pilot(speed, max(wall - result.seconds, wall - result.steps / speed), env)
+
+
+def round_steps(steps: float) -> int:
+    """Round down to three significant digits."""
+    unit = 10 ** max(0, int(math.log10(max(1, steps))) - 2)
+    return max(1, int(steps // unit * unit))

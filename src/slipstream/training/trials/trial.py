@@ -1,0 +1,83 @@
+"""One trial: an ordinary run whose options are decided, and which its owner can stop."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from slipstream.config.checks import check_run
+from slipstream.config.files import save_config
+from slipstream.config.plan import Plan
+from slipstream.config.run import Run, UserObjects
+from slipstream.errors import ConfigError
+from slipstream.store import checkpoint
+from slipstream.training.assembly.user_objects import write_user_objects
+from slipstream.training.callbacks import Callbacks, Progress
+from slipstream.training.segments import Segments
+from slipstream.training.session.result import Result
+from slipstream.training.session.run_directory import discard
+
+StopRule = Callable[[int, float], str]  # from the steps and the mean return to a reason to stop, or an empty text
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A run to train. If its directory has a checkpoint, it continues from there up to `run.total_steps`.
+
+    Attributes:
+        name: for messages.
+        deadline: the `time.monotonic` at which it ends in any case.
+        plan: how it got its options, which it then announces.
+    """
+
+    name: str
+    run: Run
+    directory: Path
+    objects: UserObjects = field(default_factory=UserObjects)
+    should_stop: StopRule = lambda steps, mean_return: ""
+    callbacks: tuple[Callbacks, ...] = ()
+    deadline: float = math.inf
+    show: str = "none"
+    plan: Plan | None = None
+
+    def train_here(self) -> Result:
+        """Train from the calling thread. A trial ends without a verdict.
+
+        Raises:
+            SlipstreamError: as `train`.
+        """
+        if self.run.time_budget or self.run.population > 1:
+            raise ConfigError("time_budget and population train several runs, so they are not for a single trial")
+        callbacks = _StoppableCallbacks(self.should_stop)
+        for event, functions in (pair for others in self.callbacks for pair in others.of.items()):
+            callbacks.of[event] += functions
+        segments = Segments(self.show, None, callbacks, deadline=self.deadline)
+        if not checkpoint.found(self.directory):
+            run = check_run(self.run)
+            discard(self.directory, made=False)  # what a kill before the first checkpoint has left
+            self.directory.mkdir(parents=True, exist_ok=True)
+            save_config(run, self.directory / "config.yaml")
+            write_user_objects(self.directory, self.objects, run)
+            return segments.start(run, replace(self.objects), self.directory, self.plan).run()
+        copied = not (self.directory / "metrics.jsonl").exists()
+        segments.resume(self.directory, replace(self.objects), {"total_steps": self.run.total_steps})
+        if copied and (loaded := segments.session.context.loaded):  # with its source's episodes it would act alike
+            loaded.workers = {i: file for i, file in loaded.workers.items() if i >= self.run.worker_count}
+        return segments.run()
+
+
+class _StoppableCallbacks(Callbacks):
+    """Asks the stop rule at every poll, as the updates of a slow environment may be minutes apart."""
+
+    progress: Progress
+
+    def __init__(self, should_stop: StopRule) -> None:
+        super().__init__()
+        self.should_stop = should_stop
+
+    def poll(self) -> None:
+        if reason := self.should_stop(self.progress.steps, self.progress.mean_return):
+            self.progress.stop(reason)
+        super().poll()
