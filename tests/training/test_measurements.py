@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import time
+from functools import partial
 from pathlib import Path
 
 import gymnasium as gym
@@ -14,6 +15,7 @@ from own_envs import Corridor
 import slipstream as ss
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.random_play import random_actions
+from slipstream.envs.remote import Local
 from slipstream.envs.shared_state import Player, find_shared_state
 from slipstream.envs.step_cost import StepCost
 
@@ -55,8 +57,8 @@ def make_player(plant: Plant, seed: int) -> Player:
 def test_shared_state_is_found_without_a_seed(shared: bool, visible: bool) -> None:
     for seed in range(8):
         world, noise = {}, random.Random(seed)
-        players = [make_player(Plant(world if shared else {}, noise, visible), i) for i in range(2)]
-        assert bool(find_shared_state(*players, 1e-5, [] if visible else [20] * 10)) == shared
+        first, second = (partial(make_player, Plant(world if shared else {}, noise, visible), i) for i in range(2))
+        assert bool(find_shared_state(first(), Local(second), 1e-5, [] if visible else [20] * 10)) == shared
 
 
 class Client(Corridor):

@@ -61,13 +61,11 @@ CANDIDATES = {
         "discrete": {"algo.entropy": 0.02},
     },
     "off-policy": {
-        "discrete": {"algorithm": "dqn"},
+        # Normalization would magnify the small costs of a sparse task beyond the bonus.
+        "discrete": {"algorithm": "dqn", "explore": "counts", "normalize_rewards": False},
         "continuous": {"algorithm": "sac", "net.hidden": [64, 64], "replay.updates_per_step": 0.25},
     },
-    # Normalization would magnify the small costs of a sparse task beyond the bonus.
-    "DQN with an exploration bonus": {
-        "discrete": {"algorithm": "dqn", "explore": "counts", "normalize_rewards": False}
-    },
+    "DQN": {"discrete": {"algorithm": "dqn"}},
 }
 Scores = dict[str, dict[str, float | None]]  # by task and candidate; None where the candidate does not apply
 

@@ -236,7 +236,7 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         "net.core_size": "net.core is none" if net.core == "none" else "",
         "net.window": "" if net.core == "attention" else "net.core is not attention",
         "net.heads": "" if net.core == "attention" else "net.core is not attention",
-        "net.log_std": "" if deviations else "actions are discrete",
+        "net.log_std": "" if deviations or run.teacher else "actions are discrete",
         "correlated_noise": "" if deviations and algorithm.explore is None else "it is for on-policy Gaussian policies",
         "rule.delay_lambda": "rule.delay_compensation is none" if rule.delay_compensation == "none" else "",
         "rule.delay_momentum": ""
@@ -349,6 +349,8 @@ def check_run(run: Run) -> Run:
         raise ConfigError(
             f"check_reads: true is for weights that all share; under {run.update} each worker has its own"
         )
+    if run.teacher and run.cluster and not run.processes.has_learner:
+        raise ConfigError("init: on a cluster, a clone needs a run with a learner; use split.schedule: independent")
     if run.init and run.hierarchy.lower:
         raise ConfigError("init and hierarchy.lower both give the low-level policy its weights; use one of them")
     precision = run.precision

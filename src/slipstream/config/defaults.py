@@ -272,7 +272,11 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.rollout_steps": steps,
         "algo.minibatches": max(1, min(steps * rows * meet // minibatch, steps * rows * meet // 30)),
         "algo.epochs": 4 if facts.images else 10,
-        "algo.learning_rate": 3e-4 if asked.get("init") else 5e-4 if facts.images and facts.features >= GRID else 3e-3,
+        "algo.learning_rate": 3e-4
+        if asked.get("init") and not asked.get("teacher")
+        else 5e-4
+        if facts.images and facts.features >= GRID
+        else 3e-3,
         "algo.desired_kl": 0.02 if facts.images else 0.03,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
     }

@@ -310,7 +310,7 @@ class Replay:
     filtered: bool = field(default=False, kw_only=True)
     """With HER, undersample transitions that start at their goal."""
     demonstrations: str = field(default="", kw_only=True)
-    """Demonstrations to mix into each batch: a file of `slipstream eval --save`, or a Minari dataset."""
+    """Demonstrations to mix into each batch: a .csv or .npz file, a DataFrame, or a Minari dataset."""
     demonstrated: float = field(default=0.25, kw_only=True)
     """Fraction of each batch that comes from the demonstrations."""
     clip_demonstrations: bool | None = on_in_new_runs()

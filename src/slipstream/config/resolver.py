@@ -14,6 +14,7 @@ from itertools import pairwise
 from slipstream.config import defaults
 from slipstream.config.batch import REFERENCE, Division
 from slipstream.config.checks import check_run
+from slipstream.config.cloning import choose_cloning_options
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
@@ -154,10 +155,21 @@ def _record_stated_origins(plan: Plan) -> Plan:
 
 
 def _build_plan(blank: Plan, stated: Json) -> Plan:
+    """Make the plan of exactly these stated options."""
+    plan, request = _layer_options(blank, stated), blank.request
+    if not plan.run.teacher or (request.base is not None and request.base.teacher == plan.run.teacher):
+        return plan
+    chosen = choose_cloning_options(plan.run, plan.facts)
+    chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
+    origins = dict.fromkeys(chosen, Origin(Source.DERIVED, "to start from a clone"))
+    return replace(plan, run=run_from_dict(nested(chosen), plan.run), origins=plan.origins | origins)
+
+
+def _layer_options(blank: Plan, stated: Json) -> Plan:
     """Lay the stated options over the whole configuration, the preset or the derived configuration."""
     request = blank.request
     forced, why = _find_forced_options(request, blank.access, stated)
-    origins = dict.fromkeys(request.inherited, Origin(Source.INIT, "as in the policy that init names"))
+    origins = dict.fromkeys(request.inherited, Origin(Source.INIT, "follows from what init names"))
     origins |= dict.fromkeys(stated, Origin(Source.ARGUMENT, "as given"))
     origins |= dict.fromkeys(forced, Origin(Source.DERIVED, why or "the environment exists once"))
     options = request.inherited | stated | forced

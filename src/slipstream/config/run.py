@@ -68,7 +68,12 @@ class Run:
     seed: int = 0
     """The seed from which all other seeds are derived."""
     init: str = field(default="", kw_only=True)
-    """A run, checkpoint, policy file or Stable-Baselines3 zip whose weights and normalization this run starts from."""
+    """What the run starts from: the weights of a run, checkpoint, policy file or Stable-Baselines3 zip; or the clone of
+    a controller (`file.py:NAME`, or a function or class in Python) or of a log (.csv, .npz, or a DataFrame)."""
+    teacher: Literal["controller", "log"] | None = field(default=None, kw_only=True, metadata={"documented": False})
+    """What `init` names, if that is cloned."""
+    cloning_steps: int = field(default=0, kw_only=True, metadata={"documented": False})
+    """The first steps of the run, in which the controller is cloned."""
     total_steps: int = 1_000_000
     """Environment steps to train for, over all workers."""
     time_budget: float | str = field(default=0.0, kw_only=True)
@@ -381,6 +386,8 @@ class UserObjects:
         stand_in: makes the `StandIn` of an external environment, while its program is training.
         opened: environments of the calling thread, which is itself the worker that steps them.
         module_state: the settings in the modules of the environment, as the calling process has them.
+        controller: the function or class that `init` was given.
+        clone: the files of a clone that was made before the run, by their paths in its directory.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -393,3 +400,5 @@ class UserObjects:
     stand_in: Callable[[], Any] | None = None
     opened: Any = None
     module_state: ModuleState | None = None
+    controller: Callable[..., Any] | None = None
+    clone: dict[str, bytes] = field(default_factory=dict)

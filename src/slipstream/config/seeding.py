@@ -22,6 +22,7 @@ class Role(IntEnum):
     COMPRESSION = 4
     OPPONENTS = 5
     NOISE = 6  # noise in a batch's loss; keyed by learner and version
+    CLONING = 7
 
 
 def seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:

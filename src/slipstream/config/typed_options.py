@@ -199,6 +199,8 @@ class TrainOptions(TypedDict, total=False):
     agent_id: bool
     seed: int
     init: object
+    teacher: Literal["controller", "log"] | None
+    cloning_steps: int
     total_steps: int
     time_budget: float | str
     time_limit: int

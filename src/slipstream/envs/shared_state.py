@@ -8,23 +8,17 @@ changes of the observation has a known rate of false alarms.
 from __future__ import annotations
 
 import math
-import os
-import pickle
 import random
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from statistics import NormalDist
 from typing import cast
 
-import cloudpickle
 import numpy as np
 
 from slipstream.envs.core.sync_vector import Kept
-from slipstream.errors import RunFailed
+from slipstream.envs.remote import Local, Remote
 from slipstream.rollout import Array, Environment
 
 MIN_COMPARED_STEPS, MAX_COMPARED_STEPS, COMPARISON_SECONDS = 4, 24, 0.2
@@ -33,7 +27,6 @@ MIN_TRIALS, MAX_TRIALS, TRIAL_SECONDS = 32, 300, 2.0
 DISTURBING_STEPS = 3
 MAX_TESTED_FEATURES = 32
 FALSE_ALARM_RATE = 1e-4
-CLOSING_SECONDS = 20.0
 SHARED = "copies share state: stepping one changes the observations of another"
 
 Act = Callable[[Array, Array | None, np.random.Generator], Array]  # from observations and masks to raw actions
@@ -66,65 +59,7 @@ class Player:
         self.env.close()
 
 
-class RemotePlayer:
-    """A `Player` in a process of its own, which shares no module or class with this one."""
-
-    def __init__(self, make: Callable[[], Player]) -> None:
-        self.process = subprocess.Popen(
-            [sys.executable, "-c", f"from {__name__} import serve_player; serve_player()"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
-        )
-        self._call(make)
-
-    def _call(self, function: Callable[..., object]) -> None:
-        assert self.process.stdin is not None
-        assert self.process.stdout is not None
-        try:
-            cloudpickle.dump(function, self.process.stdin)
-            self.process.stdin.flush()
-            error = pickle.load(self.process.stdout)
-        except (OSError, EOFError):
-            error = "its process has ended"
-        if error:
-            self.close()
-            raise RunFailed(error)
-
-    def restart(self) -> None:
-        """Begin the episode again."""
-        self._call(Player.restart)
-
-    def step(self) -> None:
-        """Make one step."""
-        self._call(Player.step)
-
-    def close(self) -> None:
-        """Close the environment, and end its process."""
-        if self.process.returncode is None:
-            with suppress(subprocess.TimeoutExpired):
-                self.process.communicate(timeout=CLOSING_SECONDS)
-            self.process.kill()
-            self.process.wait()
-
-
-def serve_player() -> None:
-    """Execute the calls of a `RemotePlayer` until its pipe closes."""
-    calls, answers, player = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb", buffering=0), None
-    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    os.dup2(2, 1)  # the environment may print
-    with suppress(KeyboardInterrupt, BrokenPipeError):
-        while calls.peek(1):
-            try:
-                if player is None:
-                    player = pickle.load(calls)()
-                else:
-                    pickle.load(calls)(player)
-                pickle.dump("", answers)
-            except Exception as error:
-                pickle.dump(f"{type(error).__name__}: {error}", answers)
-    if player is not None:
-        player.close()
+Neighbour = Local[Player] | Remote[Player]
 
 
 @dataclass(frozen=True)
@@ -152,7 +87,7 @@ def _get_global_generators() -> object:
 
 def find_shared_state(
     player: Player,
-    other: Player | RemotePlayer,
+    other: Neighbour,
     step_seconds: float,
     lengths_alone: Sequence[int],
     seconds: float = math.inf,
@@ -185,25 +120,25 @@ def find_shared_state(
     return ""
 
 
-def _record_trajectory(player: Player, other: Player | RemotePlayer | None, steps: int) -> bytes:
+def _record_trajectory(player: Player, other: Neighbour | None, steps: int) -> bytes:
     """Return the observations, rewards and ends of some steps, before each of which `other` steps."""
     player.restart()
     arrays = [player.obs]
     for index in range(steps):
         if other is not None:
-            other.restart() if index == steps // 2 else other.step()
+            other.call(Player.restart if index == steps // 2 else Player.step)
         player.step()
         arrays += [player.obs, player.last.reward, player.last.terminated, player.last.truncated]
     return b"".join(array.tobytes() for array in arrays)
 
 
-def _changes_follow_the_coin(player: Player, other: Player | RemotePlayer, trials: int) -> bool:
+def _changes_follow_the_coin(player: Player, other: Neighbour, trials: int) -> bool:
     """Tell whether any feature changes more, or less, after the other copy has stepped (Mann-Whitney U test)."""
     coins, changes = np.random.default_rng(0).permutation(trials) < trials // 2, []
     player.restart()
     for coin in coins:
         for _ in range(DISTURBING_STEPS * coin):
-            other.step()
+            other.call(Player.step)
         before = player.obs.astype(np.float64).ravel()
         player.step()
         after = player.obs.ravel()

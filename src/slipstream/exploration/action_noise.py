@@ -35,9 +35,15 @@ class ActionNoise:
 class EpsilonGreedy(ActionNoise):
     """Takes a uniformly random allowed action with probability `epsilon`, else the one with the highest Q-value."""
 
+    def __init__(self, head: Head, envs: int, temperature: float = 0.0) -> None:
+        """With a `temperature`, the other actions are sampled from softmax(Q / temperature) instead."""
+        super().__init__(head, envs)
+        self.temperature = temperature
+
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[B]` from Q-values `[B, actions]`."""
-        best = greedy(self.head, params, mask)
+        noisy = params + self.temperature * rng.gumbel(size=params.shape) if self.temperature else params
+        best = greedy(self.head, noisy, mask)
         scores = rng.random(params.shape)  # their argmax is uniform
         if mask is not None:
             scores[~mask] = -1.0

@@ -29,8 +29,10 @@ from slipstream.store.parameters import Store
 
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
+CLONE = "clone"  # likewise the clone of a controller or a log
+VERDICT_FILE = "verdict.json"  # in a run's directory
 VIDEO_POLICY = "filmed.safetensors"  # the policy of the video that is being recorded
-KEPT_POLICY = re.compile(r"checkpoints/(best(-until-\d+)?|filmed\.safetensors)|pool/\d+\.safetensors")
+KEPT_POLICY = re.compile(r"checkpoints/(best(-until-\d+)?|clone|filmed\.safetensors)|pool/\d+\.safetensors")
 NAMING_CODE = ("env", "algorithm", "net.torso", "update", "compress", "replay.kind")  # options that may be imported
 WISH = ".save"  # this file's presence requests a checkpoint
 
@@ -313,7 +315,19 @@ def policy_of(path: Path) -> Loaded | SavedPolicy:
     """
     if is_policy(path):
         return read_policy(path)
-    return Loaded(path) if (path / "state.json").exists() else newest(path)
+    if (path / "state.json").exists():
+        return Loaded(path)
+    loaded = newest(path)
+    return read_policy(path / "checkpoints" / CLONE) if read_verdict(loaded).get("delivers_clone") else loaded
+
+
+def read_verdict(loaded: Loaded | SavedPolicy) -> Json:
+    """Return the verdict of the run if it is of this version of the weights, and else nothing."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        verdict: Json = json.loads((home(loaded.path) / VERDICT_FILE).read_bytes())
+        if verdict["version"] == loaded.state["version"]:
+            return verdict
+    return {}
 
 
 def home(path: Path) -> Path:

@@ -57,7 +57,7 @@ class Segments:
 
     def start(self, run: Run, objects: UserObjects, directory: Path, plan: Plan | None = None) -> Segments:
         """Open a new run."""
-        context = Context(run, objects, directory, facts=plan.facts if plan else None)
+        context = Context(run, objects, directory, first_step=run.cloning_steps, facts=plan.facts if plan else None)
         self.session = Session(context, self.show, self.launcher, [self.callbacks], plan=plan)
         self.callbacks.bind(context)
         return self

@@ -40,6 +40,7 @@ from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
 from slipstream.training.time_budget.budget import TimeBudget
 from slipstream.training.time_budget.ledger import Ledger, read_unfinished
+from slipstream.training.time_budget.shared_clone import share_clone
 from slipstream.watch import notify as notifying
 from slipstream.watch.digits import figure
 
@@ -178,8 +179,12 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
     write_user_objects(directory, objects, ready)
+    if ready.teacher and not objects.clone and segments.show in ("auto", "plain"):
+        steps = f" in the first {ready.cloning_steps:,} steps" * bool(ready.cloning_steps)
+        print(f"cloning {Path(ready.init).name}{steps}", flush=True)
     if seconds := parse_duration(ready.time_budget):
         plan = resolve_again(plan, {"workers": ready.workers} if plan.run.workers == "auto" else {})
+        plan = share_clone(plan) if ready.teacher else plan
         ledger = replace(Ledger.for_plan(plan, seconds), used=time.monotonic() - segments.begun)
         return Pending(TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks), new)
     if ready.population > 1:

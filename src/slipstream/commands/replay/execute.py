@@ -35,7 +35,7 @@ from slipstream.nets.kernels import library
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
 from slipstream.store.contribution import Contribution
-from slipstream.store.layout import Slot, checksum
+from slipstream.store.layout import Header, Slot, checksum
 from slipstream.store.parameters import CHECKSUM_EVERY as EVERY
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.store.recording import Kind, piecewise, plain, source_of
@@ -339,6 +339,7 @@ class _Replayer:
         self.segment = Segment.create(layout.regions()[1], [str(self.scratch)], nameless=False)
         initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
         self.store = Store(self.segment.path)
+        self.store.slots[0].header[Header.STEPS] = run.cloning_steps
         others = run.replay.learners - 1 if run.has_replay else 0
         self.stores = [self.store, *(apart(self.store, described["memory"]) for _ in range(others))]
         states: dict[int, Path] = {}

@@ -60,7 +60,7 @@ class Limiter:
         self.memory, self.store, self.options, self.until = memory, memory.store, run.replay, until
         round_ = run.algo.rollout_steps * memory.columns * memory.actors
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
-        self.start = self.options.start
+        self.start, self.uncounted = self.options.start, run.cloning_steps  # those steps are not in the buffer
         if run.chain is not None:  # not before one can be sampled
             self.start = max(self.start, reach(run) * memory.columns * memory.actors + round_)
         self.rows, self.made = (
@@ -81,7 +81,7 @@ class Limiter:
             return -1.0
         if not self.per_insert:
             return 1.0
-        return (min(steps, self.until) - self.start) * self.per_insert / o.batch - slot.version
+        return (min(steps, self.until) - self.uncounted - self.start) * self.per_insert / o.batch - slot.version
 
     def blocked(self) -> bool:
         """Whether actors are so far ahead that they wait for the learner."""

@@ -1,7 +1,7 @@
 """Demonstrations: expert transitions that form a fixed part of every batch.
 
-As in Ball et al. 2023, arXiv 2302.02948. They are episodes of `slipstream eval --save`, or a data set of Minari; a run
-keeps its own copy.
+As in Ball et al. 2023, arXiv 2302.02948. They are a log, episodes of `slipstream eval --save`, or a Minari dataset; a
+run keeps its own copy.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from gymnasium import spaces
 from slipstream.config import telemetry
 from slipstream.config.archives import DEFLATE, open_zip, read_arrays
 from slipstream.config.machine import free_memory
-from slipstream.envs.core.spaces import Actions, Observations, bounded
+from slipstream.envs.core.spaces import Actions, Observations
 from slipstream.errors import ConfigError, one_line, reading
+from slipstream.experience.logs.steps import LARGEST, LoggedSteps, find_outside, is_table, read_steps
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.rollout import Array, Batch
 from slipstream.store.checkpoint import write_file
@@ -32,8 +33,6 @@ FIELDS = {
     "length": "steps of each episode",
 }
 FIELD = "replay.demonstrations"
-ROUNDING = 1e-3  # the fraction of its range by which a logged action may exceed its bounds
-LARGEST = float(np.finfo(np.float32).max)
 
 
 class Episodes:
@@ -74,22 +73,42 @@ def keep(source: str, directory: Path, encoder: Observations, decoder: Actions) 
     Raises:
         ConfigError: there are none, or they are of another environment.
     """
-    file = directory / FILE
-    if file.exists():
-        return
+    if not (directory / FILE).exists():
+        arrays, episodes = load(source, encoder, decoder), Episodes()
+        episodes.done = {name: [arrays[name]] for name in FIELDS}
+        episodes.save(directory / FILE)
+
+
+def load(source: str, encoder: Observations, decoder: Actions) -> dict[str, Array]:
+    """Return the `FIELDS` of a table, an .npz file or a Minari dataset; raises as `keep`."""
     if Path(source).is_dir():
         raise ConfigError(
             f"{FIELD}: {source} is a directory; `slipstream eval {source} --save FILE.npz` writes episodes of a run"
         )
-    if source.lower().endswith(".npz") or Path(source).exists():
+    if is_table(source):
+        arrays = _join_transitions(read_steps(Path(source), encoder, decoder, FIELD, rewards=True), source)
+    elif source.lower().endswith(".npz") or Path(source).exists():
         arrays = read(Path(source))
     else:
         arrays = from_minari(source, encoder)
     arrays["obs"] = _observations(arrays["obs"], encoder, source)
     arrays["action"] = _actions(arrays["action"], decoder, source)
-    made = Episodes()
-    made.done = {name: [arrays[name]] for name in FIELDS}
-    made.save(file)
+    return arrays
+
+
+def _join_transitions(log: LoggedSteps, source: str) -> dict[str, Array]:
+    """Arrange a table's steps as `FIELDS`. A last row without termination only serves as the next observation."""
+    assert log.reward is not None
+    last, whole = np.flatnonzero(log.ends), ~log.ends | log.terminated
+    if not whole.any():
+        raise ConfigError(f"{FIELD}: no row of {source} is followed by the next step of its episode")
+    return {
+        "obs": np.repeat(log.obs, 1 + log.terminated, 0),  # a terminal observation has no value, so any will do
+        "action": log.action[whole],
+        "reward": log.reward[whole].astype(np.float32),
+        "terminated": log.terminated[last],
+        "length": np.diff(last, prepend=-1) - ~log.terminated[last],
+    }
 
 
 def _same_axes(a: tuple[int, ...], b: tuple[int, ...]) -> bool:
@@ -116,23 +135,19 @@ def _observations(obs: Array, encoder: Observations, source: str) -> Array:
 
 def _actions(action: Array, decoder: Actions, source: str) -> Array:
     """Logged actions with the shape of their space; raises ConfigError where one is outside it."""
-    space, shape = decoder.space, decoder.space.shape or ()
+    space, shape = (
+        decoder.space,
+        (sum(len(part.head.sizes) for part in decoder.parts),) if decoder.parts else decoder.space.shape or (),
+    )
     if not _same_axes(action.shape[1:], shape):
         raise ConfigError(f"{FIELD}: actions in {source} have the shape {action.shape[1:]}, those of the run {shape}")
     action = action.reshape(len(action), *shape)
-    if isinstance(space, spaces.Box):
-        low, high = space.low.astype(np.float64), space.high.astype(np.float64)
-        slack = np.where(bounded(space).reshape(shape), ROUNDING * (high - low), 0)
-        inside = (action >= low - slack) & (action <= high + slack)
-    else:
-        index = decoder.encode(action.astype(np.float64)).reshape(len(action), -1)
-        inside = (index >= 0) & (index < decoder.head.sizes) & (index % 1 == 0)
-    if len(outside := np.flatnonzero(~inside.reshape(len(action), -1).all(1))):
+    if len(outside := find_outside(action, decoder)):
         raise ConfigError(
             f"{FIELD}: {len(outside):,} of {len(action):,} actions in {source} are not in {one_line(space)}, such as "
             f"{one_line(action[outside[0]])} at step {outside[0]}; log them as the environment executes them"
         )
-    return action if isinstance(space, spaces.Box) else action.astype(np.int64)
+    return action if decoder.parts or isinstance(space, spaces.Box) else action.astype(np.int64)
 
 
 def read(file: Path) -> dict[str, Array]:

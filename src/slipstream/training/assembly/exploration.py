@@ -7,6 +7,7 @@ from functools import partial
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.cloning import Q_TEMPERATURE
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.envs.description import Description, describe
@@ -61,7 +62,11 @@ def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: 
     if find_algorithm(run.algorithm).explore is None:
         correlated = run.correlated_noise and head.kind in ("gaussian", "mixed")
         return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample) if correlated else sample
-    return EpsilonGreedy(head, envs) if by_value(run) else ActionNoise(head, envs, sample)
+    return (
+        EpsilonGreedy(head, envs, Q_TEMPERATURE * bool(run.teacher))
+        if by_value(run)
+        else ActionNoise(head, envs, sample)
+    )
 
 
 def marks_revisits(run: Run, env: Description) -> bool:

@@ -56,7 +56,9 @@ def user_objects_of(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, 
 
 def find_unsendable(objects: UserObjects, **others: object) -> str:
     """Say which of the user's objects cannot be pickled for a worker process; the text is empty if all can."""
-    for name, thing in ({"env": objects.env, "torso": objects.torso} | objects.arguments | others).items():
+    for name, thing in (
+        {"env": objects.env, "torso": objects.torso, "init": objects.controller} | objects.arguments | others
+    ).items():
         try:
             cloudpickle.dumps(thing)
         except Exception as error:
@@ -153,6 +155,7 @@ def stored_user_objects(
     registrations.read(directory)
     env = registry.find(env) if isinstance(env, str) else environment_given(env, borrow=once)
     made = UserObjects(env or known.env, torso or known.torso, registrations.own(), dict(known.arguments))
+    made.controller = known.controller
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):

@@ -18,17 +18,19 @@ from slipstream.config.machine import usable_cores
 from slipstream.config.run import EXTERNAL, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
+from slipstream.envs.controllers import import_controller, name_controller
 from slipstream.errors import SlipstreamError, shell_word
 from slipstream.store import checkpoint
+from slipstream.training.assembly.architecture import by_value
 from slipstream.training.evaluation import players, traces
 from slipstream.training.evaluation.episodes import PlayedEpisode
 from slipstream.training.evaluation.intervals import average_return, compare_paired, compare_unpaired, estimate_margin
 from slipstream.training.evaluation.survey import TEST_SEEDS, VALIDATION_SEEDS, Entrant, Survey
 from slipstream.training.evaluation.trend import find_trend
 from slipstream.training.evaluation.verdict import Verdict
-from slipstream.training.trained.policy import VERDICT_FILE, exists_once
+from slipstream.training.trained.policy import exists_once
 
-DETERMINISTIC, SAMPLED = "deterministic", "sampled"
+DETERMINISTIC, SAMPLED, CLONE = "deterministic", "sampled", "clone"
 POLICY_EPISODES, BASELINE_EPISODES, VALIDATION_EPISODES = 100, 32, 1_000
 MAX_COPIES, MAX_PROCESSES = 16, 16
 MAX_EPISODE_STEPS = 100_000
@@ -66,6 +68,9 @@ class Judge:
         self.loaded = checkpoint.newest(directory)
         self.run = run_from_dict(self.loaded.state["config"])
         self.env = description.stored(self.loaded.state["parts"])
+        clone = directory / "checkpoints" / checkpoint.CLONE
+        self.clone = checkpoint.read_policy(clone) if self.run.teacher and clone.exists() else None
+        self.controller_name = f"the controller {name_controller(self.run.init)}"
 
     def pass_verdict(self, allowance: Allowance) -> Verdict:
         """Make the verdict, and leave it in the run's directory."""
@@ -82,7 +87,7 @@ class Judge:
             verdict = replace(verdict, advice=self._advise(verdict))
         with suppress(OSError):
             kept = verdict.to_dict() | {"version": self.loaded.state["version"]}
-            write_file(self.directory / VERDICT_FILE, json.dumps(kept, indent=1).encode())
+            write_file(self.directory / checkpoint.VERDICT_FILE, json.dumps(kept, indent=1).encode())
         return verdict
 
     def _measure(self, allowance: Allowance) -> Verdict:
@@ -114,6 +119,15 @@ class Judge:
             name: Entrant(players.StoredPolicy(self.run, self.objects, saved, name == DETERMINISTIC), episodes, True)
             for name in (DETERMINISTIC, SAMPLED)
         }
+        if self.clone is not None:
+            entrants[CLONE] = Entrant(players.StoredPolicy(self.run, self.objects, self.clone, True), episodes, True)
+        if self.run.teacher == "controller" and not validation:
+            with suppress(SlipstreamError):  # only the program that began the run may have it
+                import_controller(controller := self.objects.controller or self.run.init)
+                entrants[self.controller_name] = Entrant(partial(players.ControllerPlayer, controller), episodes, True)
+        entrants[SAMPLED] = entrants.pop(SAMPLED)
+        if self.run.teacher and by_value(self.run):  # its samples are epsilon-greedy
+            del entrants[SAMPLED]
         if not validation and not self.run.init:  # random actions may harm what is being fine-tuned
             entrants[players.RANDOM_PLAY] = Entrant(players.Player, BASELINE_EPISODES)
             for name, action in players.list_constant_actions(self.env).items():
@@ -151,8 +165,10 @@ class Judge:
         played = {name: episodes for name, episodes in played.items() if math.isfinite(average_return(episodes))}
         samples = SAMPLED in played and _is_sampling_clearly_better(played[DETERMINISTIC], played[SAMPLED])
         own = played[SAMPLED if samples else DETERMINISTIC]
+        if delivers_clone := CLONE in played and compare_paired(own, played[CLONE], CLONE).difference < 0:
+            own, samples = played[CLONE], False
         returns = [episode.total for episode in own]
-        baselines = [name for name in survey.entrants if name not in (DETERMINISTIC, SAMPLED)]
+        baselines = [name for name in survey.entrants if name not in (DETERMINISTIC, SAMPLED, CLONE)]
         compared = {name: compare_paired(own, played[name], name) for name in baselines if name in played}
         if players.RANDOM_PLAY not in compared and self.random_returns and not self.run.time_limit:
             compared[players.RANDOM_PLAY] = compare_unpaired(returns, self.random_returns, players.RANDOM_PLAY)
@@ -160,10 +176,12 @@ class Judge:
         constants = [compared.pop(name) for name in players.list_constant_actions(self.env) if name in compared]
         comparisons = (*compared.values(), *sorted(constants, key=lambda other: other.difference)[:1])
         reported = [*own, *(episode for other in comparisons for episode in played.get(other.name, ()))]
-        traces.keep_curves(self.directory, {"policy": traces.extract_curves(own, self.env)})
+        plotted = {"policy": own} | {name: played[name] for name in [self.controller_name] if name in played}
+        traces.keep_curves(self.directory, {name: traces.extract_curves(e, self.env) for name, e in plotted.items()})
         return replace(
             _summarize_returns(returns),
             fresh=True,
+            delivers_clone=delivers_clone,
             deterministic=not samples,
             deterministic_mean=average_return(played[DETERMINISTIC]),
             sampled_mean=average_return(played[SAMPLED]) if SAMPLED in played else None,
@@ -177,10 +195,22 @@ class Judge:
         returns = [r for r in state["returns"][-max(1, state["episodes"] // 4) :] if math.isfinite(r)]
         if not returns:
             return Verdict(reason=f"no training episode has ended and {reason}")
+        if self.clone is not None:
+            return replace(self._compare_with_cloning(returns, self.clone.state["cloning"]), reason=reason)
         verdict = replace(_summarize_returns(returns), reason=reason, unmeasured=("constant actions",))
         if not self.random_returns:
             return replace(verdict, unmeasured=(players.RANDOM_PLAY, *verdict.unmeasured))
         return replace(verdict, comparisons=(compare_unpaired(returns, self.random_returns, players.RANDOM_PLAY),))
+
+    def _compare_with_cloning(self, returns: list[float], cloning: dict[str, list[float]]) -> Verdict:
+        """Compare the last training episodes with those that the clone and the controller played while cloning."""
+        verdict = _summarize_returns(returns)
+        if cloning.get("clone") and compare_unpaired(returns, cloning["clone"], CLONE).outcome == "worse":
+            returns = cloning["clone"]
+            verdict = replace(_summarize_returns(returns), delivers_clone=True, sampled_mean=verdict.mean)
+        if not cloning.get("controller"):
+            return replace(verdict, unmeasured=(self.controller_name if cloning else "the clone",))
+        return replace(verdict, comparisons=(compare_unpaired(returns, cloning["controller"], self.controller_name),))
 
     def _advise(self, verdict: Verdict) -> str:
         place, outcomes = shell_word(self.directory), {other.outcome for other in verdict.comparisons}
@@ -188,6 +218,8 @@ class Judge:
             return "A larger total_steps continues the run."
         longer = f"`slipstream resume {place} --total-steps {2 * self.loaded.state['steps']}` trains it further."
         others = "A longer --time-budget" if "attempts" in self.summary else "--time-budget 10m"
+        if self.run.teacher and (verdict.delivers_clone or outcomes - {"better"}):
+            return longer
         if "worse" in outcomes:
             more = longer if verdict.trend == "improving" else f"{others} tries other configurations."
             return f"Do not use this policy yet. {more}"
@@ -198,7 +230,7 @@ class Judge:
         if verdict.trend == "falling":
             return "A run with --evaluate-every keeps its best policy."
         if not verdict.fresh or outcomes != {"better"}:
-            return f"`slipstream eval {place} --baselines` measures it on more episodes."
+            return f"`slipstream eval {place}{'' if self.run.init else ' --baselines'}` measures it on more episodes."
         return f"{others} tries other configurations; `slipstream export {place}` writes this policy to a file."
 
 

@@ -31,7 +31,7 @@ class Verdict:
         comparisons: with random play, the best of a few constant actions, and the controller of `init`.
         unmeasured: the baselines that were not played.
         trend: of the return in training: `improving`, `level`, `falling` or `unknown`.
-        note: says so if another policy than the last of training is delivered.
+        delivers_clone: RL has made the clone of `init` worse, so the clone is the run's policy.
         advice: what to do next.
     """
 
@@ -47,7 +47,7 @@ class Verdict:
     comparisons: tuple[Comparison, ...] = ()
     unmeasured: tuple[str, ...] = ()
     trend: Trend = "unknown"
-    note: str = ""
+    delivers_clone: bool = False
     advice: str = ""
 
     def to_dict(self) -> Json:
@@ -72,6 +72,10 @@ class Verdict:
     def _describe_return(self, mean: float) -> str:
         value = figure(mean) + ("" if self.margin is None else f" +/- {figure(self.margin)}")
         episodes = "episode" + "s" * (self.episodes != 1)
+        if self.delivers_clone:
+            where = f"fresh {episodes}" if self.fresh else f"{episodes} of cloning, with exploration"
+            after_rl = figure((self.deterministic_mean if self.fresh else self.sampled_mean) or 0.0)
+            return f"The clone is delivered: it returns {value} in {self.episodes} {where}, and after RL {after_rl}."
         if not self.fresh:
             return (
                 f"The last {self.episodes} training {episodes} returned {value}, with exploration. The final policy "
@@ -81,7 +85,7 @@ class Verdict:
         how = "with deterministic actions."
         if not self.deterministic and self.deterministic_mean is not None:
             how = f"and samples its actions, as deterministic ones return {figure(self.deterministic_mean)}."
-        return f"The policy returns {value} in {self.episodes} fresh {episodes}{cut} {how} {self.note}".strip()
+        return f"The policy returns {value} in {self.episodes} fresh {episodes}{cut} {how}"
 
     def _describe_baselines(self) -> str:
         by_relation: dict[str, list[str]] = {}

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import gymnasium as gym
 
@@ -40,12 +40,16 @@ from slipstream.training.trained.policy import Policy, check_spaces
 from slipstream.training.workers.job import Job
 from slipstream.training.workers.lifecycle import Life, live
 
+if TYPE_CHECKING:
+    from slipstream.training.external.cloning_episodes import CloningEpisodes
+
 
 class Agent:
     """Trains a policy on a program that owns its loop and asks for actions. Use it in a `with` statement.
 
     The first episodes are played at random, to derive the configuration; the `act` after them waits until the learner
-    has started. Episodes that begin after training get the deterministic actions of the trained policy.
+    has started. With a controller as `init`, the first episodes clone it instead.
+    Episodes that begin after training get the deterministic actions of the trained policy.
 
     Args:
         observation_space, action_space: Gymnasium spaces.
@@ -85,6 +89,7 @@ class Agent:
         self._objects = UserObjects(torso=torso, stand_in=partial(StandIn, observation_space, action_space))
         self._segments, self._lock = Segments(show, None, called, self._act), threading.RLock()
         self._first: FirstEpisodes | None = None
+        self._cloning: CloningEpisodes | None = None
         self._actor: ExternalActor | None = None
         self._live: LiveRun | None = None
         self._trained: Trained | None = None
@@ -102,7 +107,12 @@ class Agent:
         if self._place:
             make_directory(run, self._place)
         self._first = FirstEpisodes(replace(run, step_cost=self._request.stated.get("step_cost")), first.description)
-        if run.init or self._request.base is not None:  # a trained policy takes no random actions
+        if run.teacher == "controller":
+            from slipstream.training.external.cloning_episodes import CloningEpisodes  # imports torch
+
+            with closing(probe.opened(run, self._objects)[1]) as env:
+                self._cloning = CloningEpisodes(run, self._objects, describe(env))
+        elif run.init or self._request.base is not None:  # a trained policy takes no random actions
             self._begin(self._first)
 
     def _begin(self, first: FirstEpisodes) -> None:
@@ -148,7 +158,11 @@ class Agent:
         if (actor := self._actor) is not None and actor.ready and not actor.over:
             return actor
         if self._first is not None:
-            if not self._first.enough:
+            if self._cloning is not None:
+                if not self._cloning.dagger.done:
+                    return self._cloning
+                self._objects.clone = self._cloning.dagger.finish()
+            elif not self._first.enough:
                 return self._first
             self._begin(self._first)
         if isinstance(current, ExternalActor):  # the episode continues with the last weights
@@ -189,6 +203,10 @@ class Agent:
     def close(self) -> Result | None:
         """Learn from the steps that are left, and end the run with a checkpoint; None if training has not begun."""
         with self._lock:
+            if self._first is not None and self._cloning is not None and (steps := self._cloning.dagger.steps):
+                self._request = self._request.with_arguments({"cloning_steps": steps})  # the labels so far are kept
+                self._objects.clone = self._cloning.dagger.finish()
+                self._begin(self._first)
             if (first := self._first) is not None:
                 self._first = None
                 print(

@@ -43,7 +43,7 @@ def read_external_request(settings: Json, base: Run | None) -> Request:
         request = _drop_options(request, names)
     if seconds := parse_duration(request.stated.get("time_budget", 0)):  # a program allows a single attempt
         request = _drop_options(request, ("time_budget",)).with_arguments({"limits.max_seconds": seconds})
-    draft_run(_drop_options(request, ("init",)), Access())
+    draft_run(_drop_options(request, ("init", "replay.demonstrations")), Access())
     return request
 
 

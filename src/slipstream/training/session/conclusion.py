@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from slipstream.config.files import write_file
 from slipstream.errors import Interrupted
+from slipstream.store.checkpoint import CLONE
 from slipstream.training.evaluation.judge import Allowance, Judge
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import stop_signals
@@ -20,8 +21,9 @@ ANNOUNCED_SECONDS = 3.0
 
 def allot_seconds(result: Result) -> float:
     """Return the time that a run's verdict may take."""
-    steps = round(result.steps_per_second * result.seconds)
-    return max(TIME_FRACTION * result.seconds, SHORT_RUN_SECONDS * (steps >= MIN_JUDGED_STEPS))
+    cloned = (result.directory / "checkpoints" / CLONE).exists()  # which has taken seconds, too
+    judged = cloned or round(result.steps_per_second * result.seconds) >= MIN_JUDGED_STEPS
+    return max(TIME_FRACTION * result.seconds, SHORT_RUN_SECONDS * judged)
 
 
 def add_verdict(result: Result, allowance: Allowance, show: str, random_returns: Sequence[float] = ()) -> Result:

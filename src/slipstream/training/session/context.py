@@ -134,7 +134,10 @@ class Context:
     @property
     def collected_steps(self) -> int:
         """Environment steps so far, with those that are not learned from yet, where steps are slow."""
-        rows, before = self.store.rows[: self.run.worker_count], self.loaded.state["steps"] if self.loaded else 0
+        rows, before = (
+            self.store.rows[: self.run.worker_count],
+            self.loaded.state["steps"] if self.loaded else self.first_step,
+        )
         return max(self.steps, int(before + rows[:, [Counter.STEPS, Counter.OPEN_STEPS]].sum()))
 
     @property

@@ -19,8 +19,11 @@ from slipstream.config.resolver import draft_run, is_derived, resolve
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
-from slipstream.envs.core import instances
+from slipstream.envs.controllers import import_controller, is_controller, make_name_absolute, name_controller
+from slipstream.envs.core import instances, registrations
 from slipstream.errors import ConfigError
+from slipstream.experience.logs.data_frames import is_data_frame, store_data_frame
+from slipstream.experience.logs.steps import is_table
 from slipstream.nets.kernels import library
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
@@ -71,8 +74,7 @@ def make_plan(
     if request.base is not None:
         overridden: Json = {name: {} for name in KWARGS if name in request.stated}
         request = replace(request, base=separated(replace(request.base, **overridden), objects))
-    elif init := request.stated.get("init"):
-        request = replace(request, inherited=source.inherited(source.read(init), request.stated))
+    request = replace(request, inherited=_inherit_options(request, objects))
     access, facts = find_access(request, objects), None
     if is_derived(request, access):
         run = _make_probe_run(request, access)
@@ -100,15 +102,40 @@ def find_access(request: Request, objects: UserObjects) -> Access:
     return replace(access, unsendable=find_unsendable(objects))
 
 
+def _inherit_options(request: Request, objects: UserObjects) -> Json:
+    """Return the options that follow from what `init` names."""
+    init = request.stated.get("init")
+    if init and (objects.controller or is_controller(init)):
+        return {"teacher": "controller"}
+    if init and (is_table(init) or init.endswith(".npz")):
+        return {"teacher": "log", "cloning_steps": 0}
+    if request.base is not None:
+        return {} if init is None else {"teacher": None, "cloning_steps": 0}
+    return source.inherited(source.read(init), request.stated) if init else {}
+
+
+def _name_init(init: object, objects: UserObjects) -> str:
+    """Return the name by which any process finds what `init` was given; a controller is added to `objects`."""
+    if callable(init):
+        objects.controller = init
+        return registrations.place_of(init)[0] or name_controller(init)
+    if isinstance(init, str) and is_controller(init):
+        import_controller(init)
+        return make_name_absolute(init)
+    if not isinstance(init, str | os.PathLike):
+        raise ConfigError(
+            f"init: {type(init).__name__} is not a path, a controller or a DataFrame; `policy.save(FILE)` makes a file "
+            "of a policy"
+        )
+    return str(Path(init).expanduser().absolute())
+
+
 def _prepare_options(options: Json, objects: UserObjects) -> Json:
-    """Make `init` absolute, and move the environment's large and unstorable arguments to `objects`."""
-    options = dict(options)
-    if init := options.get("init"):
-        if not isinstance(init, str | os.PathLike):
-            raise ConfigError(
-                f"init: {type(init).__name__} is not a path; `policy.save(FILE)` makes a file of a policy"
-            )
-        options["init"] = str(Path(init).expanduser().absolute())
+    """Replace Python objects by names: `init`, tables, and the environment's large and unstorable arguments."""
+    tables = [name for name in ("init", "replay.demonstrations") if is_data_frame(options.get(name))]
+    options = options | {name: str(store_data_frame(options[name])) for name in tables}
+    if (init := options.get("init")) is not None and not (isinstance(init, str) and not init):
+        options["init"] = _name_init(init, objects)
     for name in KWARGS:
         if isinstance(options.get(name), dict):
             options[name] = arguments.separate(arguments.decode(options[name]), objects.arguments, name)

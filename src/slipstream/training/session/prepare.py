@@ -11,9 +11,11 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.store import checkpoint
+from slipstream.training.assembly.fine_tuning import source
+from slipstream.training.cloning.teachers import clone_teacher
 from slipstream.training.processes.job_errors import read_job_error, read_job_output
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
-from slipstream.training.workers.entry_points import BEAT, describe
+from slipstream.training.workers.entry_points import BEAT, beat_into, describe
 
 POLL = 0.005  # seconds between polls
 WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
@@ -42,12 +44,22 @@ def prepare(
             f"workers: {run.workers} need at least {run.worker_count * WORKER_MIB:,} MiB of "
             f"memory, {free:,.0f} MiB are free here"
         )
+    if run.teacher and not (directory / source.FILE).exists():
+        pool.start(0, _write_clone, run, objects, directory.absolute())
+        wait_for(pool, run.limits.hang_seconds, asked)
     file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
     wait_for(pool, run.limits.hang_seconds, asked)
     described = checkpoint.read_part(file)
     file.unlink()
     return described
+
+
+def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:
+    beat_into(directory / "workers")
+    for name, content in (objects.clone or next(clone_teacher(run, objects))).items():
+        (directory / name).parent.mkdir(exist_ok=True)
+        checkpoint.write_file(directory / name, content)
 
 
 def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[], str | None]) -> None:

@@ -10,6 +10,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from weakref import WeakKeyDictionary
 
 import numpy as np
 from gymnasium import spaces
@@ -24,14 +25,17 @@ from slipstream.envs.core.goals import outermost
 from slipstream.envs.core.spaces import bounded, leaves
 from slipstream.envs.description import describe
 from slipstream.envs.random_play import RandomPlay
-from slipstream.envs.shared_state import Act, Player, RemotePlayer, find_shared_state
+from slipstream.envs.remote import Local, Remote
+from slipstream.envs.shared_state import Act, Player, find_shared_state
 from slipstream.envs.space_changes import space_changes
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
 from slipstream.envs.turn_based.game import MOST_MOVES
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, one_line
-from slipstream.rollout import Environment
+from slipstream.rollout import Array, Environment
 from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment, seed_worker
+from slipstream.training.cloning.teachers import get_controller, read_logged_actions
+from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
@@ -48,6 +52,7 @@ MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
 TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
+_first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
 
 
 def opened(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
@@ -70,7 +75,7 @@ def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
     rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
     if run.init:  # random actions may harm a real machine
         with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
-            if run.total_steps and not run.exclusive:
+            if run.total_steps and (run.teacher == "controller" or not run.exclusive):
                 act = _make_act(run, objects, env)
                 return random_play.timed(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
         return RandomPlay.of(env)
@@ -99,9 +104,16 @@ def _is_expensive(run: Run, played: RandomPlay) -> bool:
 
 
 def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
-    """Return what acts before training: the policy that `init` names, or else random play."""
+    """Return what acts before training: what `init` names, or else random play. A log lends its first action."""
     if not run.init:
         return lambda obs, mask, rng: random_play.random_actions(env.head, env.agents, rng, mask)
+    if run.teacher == "log":
+        constant = ConstantPlayer(_read_first_action(run, env), env, np.random.default_rng(0))
+        return lambda obs, mask, rng: constant.choose(obs, mask, np.ones(1, bool))
+    if run.teacher == "controller":
+        return partial(
+            _ask_controller, ControllerPlayer(get_controller(run, objects), env, np.random.default_rng(0)), env
+        )
     from slipstream.training.trained.loading import load
 
     policy = load(run.init, torso=objects.torso)
@@ -109,6 +121,18 @@ def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
         raise ConfigError(f"init: {run.init} has other spaces")
     space_changes(policy.description, describe(env))
     return lambda obs, mask, rng: policy.choose(obs, True, mask)
+
+
+def _read_first_action(run: Run, env: Environment) -> Array:
+    if env not in _first_actions:
+        _first_actions[env] = np.asarray(read_logged_actions(run, describe(env))[1][0])
+    return _first_actions[env]
+
+
+def _ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask: Array | None, rng: object) -> Array:
+    if (ended := vars(env).get("ended", np.zeros(1, bool)))[0]:
+        player.reset()
+    return player.choose(obs, mask, ~ended)
 
 
 def _open_second_player(run: Run, objects: UserObjects) -> Player:
@@ -142,9 +166,9 @@ def compare_copies(
     with ExitStack() as cleanup:
         try:
             note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
-            other = RemotePlayer(make) if alone and run.backend == "process" else make()
+            other = Remote(make) if alone and run.backend == "process" else Local(make)
             cleanup.callback(other.close)
-            other.restart()
+            other.call(Player.restart)
         except Exception as error:
             cause = error if isinstance(error, SlipstreamError) else f"{type(error).__name__}: {error}"
             return replace(facts, conflict=f"{unopened} ({one_line(cause)})")

@@ -15,6 +15,7 @@ from slipstream.config.run import UserObjects
 from slipstream.config.values import Json, nested
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, reading
+from slipstream.experience.logs.data_frames import is_data_frame
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
 from slipstream.training.session.result import Result, from_summary
@@ -30,7 +31,7 @@ def can_continue(directory: Path) -> bool:
     """Whether a directory has a run to continue. One that was killed before it kept any weights is cleared."""
     if not (directory / "config.yaml").exists():
         return False
-    if any(directory.glob("checkpoints/[!.]*")) or any(
+    if any(path for path in directory.glob("checkpoints/[!.]*") if path.name != checkpoint.CLONE) or any(
         (directory / name).exists() for name in ("population.json", "budget.json")
     ):
         return True
@@ -46,6 +47,7 @@ def find_changes(directory: Path, request: Request) -> Json:
     decided = {"init", "time_budget", *(("workers", "copies") if old.waits else ())}
     decided |= {name for name in ("workers", "precision") if asked.get(name) in (0, "auto")}
     decided |= {"update"} if asked.get("update") == old.update else set()
+    decided |= {name for name, value in asked.items() if is_data_frame(value)}
     whole = {} if request.base is None else {"algorithm": request.base.algorithm, "seed": request.base.seed}
     return whole | {name: value for name, value in asked.items() if name not in decided}
 

@@ -18,7 +18,7 @@ from slipstream.envs import description
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
-from slipstream.store.layout import Word, layout_from
+from slipstream.store.layout import Header, Word, layout_from
 from slipstream.store.run_lock import claim, note_sigterm_handler
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.user_objects import write_user_objects
@@ -118,7 +118,7 @@ class Session:
         context.parts = values["parts"]
         model = arrays["reward_model"].tobytes() if "reward_model" in arrays else b""
         context.objects = dataclasses.replace(
-            objects, description=description.stored(context.parts), reward_model=model
+            objects, description=description.stored(context.parts), reward_model=model, clone={}
         )
         if loaded is not None:
             resumption.compare_environments(context, loaded, self.changes)
@@ -131,6 +131,7 @@ class Session:
         context.store = parameters.Store(segments[0].path)
         cleanup.callback(context.store.close)
         states = {}
+        context.store.slots[0].header[Header.STEPS] = run.cloning_steps
         if loaded is not None:
             loaded.publish(context.store)
             states = resumption.saved_states(context, loaded)

@@ -34,6 +34,7 @@ from slipstream.training.session.result import Result, from_summary
 from slipstream.training.time_budget.delivery import deliver, write_command
 from slipstream.training.time_budget.ledger import Attempt, Ledger
 from slipstream.training.time_budget.pilot import Pilot, fly_pilot, round_steps
+from slipstream.training.time_budget.shared_clone import provide_clone
 from slipstream.training.trained.policy import exists_once
 from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
@@ -100,6 +101,11 @@ class TimeBudget:
         self._write_ledger()
         if ledger.best:  # a kill may have interrupted its delivery
             deliver(self._locate(ledger.best), self.directory)
+        if self.plan.run.teacher:
+            run = self._resolve({}, self.plan.machine.cores).run
+            self.runner.map(
+                lambda _: provide_clone(run, self.objects, self.directory, self.runner.stopping.is_set), [None]
+            )
         if not ledger.attempts:
             self.runner.map(lambda _: self._schedule_attempts(), [None], self._poll)
         self._train_pending(ledger.slots)
@@ -231,7 +237,10 @@ class TimeBudget:
         """Size an attempt by its speed, and train it for these seconds."""
         place, end = self._locate(attempt.number), time.monotonic() + seconds
         if "total_steps" not in attempt.options:
-            attempt.options = attempt.options | {"total_steps": self._count_steps(attempt, seconds, end)}
+            steps = self._count_steps(attempt, seconds, end)
+            attempt.options = attempt.options | {
+                "total_steps": steps + self.plan.run.cloning_steps * (not self._has_fixed_steps)
+            }
         plan = self._resolve(attempt.options, attempt.cores)
 
         def note_progress(steps: int, mean_return: float) -> str:
@@ -262,7 +271,7 @@ class TimeBudget:
             trial = replace(trial, run=replace(plan.run, total_steps=steps + 1))  # it was killed before its validation
         self._write_ledger()
         result = self.runner.train(trial, self._uses_node(attempt.cores))
-        return result if self.ledger.speed or self._has_fixed_steps else self._use_time_left(trial, result)
+        return self._use_time_left(trial, result) if attempt.last and not self._has_fixed_steps else result
 
     def _count_steps(self, attempt: Attempt, seconds: float, end: float) -> int:
         run, facts = self.plan.run, self.plan.facts
@@ -279,7 +288,7 @@ class TimeBudget:
         return round_steps(pilot.speed * max(seconds / 2, end - time.monotonic() - pilot.overhead))
 
     def _use_time_left(self, trial: Trial, result: Result) -> Result:
-        """Continue a slow simulator that was much faster than in random play."""
+        """Continue the last attempt if it was much faster than measured before."""
         left = trial.deadline - time.monotonic()
         if left < max(5.0, 0.15 * self.ledger.seconds) or result.steps < trial.run.total_steps:
             return result

@@ -17,6 +17,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import UserObjects
 from slipstream.config.values import Json, nested
+from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
 
 NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json")  # TensorBoard shows the attempts themselves
@@ -50,13 +51,19 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
     plain = False
     with suppress(ConfigError):
         again = replace(resolve_again(plan, options | {"time_budget": 0.0}).run, precision=trained.precision)
-        plain = check_run(again) == trained and request.base is None and request.preset and not objects.arguments
+        plain = (
+            check_run(again) == trained
+            and request.base is None
+            and request.preset
+            and not (objects.arguments or trained.teacher)
+        )
     options.pop("time_budget", None)
     options = options if plain else {"config": str(attempt / "config.yaml")}
-    if objects.env is not None or objects.torso is not None:
+    if objects.env is not None or objects.torso is not None or objects.controller is not None:
         keywords = [f"{name}={value!r}" for name, value in nested(options).items()] + ["torso=..."] * bool(
             objects.torso
         )
+        keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
         return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"
     words = ["slipstream", "train", request.env]
     for name, value in options.items():

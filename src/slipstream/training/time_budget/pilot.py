@@ -44,7 +44,9 @@ def fly_pilot(
         evaluate_env_kwargs={},
         watch=replace(run.watch, tensorboard=False, wandb="", mlflow="", video_every=0, checkpoint_every=0.0),
     )
-    warm_up = run.replay.start * run.has_replay  # these steps come without updates, and so much faster
+    warm_up = (
+        run.cloning_steps + run.replay.start * run.has_replay
+    )  # these steps come without updates, and so much faster
     marks = [(time.monotonic(), 0)]  # the times at which the count of steps has changed
 
     def should_stop(steps: int, mean_return: float) -> str:
@@ -58,10 +60,11 @@ def fly_pilot(
         result = train(Trial("pilot", run, Path(place), objects, should_stop, deadline=deadline))
         env = description.stored(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
     wall = time.monotonic() - marks[0][0]
-    speed = max(1, result.steps) / result.seconds
+    steps = max(1, result.steps - run.cloning_steps)
+    speed = steps / result.seconds
     if len(marks) > 2:
         speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
-    return Pilot(speed, max(wall - result.seconds, wall - result.steps / speed), env)
+    return Pilot(speed, max(wall - result.seconds, wall - steps / speed), env)
 
 
 def round_steps(steps: float) -> int:

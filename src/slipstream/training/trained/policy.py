@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import sys
 import warnings
-from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -36,7 +34,6 @@ from slipstream.training.assembly.network import Compiled, flat_network
 from slipstream.training.assembly.normalization import make_normalizer
 from slipstream.training.assembly.policy_contents import contents
 
-VERDICT_FILE = "verdict.json"  # in a run's directory
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
 
 
@@ -237,10 +234,7 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     """Gather what a run's checkpoint and its verdict say about the use of the policy."""
     if isinstance(usage := loaded.state.get("usage"), Usage):  # of a policy file
         return usage
-    samples = False
-    with suppress(OSError, ValueError, LookupError, TypeError):
-        verdict = json.loads((checkpoint.home(loaded.path) / VERDICT_FILE).read_bytes())
-        samples = verdict["version"] == loaded.state["version"] and not verdict["deterministic"]
+    samples = not checkpoint.read_verdict(loaded).get("deterministic", True)
     longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
     return Usage(samples, int(longest), run.worker_count * run.copies, bool(run.waits))
 

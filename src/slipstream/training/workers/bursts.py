@@ -236,6 +236,11 @@ class Bursts:
 
 def bursts_of(gradients: Gradients, store: Store, rule: object, source: object = None) -> Callable[[], None]:
     """What to call after an update to follow it with a burst; it does nothing where the run has none."""
+    burst, imitation = _make_burst(gradients, store, rule, source), gradients.imitation
+    return burst if imitation is None else lambda: None if imitation.active else burst()
+
+
+def _make_burst(gradients: Gradients, store: Store, rule: object, source: object) -> Callable[[], None]:
     run, net = gradients.context.run, gradients.policy.network
     rounds = rule if isinstance(rule, sync.Rule) and run.processes.joint_batch and not gradients.shares_kl else None
     locked = run.update == "lock" or (run.update == "sync" and run.worker_count == 1) or rounds is not None

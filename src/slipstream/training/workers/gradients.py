@@ -11,6 +11,7 @@ import numpy as np
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
+from slipstream.envs.description import describe
 from slipstream.rollout import Array, Drawn, Rollout, Saved
 from slipstream.store.contribution import NO_SUMS, Contribution
 from slipstream.store.counters import Counter, Phase
@@ -25,6 +26,7 @@ from slipstream.training.workers.compiled_backward import CompiledBackward
 
 if TYPE_CHECKING:
     from slipstream.training.workers.backward import Backward
+    from slipstream.training.workers.imitation import Imitation
 
 
 def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackward | Backward:
@@ -59,6 +61,11 @@ class Gradients:
         self.learning = make_backward(context, policy)
         self.compressor = make_compressor(run, context.index, context.incarnation, len(policy.gradient))
         self.needs_read = run.rule_options.delay_compensation != "none"
+        self.imitation: Imitation | None = None
+        if run.teacher:
+            from slipstream.training.workers import imitation  # imports torch
+
+            self.imitation = imitation.Imitation(context, policy, describe(env))
         self.no_moments = np.zeros(0)
         self.experience: Any = None  # the rollout or batch that is learned from
         self.data: dict[str, Any] = {}  # the same as minibatches are cut from it
@@ -214,6 +221,8 @@ class Gradients:
         terms = self.learning.gradient(
             self.batch, snapshot.steps, self._auxiliary_loss, (context.index, snapshot.version)
         )
+        if self.imitation is not None and self.imitation.active:
+            terms |= self.imitation.adjust()
         gradient[self.policy.trainable :] = 0  # what is frozen
         norm = self.learning.norm(gradient)
         self.loss, self.norm = terms["loss"], norm

@@ -16,6 +16,7 @@ from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.policy_contents import contents
 
 FILE = "init.safetensors"  # in a run's directory
+EXAMPLES_FILE = "cloning.safetensors"  # likewise: the states of cloning, with the clone's outputs
 NOT_INHERITED = (
     "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.orthogonal", "net.sparse", "net.fast_lstm",
     "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen", "revised_adapters", "autograd",
@@ -42,7 +43,7 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
     """
     path = directory / FILE if directory is not None and (directory / FILE).exists() else Path(name).expanduser()
     if not path.exists():
-        raise ConfigError(f"init: {name} does not exist; it names a run, a checkpoint, a policy file or a zip")
+        raise ConfigError(f"init: {name} does not exist; it names a run, a policy, a log or file.py:controller")
     if path.is_file() and path.suffix == ".zip" and not policy_file.is_marked(path):
         if what := (file := sb3_zip.read(path)).notes["lacking"]:
             raise ConfigError(f"init: {path} cannot be imported, as it has {what}; `load` of slipstream.sb3 takes it")

@@ -60,6 +60,9 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
     for piece in network.pieces:
         if any(piece.name in here[group] for group in fitting):
             piece.of(network.weights)[...] = weights[piece.name]
+    if run.teacher:
+        labels = f"{source.steps:,} steps of DAgger" if source.steps else "behaviour cloning"
+        return f"starts from a clone of {run.init.rpartition('/')[2]}, by {labels}; the critic is fitted first"
     statistics = zip(("observation statistics", "reward statistics"), _statistics(source, run), strict=True)
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
     fresh = (

@@ -1,0 +1,52 @@
+# The attempts of a time budget, in order. Written by `python -m benchmarks.learning.suite.portfolio`.
+default:
+  any: {}
+long horizon:
+  any:
+    algo.gamma: 0.999
+    algo.gae_lambda: 0.99
+off-policy:
+  discrete:
+    algorithm: dqn
+    explore: counts
+    normalize_rewards: false
+  continuous:
+    algorithm: sac
+    net.hidden:
+    - 64
+    - 64
+    replay.updates_per_step: 0.25
+LSTM:
+  any:
+    net.core: lstm
+    algo.learning_rate: 0.001
+  discrete:
+    algo.entropy: 0.005
+exploration bonus:
+  any:
+    explore: counts
+    explore_bonus: 1.0
+    explore_until: 1.0e+30
+  discrete:
+    algo.entropy: 0.02
+LSTM with a short horizon:
+  any:
+    net.core: lstm
+    algo.gamma: 0.9
+    algo.gae_lambda: 0.5
+  discrete:
+    algo.entropy: 0.01
+short horizon:
+  any:
+    algo.gamma: 0.9
+    algo.gae_lambda: 0.8
+  discrete:
+    algo.entropy: 0.01
+less noise:
+  any:
+    algo.learning_rate: 0.001
+  discrete:
+    algo.entropy: 0.005
+  continuous:
+    net.log_std: -1.2
+    correlated_noise: 0.0

@@ -1,0 +1,103 @@
+"""An object that holds an environment, in this process or in one of its own, behind the same two methods."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Generic, Protocol, TypeVar, cast
+
+import cloudpickle
+
+from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+
+CLOSING_SECONDS = 20.0
+
+
+class Closable(Protocol):
+    """What is held."""
+
+    def close(self) -> None:
+        """Release its environment."""
+
+
+Held = TypeVar("Held", bound=Closable)
+Answer = TypeVar("Answer")
+
+
+class Local(Generic[Held]):
+    """The object is in this process."""
+
+    def __init__(self, make: Callable[[], Held]) -> None:
+        self.held = make()
+
+    def call(self, method: Callable[[Held], Answer]) -> Answer:
+        """Apply a function to the object."""
+        return method(self.held)
+
+    def close(self) -> None:
+        """Close the object."""
+        self.held.close()
+
+
+class Remote(Generic[Held]):
+    """The object is in a new interpreter, which shares no module or class with this one, and ends with it."""
+
+    def __init__(self, make: Callable[[], Held]) -> None:
+        self.process = subprocess.Popen(
+            [sys.executable, "-c", f"from {__name__} import serve; serve()"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        )
+        self._exchange(make)
+
+    def call(self, method: Callable[[Held], Answer]) -> Answer:
+        """Apply a function to the object; what it raises arrives as a SlipstreamError."""
+        return cast(Answer, self._exchange(method))
+
+    def _exchange(self, function: object) -> object:
+        assert self.process.stdin is not None
+        assert self.process.stdout is not None
+        try:
+            cloudpickle.dump(function, self.process.stdin)
+            self.process.stdin.flush()
+            answer = pickle.load(self.process.stdout)
+        except (OSError, EOFError):
+            answer = RunFailed("the environment's process has ended")
+        if isinstance(answer, SlipstreamError):
+            self.close()
+            raise answer
+        return answer
+
+    def close(self) -> None:
+        """Close the object, and end its process."""
+        if self.process.returncode is None:
+            with suppress(subprocess.TimeoutExpired):
+                self.process.communicate(timeout=CLOSING_SECONDS)
+            self.process.kill()
+            self.process.wait()
+
+
+def serve() -> None:
+    """Execute the calls of a `Remote` until its pipe closes."""
+    calls, answers = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(2, 1)  # the environment may print
+    held: Closable | None = None
+    with suppress(KeyboardInterrupt, BrokenPipeError):
+        while calls.peek(1):
+            try:
+                function = pickle.load(calls)
+                held, answer = (function(), None) if held is None else (held, function(held))
+            except (ConfigError, RunFailed) as error:
+                answer = error
+            except Exception as error:
+                answer = RunFailed(f"{type(error).__name__}: {error}")
+            cloudpickle.dump(answer, answers)
+            answers.flush()
+    if held is not None:
+        held.close()

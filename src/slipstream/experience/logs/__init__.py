@@ -1,0 +1,1 @@
+"""Logs of steps as people have them: CSV files and DataFrames."""

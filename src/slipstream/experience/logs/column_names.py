@@ -1,0 +1,68 @@
+"""Finds the expected columns of a log among the names of a table."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from slipstream.errors import ConfigError, one_line
+
+SYNONYMS = {
+    "observation": "obs",
+    "observations": "obs",
+    "actions": "action",
+    "rewards": "reward",
+    "terminal": "terminated",
+    "episodeid": "episode",
+}
+UNIT = re.compile(r"[(\[][^()\[\]]*[^\d()\[\]][^()\[\]]*[)\]]\s*$")  # as in `obs_0 (K)`, but not in `obs[0]`
+MAX_NAME_LENGTH = 200
+
+
+def normalize_name(name: str) -> str:
+    """Ignore letter case, spaces, punctuation and a unit."""
+    words = re.findall(r"[^\W\d_]+|\d+", UNIT.sub("", name[:MAX_NAME_LENGTH]).casefold())
+    return SYNONYMS.get("".join(words)) or "_".join([SYNONYMS.get(word, word) for word in words[:1]] + words[1:])
+
+
+@dataclass(frozen=True)
+class ExpectedColumns:
+    """The columns that a log must have, those that it may have, and those of both that hold text."""
+
+    required: tuple[str, ...]
+    optional: tuple[str, ...] = ()
+    texts: tuple[str, ...] = ()
+
+    @cached_property
+    def _spellings(self) -> dict[str, str]:
+        """The expected name by each normalized spelling; a single number may have the index 0, or none."""
+        exact = {normalize_name(name): name for name in (*self.required, *self.optional)}
+        without = {key[:-2]: name for key, name in exact.items() if key.endswith("_0") and f"{key[:-2]}_1" not in exact}
+        return {f"{key}_0": name for key, name in exact.items()} | without | exact
+
+    def count_matches(self, names: Sequence[str]) -> int:
+        """Count the expected columns among the names."""
+        return len({self._spellings.get(normalize_name(name)) for name in names} - {None})
+
+    def locate(self, names: Sequence[str]) -> dict[str, int]:
+        """Return the index of each expected column that is there.
+
+        Raises:
+            ConfigError: a required one is missing, or several names stand for one.
+        """
+        places: dict[str, list[int]] = {}
+        for index, name in enumerate(names):
+            if meant := name if name in self.required else self._spellings.get(normalize_name(name)):
+                places.setdefault(meant, []).append(index)
+        problems = [
+            f"{' and '.join(repr(names[i]) for i in at)} stand for the same column" for at in places.values() if at[1:]
+        ]
+        if missing := [name for name in self.required if name not in places]:
+            problems.append(f"it lacks {one_line(', '.join(missing), 150)}")
+        if problems:
+            found = one_line(", ".join(filter(None, names))) or "no header"
+            expected = f"{one_line(', '.join(self.required))}; optional: {', '.join(self.optional)}"
+            raise ConfigError(f"{problems[0]}. Expected: {expected}. Found: {found}")
+        return {name: at[0] for name, at in places.items()}

@@ -1,0 +1,140 @@
+"""Reads columns of a CSV file as spreadsheets and loggers save it: any delimiter, decimal mark and encoding."""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import io
+import itertools
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.errors import ConfigError, brief
+from slipstream.experience.logs.column_names import ExpectedColumns
+from slipstream.rollout import Array
+
+MAX_BYTES = 512 * 2**20
+MAX_TITLE_ROWS, MAX_HEADER_CHARACTERS = 100, 2**20
+DELIMITERS = (",", ";", "\t", "|", " ")
+CHUNK_ROWS = 2_000
+SEPARATOR = "\0"  # between the cells of a column, which is kept as one text to save memory
+SUMMARIES = {"total", "totals", "grand total", "subtotal", "sum", "mean", "average"}
+TRUE, FALSE = ("true", "yes", "y", "t", "wahr", "vrai"), ("false", "no", "n", "f", "falsch", "faux")
+WORDS = dict.fromkeys(TRUE, "1") | dict.fromkeys(FALSE, "0")
+# A mark that cannot separate thousands: it has other than three digits after it, or a zero or four digits before it.
+DECIMAL = r"[{0}](?!\d\d\d(?![\deE]))\d|(?<![\d.,])0?[{0}]\d|\d{{4}}[{0}]\d|[{1}]\d{{3}}[{0}]\d"
+
+
+def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array], Array]:
+    """Return the expected columns that the file has, and the line of each row. An empty cell is NaN.
+
+    Raises:
+        ConfigError: the file is too large, lacks a column, or has a cell that is no number.
+    """
+    if (size := file.stat().st_size) > MAX_BYTES:
+        raise ConfigError(f"it has {size >> 20:,} MiB, and the limit is {MAX_BYTES >> 20} MiB")
+    text = _decode_text(file.read_bytes())
+    delimiter, titles, header = _find_header(text, expected)
+    places = expected.locate(header)
+    rows, chunks, lines = _read_rows(text, delimiter, titles, header), [], list[int]()
+    while chunk := list(itertools.islice(rows, CHUNK_ROWS)):
+        lines += [line for line, _ in chunk]
+        chunks.append([SEPARATOR.join([row[index] for _, row in chunk]) for index in places.values()])
+    if not chunks:
+        raise ConfigError("it has no rows below its header")
+    cells = dict(zip(places, map(SEPARATOR.join, zip(*chunks, strict=True)), strict=True))
+    mark = _find_decimal_mark({name: column for name, column in cells.items() if name not in expected.texts})
+    columns = {
+        name: _parse_texts(column) if name in expected.texts else _parse_numbers(name, column, mark, lines)
+        for name, column in cells.items()
+    }
+    return columns, np.array(lines)
+
+
+def _decode_text(data: bytes) -> str:
+    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
+        raise ConfigError("it is a workbook or an archive; save it as plain CSV, or pass a pandas DataFrame")
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        text = data.decode("utf-16", "replace")
+    elif b"\0" in data[:2]:
+        text = data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
+    else:
+        try:
+            text = data.decode("utf-8-sig")
+        except UnicodeDecodeError:
+            text = data.decode("cp1252", "replace")
+    return text.replace(SEPARATOR, "").replace("\ufeff", "").rstrip("\x1a")
+
+
+def _find_header(text: str, expected: ExpectedColumns) -> tuple[str, int, list[str]]:
+    """Return the delimiter, the lines up to the header's end, and the header: the row with the most expected names."""
+    lines = list(itertools.islice(io.StringIO(text[:MAX_HEADER_CHARACTERS], newline=None), MAX_TITLE_ROWS))
+    best, rank = (",", 0, list[str]()), (0, 0)
+    for delimiter, first in itertools.product(DELIMITERS, range(len(lines))):
+        with suppress(csv.Error):
+            reader = csv.reader(lines[first:], delimiter=delimiter, skipinitialspace=True)
+            names = [name.strip() for name in next(reader)]
+            matches = expected.count_matches(names)
+            if (own := (matches, 0 if matches or delimiter == " " else len(names))) > rank:
+                best, rank = (delimiter, first + reader.line_num, names), own
+    return best
+
+
+def _read_rows(text: str, delimiter: str, titles: int, header: list[str]) -> Iterator[tuple[int, list[str]]]:
+    """Yield the rows of data with their lines, without empty rows, notes, totals and repeated headers."""
+    source = itertools.islice(io.StringIO(text, newline=None), titles, None)
+    reader, width = csv.reader(source, delimiter=delimiter, skipinitialspace=True, strict=True), len(header)
+    try:
+        for row in reader:
+            if len(row) != width or not row[0][-1:].isdigit() or row[0][0] not in "-0123456789":
+                filled = [cell.strip() for cell in row if cell.strip()]
+                note = not filled or filled[0].startswith("#") or (len(filled) == 1 and filled[0][0].isalpha())
+                if note or filled[0].casefold().rstrip(":") in SUMMARIES or filled == list(filter(None, header)):
+                    continue
+                if any(cell.strip() for cell in row[width:]):
+                    raise ConfigError(
+                        f"line {titles + reader.line_num:,} has {len(row)} cells, the header {width}; a number with "
+                        "a decimal comma needs quotes, or another delimiter"
+                    )
+                row += [""] * (width - len(row))
+            yield titles + reader.line_num, row
+    except csv.Error as error:
+        raise ConfigError(f"line {titles + reader.line_num:,} is not valid CSV ({error})") from None
+
+
+def _find_decimal_mark(cells: dict[str, str]) -> str:
+    with_comma = next((name for name, column in cells.items() if "," in column), None)
+    if with_comma is None:
+        return "."
+    marks = [a for a, b in (",.", ".,") if any(a in c and re.search(DECIMAL.format(a, b), c) for c in cells.values())]
+    if len(marks) != 1:
+        example = next(cell for cell in cells[with_comma].split(SEPARATOR) if "," in cell)
+        raise ConfigError(
+            f"the comma of {brief(example)} in {with_comma} may be a decimal mark or a thousands separator; write all "
+            "numbers with one decimal mark and without separators"
+        )
+    return marks[0]
+
+
+def _parse_texts(column: str) -> Array:
+    return np.array([cell.strip().removeprefix("'") for cell in column.split(SEPARATOR)], object)
+
+
+def _parse_numbers(name: str, column: str, mark: str, lines: list[int]) -> Array:
+    cells = column.replace("." if mark == "," else ",", "").replace(mark, ".").split(SEPARATOR)
+    with suppress(ValueError):
+        return np.fromiter(map(float, cells), np.float64, len(cells))
+    numbers = {}
+    for cell in dict.fromkeys(cells):
+        plain = re.sub(r"(?<=\d)[\s'\u2019](?=\d{3}(?!\d))", "", cell).strip("[]'=\" \t\xa0").replace("\u2212", "-")
+        try:
+            numbers[cell] = float(WORDS.get(plain.casefold(), plain) or "nan")
+        except ValueError:
+            row = cells.index(cell)
+            value = brief(column.split(SEPARATOR)[row])
+            raise ConfigError(f"line {lines[row]:,}: {name} is {value}, which is not a number") from None
+    return np.fromiter(map(numbers.__getitem__, cells), np.float64, len(cells))

@@ -1,0 +1,49 @@
+"""A pandas DataFrame as a temporary file of columns, which worker processes read without pandas."""
+
+from __future__ import annotations
+
+import atexit
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from slipstream.errors import ConfigError
+from slipstream.experience.logs.column_names import ExpectedColumns
+from slipstream.rollout import Array
+
+FILE = "DataFrame"
+
+
+def is_data_frame(value: object) -> bool:
+    """Tell whether a value is a DataFrame, without importing pandas."""
+    return "pandas" in sys.modules and isinstance(value, sys.modules["pandas"].DataFrame)
+
+
+def store_data_frame(frame: Any) -> Path:  # pandas is optional, and has no types here
+    """Write the columns and the named index levels to a file that lasts as long as this program."""
+    frame = frame.dropna(how="all")
+    frame = frame.reset_index([name for name in frame.index.names if name is not None and name not in frame.columns])
+    columns = []
+    for _, column in frame.items():  # noqa: PERF102 - a DataFrame's values are its rows
+        try:
+            columns.append(column.to_numpy(np.float64, na_value=np.nan))
+        except (ValueError, TypeError):
+            columns.append(np.array(column.astype(str).tolist(), str))
+    room = tempfile.TemporaryDirectory(prefix="slipstream-")
+    atexit.register(room.cleanup)
+    with (file := Path(room.name) / FILE).open("wb") as stream:
+        np.savez(stream, *columns, names=np.array([str(name) for name in frame.columns], str))
+    return file
+
+
+def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array], Array]:
+    """Return the expected columns of a stored DataFrame, and the number of each row."""
+    with np.load(file) as stored:
+        columns = {name: stored[f"arr_{index}"] for name, index in expected.locate(stored["names"].tolist()).items()}
+    for name, column in columns.items():
+        if not len(column) or (column.dtype.kind != "f" and name not in expected.texts):
+            raise ConfigError(f"{name} does not hold numbers")
+    return columns, np.arange(len(columns[expected.required[0]]))
