@@ -42,12 +42,10 @@ class Examples:
 def compute_outputs(policy: Policy, obs: Array, starts: Array) -> Tensor:
     """Return the distribution parameters `[T * B, P]` of normalized observations `[T, B, ...]`, from a zero state."""
     inputs = torch.from_numpy(obs)
-    params: Tensor
     if isinstance(policy, ActorCritic):
-        params = policy.parameters_of(inputs.flatten(0, 1))
-        return params
+        return policy.parameters_of(inputs.flatten(0, 1))
     (params, _), _ = policy(inputs, torch.zeros(obs.shape[1], policy.state_size), torch.from_numpy(starts), carry=False)
-    return params.flatten(0, 1)
+    return torch.flatten(params, 0, 1)
 
 
 def split_outputs(head: Head, params: Tensor, mask: Tensor) -> tuple[list[Tensor], Tensor]:
