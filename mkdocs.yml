@@ -20,6 +20,8 @@ nav:
   - getting-started.md
   - Guides:
       - guides/custom-environments.md
+      - guides/time-budget.md
+      - guides/controllers.md
       - guides/environments.md
       - guides/not-learning.md
       - guides/external-simulators.md

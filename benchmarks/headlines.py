@@ -19,7 +19,8 @@ from pathlib import Path
 
 import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
-from benchmarks.learning.suite import __main__ as suite
+from benchmarks.learning import time_budget
+from benchmarks.learning.suite.unseen_tasks import TEST
 from benchmarks.system import asynchrony
 from slipstream.algos import ppo
 from slipstream.config.files import load_config
@@ -29,9 +30,13 @@ README, RESULTS = Path(__file__).parents[1] / "README.md", Path(__file__).with_n
 Pair = tuple[float, float]  # ours and the peer's
 
 
-def scores(seeds: int, peer_seeds: int) -> list[list[float]]:
-    """Each side's and seed's interquartile mean on the part of the suite that is set aside; prints its table."""
-    return [[float(iqm(seed)) for seed in side.T] for side in suite.table(list(suite.SET_ASIDE), seeds, peer_seeds)]
+def measure_test_tasks(seconds: int, file: Path | None) -> list[str]:
+    """Return the cells of the suite's row, from one seed for each task; prints the whole table."""
+    ours, theirs = time_budget.compare_with_peer(list(TEST), 0, seconds, time_budget.Measurements(file))
+    return [
+        f"{iqm(ours):.2f} in {seconds} s, a lead of {time_budget.describe_lead(ours, theirs, iqm)}",
+        f"{iqm(theirs):.2f}",
+    ]
 
 
 def simulators(seed: int) -> Pair:
@@ -75,7 +80,8 @@ def speed(env: str, algorithm: str, steps: int, their_steps: int, seed: int) -> 
 
 
 SUITE = (
-    f"{len(suite.SET_ASIDE)} environments set aside from tuning: interquartile mean, 0 is random play, 1 the reference"
+    f"{len(TEST)} unseen tasks at equal time: interquartile mean score (0 is random play, 1 the reference), "
+    "with the lead's 95 % interval over tasks"
 )
 PARTS: dict[str, tuple[str, Callable[[int], Pair] | None, str]] = {
     "suite": (SUITE, None, ".2f"),
@@ -99,15 +105,19 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", default=list(PARTS), choices=list(PARTS))
     parser.add_argument("--seeds", type=int, default=3)
-    parser.add_argument("--peer-seeds", type=int, default=3, help="in the suite, where the peer takes longest")
+    parser.add_argument("--seconds", type=int, default=time_budget.SECONDS["test"], help="of each task of the suite")
+    parser.add_argument("--keep", type=Path, metavar="FILE", help="as in learning.time_budget")
     a = parser.parse_args()
     cpu = about()["machine"].partition(",")[0]
     for title, measure, form in (PARTS[part] for part in a.parts):
-        sides = zip(*map(measure, range(a.seeds)), strict=True) if measure else scores(a.seeds, a.peer_seeds)
-        cells = [median_and_range(side, form) if len(side) > 1 else f"{side[0]:{form}}, one seed" for side in sides]
+        if measure is None:
+            cells = measure_test_tasks(a.seconds, a.keep)
+        else:
+            sides = zip(*map(measure, range(a.seeds)), strict=True)
+            cells = [median_and_range(s, form) if len(s) > 1 else f"{s[0]:{form}}, one seed" for s in sides]
         print(title, *cells, sep=" | ", flush=True)
         write(README, title, *cells)
-        write(RESULTS, title, *cells, str(a.seeds), cpu)
+        write(RESULTS, title, *cells, str(a.seeds if measure else 1), cpu)
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ import slipstream as ss
 from benchmarks.common.figures import about
 from benchmarks.learning.defaults import industry, workaday
 from benchmarks.learning.defaults.measure import by_policy, ends, mean_return, score
-from benchmarks.learning.suite.tasks import TASKS
+from benchmarks.learning.suite.scoring import TASKS
 from slipstream.config.machine import usable_cores
 
 KINDS = {kind.__name__: kind for kind in [*workaday.ALL, *industry.ALL]}

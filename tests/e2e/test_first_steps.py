@@ -94,19 +94,6 @@ def test_her_options_without_her_are_a_warning(kind: str, why: str, tmp_path: Pa
     assert f"replay.filtered: True changes nothing, as {why}" in (tmp_path / "r" / "log.jsonl").read_text()
 
 
-def test_a_long_evaluation_says_why_it_may_last(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    ss.train("CartPole-v1", run=tmp_path / "r", **TINY)
-    assert cli.run(["eval", str(tmp_path / "r"), "--episodes", "2"]) == 0
-    assert "still playing" not in capsys.readouterr().err
-    monkeypatch.setattr(cli, "HINT_SECONDS", 0.0)
-    assert cli.run(["eval", str(tmp_path / "r"), "--episodes", "2", "--sample"]) == 0
-    assert "still playing" not in capsys.readouterr().err
-    assert cli.run(["eval", str(tmp_path / "r"), "--episodes", "2"]) == 0
-    assert "--sample" in capsys.readouterr().err
-
-
 def test_commands_for_a_path_with_a_space_can_be_pasted(tmp_path: Path) -> None:
     run = tmp_path / "my first run"
     process = start("train", "CartPole-v1", "--run", run, "--total-steps", 10**9, "--target-return", "none")

@@ -49,7 +49,8 @@ from slipstream.watch.usage import Usage
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
-WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md")  # they have their own tests
+# These pages have their own tests.
+WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md", "controllers.md")
 STEPS = 1200
 LATER = {
     "demonstrations.npz",
@@ -60,6 +61,10 @@ LATER = {
     "outputs/worker0/",
     "outputs/evaluation/",
     "trace.json",
+    "episode.json",
+    "budget.json",
+    "attempts/",
+    "cloning.safetensors",
     "evaluation.json",
     "videos/",
     "report.html",
@@ -220,6 +225,18 @@ def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: py
     assert any(b"loss/squared_logits" in events.read_bytes() for events in Path("runs/with").rglob("*tfevents*"))
 
 
+def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = "docs/guides/controllers.md"
+    monkeypatch.chdir(tmp_path)
+    module, wrapper = blocks(page, "python")
+    Path("tank.py").write_text(module)
+    for command in commands(page):
+        assert cli.run(short(command, "thread")) == 0, command
+    exec(module + wrapper, space := {})
+    hottest = ss.evaluate(lambda obs: [10.0], 3, env=lambda: space["Interlock"](space["Tank"]()))
+    assert 60 < hottest.info_ranges["temperature"]["max"] < 65
+
+
 def test_the_figures_of_the_readme_are_the_headlines() -> None:
     rows = table("README.md", "Results")
     assert 0 < len(rows) <= 6
@@ -291,9 +308,11 @@ def test_files_named_exist(page: str, old: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_options_named_exist(page: str) -> None:
-    from slipstream.commands.train_options import flags
+    from slipstream.commands.train_options import options_of
 
-    every = set(flags(Run)) | {f"--{name.replace('_', '-')}" for name in (*options(), *ALIASES)}
+    flags = {f"--{name}" for name in options_of(Run)}
+    every = flags | {"--preset", "--resume", "--algo", "--against"}
+    every |= {f"--{name.replace('_', '-')}" for name in (*options(), *ALIASES)}
     every |= {
         f"--{n}"
         for n in ("config", "run", "show", "notify", "json", "help", "episodes", "sample", "until-update", "live")
@@ -314,7 +333,7 @@ def test_options_named_exist(page: str) -> None:
     every |= {f"--{name.replace('_', '-')}" for name in Comparing.__dataclass_fields__}
     every |= {"--run-config", "--insecure", "--head", "--address"}  # of Flower's and Ray's commands
     every |= {f"--{n}" for n in ("from", "worker", "critical-batch", "dump", "pdb", "stochastic")}
-    every |= {f"--no-{f[2:]}" for f in flags(Run)} | {"--shm-size", "--logdir"}
+    every |= {f"--no-{f[2:]}" for f in flags | {"--preset"}} | {"--shm-size", "--logdir"}
     for option in re.findall(r"--[a-z][\w.-]*", " ".join(named(page))):
         assert option in every, f"{page}: {option}"
     for name in named(page):

@@ -23,7 +23,7 @@ import pytest
 
 import slipstream as ss
 from slipstream import sb3
-from slipstream.commands.train_options import check_flags
+from slipstream.commands.train_options import canonical, check_flags
 from slipstream.config.files import run_from_dict
 
 RELEASED = {
@@ -140,7 +140,7 @@ def test_flags(name: str, before: list[str]) -> None:
         assert not unlisted
         return
     unlisted = [flag for flag in unlisted if flag != "--save"]  # the old help quoted it from `slipstream eval`
-    check_flags(unlisted, run_from_dict({"algorithm": name.split()[-1]}), "train")
+    check_flags(list(map(canonical, unlisted)), run_from_dict({"algorithm": name.split()[-1]}), "train")
 
 
 if __name__ == "__main__":

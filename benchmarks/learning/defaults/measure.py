@@ -95,6 +95,19 @@ def score(kind: type, choose: Choose) -> float:
     return (mean_return(kind, choose) - low) / (high - low)
 
 
+def score_policy(kind: type, policy: ss.Policy) -> float:
+    """Score a policy on one episode after another, as a recurrent one needs it."""
+    env, total, (low, high) = kind(), 0.0, ends(kind)
+    for episode in range(EPISODES):
+        (obs, _), over = env.reset(seed=10_000 + episode), False
+        policy.reset()
+        while not over:
+            mask = env.action_masks() if hasattr(env, "action_masks") else None
+            obs, reward, terminated, truncated, _ = env.step(policy.act(obs, action_mask=mask))
+            total, over = total + float(reward), terminated or truncated
+    return (total / EPISODES - low) / (high - low)
+
+
 def trained(env: Any, steps: int, seed: int, measure: Callable[[ss.Result], float], **options: Any) -> float:
     """What `measure` says of a run."""
     with tempfile.TemporaryDirectory() as place:

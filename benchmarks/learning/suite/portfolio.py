@@ -11,8 +11,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import warnings
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 from statistics import fmean
@@ -20,8 +18,7 @@ from statistics import fmean
 import gymnasium as gym
 import yaml
 
-from benchmarks.learning.suite.__main__ import ours, random_play
-from benchmarks.learning.suite.tasks import TASKS
+from benchmarks.learning.suite.scoring import TASKS, measure_default, measure_random_play, silence_packages
 
 SCORES = Path(__file__).with_name("portfolio_scores.json")
 PORTFOLIO = Path(__file__).parents[3] / "src" / "slipstream" / "config" / "portfolio.yaml"
@@ -76,8 +73,8 @@ def measure_score(task: str, candidate: str) -> float | None:
     kind = "continuous" if isinstance(TASKS[task].make().action_space, gym.spaces.Box) else "discrete"
     if not {"any", kind} & set(sections):
         return None
-    low = random_play(task)
-    mean = ours(
+    low = measure_random_play(task)
+    mean = measure_default(
         task, SEED, workers=1, waits=False, step_cost="cheap", **sections.get("any", {}), **sections.get(kind, {})
     )
     return round((mean - low) / (TASKS[task].reference - low), 2)
@@ -87,7 +84,7 @@ def complete_scores(jobs: int) -> Scores:
     """Measure the scores that the file lacks."""
     scores: Scores = json.loads(SCORES.read_text()) if SCORES.exists() else {}
     missing = [(task, name) for task in WEAK_TASKS for name in CANDIDATES if name not in scores.get(task, {})]
-    with ProcessPoolExecutor(jobs, initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
+    with ProcessPoolExecutor(jobs, initializer=silence_packages) as pool:
         pending = {pool.submit(measure_score, *pair): pair for pair in missing}
         for future in as_completed(pending):
             task, name = pending[future]
@@ -116,7 +113,6 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=8)
     parser.add_argument("--jobs", type=int, default=2, help="runs at the same time")
     arguments = parser.parse_args()
-    os.environ.update(MPLBACKEND="Agg", SDL_VIDEODRIVER="dummy", MUJOCO_GL="disable")
     scores = complete_scores(arguments.jobs)
     members = choose_portfolio(scores, arguments.size)
     for count, name in enumerate(members, 1):

@@ -40,7 +40,7 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
     text = _decode_text(file.read_bytes())
     delimiter, titles, header = _find_header(text, expected)
     places = expected.locate(header)
-    rows, chunks, lines = _read_rows(text, delimiter, titles, header), [], list[int]()
+    rows, chunks, lines = _read_rows(text, delimiter, titles, header, set(places.values())), [], list[int]()
     while chunk := list(itertools.islice(rows, CHUNK_ROWS)):
         lines += [line for line, _ in chunk]
         chunks.append([SEPARATOR.join([row[index] for _, row in chunk]) for index in places.values()])
@@ -84,16 +84,24 @@ def _find_header(text: str, expected: ExpectedColumns) -> tuple[str, int, list[s
     return best
 
 
-def _read_rows(text: str, delimiter: str, titles: int, header: list[str]) -> Iterator[tuple[int, list[str]]]:
+def _read_rows(
+    text: str, delimiter: str, titles: int, header: list[str], used: set[int]
+) -> Iterator[tuple[int, list[str]]]:
     """Yield the rows of data with their lines, without empty rows, notes, totals and repeated headers."""
     source = itertools.islice(io.StringIO(text, newline=None), titles, None)
     reader, width = csv.reader(source, delimiter=delimiter, skipinitialspace=True, strict=True), len(header)
+    doubtful: list[tuple[int, list[str]]] = []  # "total" in an extra column is a value like any other if data follow
     try:
         for row in reader:
             if len(row) != width or not row[0][-1:].isdigit() or row[0][0] not in "-0123456789":
-                filled = [cell.strip() for cell in row if cell.strip()]
-                note = not filled or filled[0].startswith("#") or (len(filled) == 1 and filled[0][0].isalpha())
-                if note or filled[0].casefold().rstrip(":") in SUMMARIES or filled == list(filter(None, header)):
+                filled = {index: cell.strip() for index, cell in enumerate(row) if cell.strip()}
+                if not filled or list(filled.values()) == list(filter(None, header)):
+                    continue
+                first, complete = filled[min(filled)], used <= set(filled)
+                if (first[0] == "#" and not complete) or (len(filled) == 1 and first[0].isalpha()):
+                    continue
+                if first.casefold().rstrip(":") in SUMMARIES:
+                    doubtful += [(titles + reader.line_num, row)] * (complete and min(filled) not in used)
                     continue
                 if any(cell.strip() for cell in row[width:]):
                     raise ConfigError(
@@ -101,6 +109,8 @@ def _read_rows(text: str, delimiter: str, titles: int, header: list[str]) -> Ite
                         "a decimal comma needs quotes, or another delimiter"
                     )
                 row += [""] * (width - len(row))
+            while doubtful:
+                yield doubtful.pop(0)
             yield titles + reader.line_num, row
     except csv.Error as error:
         raise ConfigError(f"line {titles + reader.line_num:,} is not valid CSV ({error})") from None

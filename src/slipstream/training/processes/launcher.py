@@ -37,6 +37,7 @@ from slipstream.config.machine import PATIENT, SINGLE_THREADED, single_threaded
 from slipstream.training.processes import orphans, standby
 from slipstream.training.processes.allocator import keep_freed_memory
 from slipstream.training.processes.launcher_channel import LENGTH, framed, receive, say
+from slipstream.training.processes.pidfd import open_pidfd
 
 PR_SET_PDEATHSIG = 1
 STOPPING = {signal.SIGINT, signal.SIGTERM}
@@ -284,7 +285,7 @@ def main() -> None:
             channel, command = standby.serve(channel, parent, stays[0], float(stays[1]))
             ignore_signals()
             try:
-                served = [standby.pidfd(command)]
+                served = [open_pidfd(command)]
             except ProcessLookupError:  # it has not waited
                 os._exit(0)
     say(channel, {"ready": os.getpid(), "threads": threads(), "broken": broken is not None})

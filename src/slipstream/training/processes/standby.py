@@ -26,6 +26,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from slipstream.training.processes import pidfd
 from slipstream.training.processes.launcher_channel import LENGTH, exactly, framed
 
 VARIABLE = "SLIPSTREAM_STANDBY"
@@ -143,13 +144,6 @@ def _peer(channel: socket.socket) -> tuple[int, int]:
     return process, user
 
 
-def pidfd(pid: int) -> int:
-    """A descriptor that is readable once a process has ended."""
-    if sys.platform != "linux":
-        raise OSError(LINUX_ONLY)
-    return os.pidfd_open(pid)
-
-
 def _mask() -> int:
     """This process's umask; to ask the system for it is to change it."""
     for line in Path("/proc/self/status").read_text().splitlines():
@@ -165,7 +159,7 @@ class Adopted:
         self.pid = pid
         self.returncode: int | None = None
         try:
-            self.handle = pidfd(pid)
+            self.handle = pidfd.open_pidfd(pid)
         except ProcessLookupError:
             self.returncode = -signal.SIGKILL
 
@@ -185,7 +179,7 @@ class Adopted:
         """Kill it at once."""
         if sys.platform == "linux" and self.returncode is None:
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self.handle, signal.SIGKILL)
+                pidfd.send_signal(self.handle, signal.SIGKILL)
 
     def _look(self, patience: int | None) -> None:
         ended = select.poll()  # `select.select` takes no large descriptors, which a program may have
@@ -244,7 +238,7 @@ def _lives(place: Path) -> bool:
 def session() -> int | None:
     """A descriptor that is readable once the first process of this terminal session ends; None: it cannot be seen."""
     try:
-        leader = pidfd(os.getsid(0))
+        leader = pidfd.open_pidfd(os.getsid(0))
     except OSError:
         return None
     if select.select([leader], [], [], 0)[0]:

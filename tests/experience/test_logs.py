@@ -1,0 +1,92 @@
+"""A log gives the same steps however it was saved, or a message that names the cause."""
+
+from __future__ import annotations
+
+import csv
+import io
+import random
+from contextlib import suppress
+from pathlib import Path
+
+import numpy as np
+import pytest
+from gymnasium import spaces
+
+from slipstream.envs.core.spaces import Actions, Observations
+from slipstream.errors import ConfigError
+from slipstream.experience.logs import csv_file
+from slipstream.experience.logs.steps import LoggedSteps, read_steps
+
+HEADER = "obs_0,obs_1,action,reward"
+
+
+def read(folder: Path, data: bytes) -> LoggedSteps:
+    (file := folder / "log.csv").write_bytes(data)
+    return read_steps(file, Observations(spaces.Box(-1e9, 1e9, (2,))), Actions(spaces.Discrete(3)), "init", True)
+
+
+def save_somehow(columns: dict[str, list], rng: random.Random) -> bytes:
+    mark, case = rng.choice(".,"), rng.choice([str.upper, str.title, lambda name: f" {name.replace('_', ' ')} (°C)"])
+    names = rng.sample(list(columns), len(columns))
+    rows = [[str(cell).replace(".", mark) for cell in row] for row in zip(*map(columns.get, names), strict=True)]
+    for _ in range(rng.randrange(4)):
+        rows.insert(rng.randrange(len(rows) + 1), rng.choice([[], [""] * len(names)]))
+    dialect = {"delimiter": rng.choice(",;\t|"), "lineterminator": "\r\n", "quoting": rng.randrange(2)}
+    titles = [["Plant 4; line 2, action log"], [], ["exported", "2026-01-01"]][: rng.randrange(4)]
+    csv.writer(text := io.StringIO(), **dialect).writerows([*titles, map(case, names), *rows])
+    lines = text.getvalue().replace("\r\n", rng.choice(["\n", "\r", "\r\n"]))
+    return lines.encode(rng.choice(["utf-8", "utf-8-sig", "utf-16", "cp1252"]))
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_every_way_of_saving_gives_the_same_steps(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    columns = {
+        name: [rng.gauss() * 10 ** rng.randint(-7, 6) for _ in range(12)] for name in ("obs_0", "obs_1", "reward")
+    }
+    columns |= {"action": rng.choices(range(3), k=12), "terminated": rng.choices([True, False], k=12)}
+    data = save_somehow(columns | {"remark": ["", 'a "b"; c,\nd', "größer", "total", "#4", "7"] * 2}, rng)
+    steps = read(tmp_path, data)
+    assert (np.float32([columns["obs_0"], columns["obs_1"]]) == steps.obs.T).all()
+    assert all(getattr(steps, name).tolist() == columns[name] for name in ("action", "reward", "terminated"))
+    for _ in range(5):
+        at = rng.randrange(len(data))
+        with suppress(ConfigError):
+            assert np.isfinite(read(tmp_path, data[:at] + rng.randbytes(2) + data[at + rng.randrange(30) :]).obs).all()
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("", "Found: no header"),
+        (HEADER, "no rows"),
+        (
+            "obs_0,level,action,reward\n1,2,0,0",
+            "lacks obs_1. Expected: obs_0, obs_1, action, reward.*Found: obs_0, level",
+        ),
+        (f"{HEADER},Action\n1,2,0,0,1", "'action' and 'Action' stand for the same column"),
+        (f"{HEADER}\n1,2,0,0\n1,,0,0", "line 3: obs_1 is empty"),
+        (f"{HEADER}\n1,#N/A,0,0", "line 2: obs_1 is '#N/A'"),
+        (f"{HEADER}\n1,2,0,0\n#N/A,1,0,0", "line 3: obs_0 is '#N/A'"),
+        (f"{HEADER}\n1,2,3,0", "line 2: the action .* is not in Discrete"),
+        (f"{HEADER}\n1,5,2,5,0,0", "line 2 has 6 cells"),
+        (f'{HEADER}\n"1,500",2,0,0', "decimal mark or a thousands separator"),
+        ("PK\x03\x04", "workbook"),
+    ],
+)
+def test_a_fault_is_named(tmp_path: Path, text: str, cause: str) -> None:
+    with pytest.raises(ConfigError, match=cause):
+        read(tmp_path, text.encode())
+
+
+def test_rows_are_ordered_and_a_gap_ends_an_episode(tmp_path: Path) -> None:
+    rows = [f"{episode},{step},{step},0,0,0" for episode, step in ("a1", "b0", "a0", "a2", "b1", "a7")]
+    steps = read(tmp_path, "\n".join([f"episode,step,{HEADER}", *rows, "# the end", "Total,11,11,0,0,0"]).encode())
+    assert steps.obs[:, 0].tolist() == [0, 1, 2, 7, 0, 1]
+    assert np.flatnonzero(steps.ends).tolist() == [2, 3, 5]
+
+
+def test_a_file_past_the_limit_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(csv_file, "MAX_BYTES", 2**20)
+    with pytest.raises(ConfigError, match="the limit is 1 MiB"):
+        read(tmp_path, bytes(2**21))

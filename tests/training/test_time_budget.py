@@ -1,0 +1,99 @@
+"""A time budget: its attempts, its deadline, and what it leaves after a kill."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import signal
+import time
+from pathlib import Path
+
+import pytest
+from harness import finish, start, until
+from plants import Logged, Match, name_sign
+
+import slipstream as ss
+from slipstream.commands import cli
+from slipstream.config.files import load_config
+from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
+from slipstream.training.time_budget import budget
+from slipstream.training.trials.runner import TrialRunner
+
+
+@pytest.mark.parametrize(("text", "seconds"), [(90, 90), ("90", 90), ("10m", 600), ("1h 30min", 5400), ("1.5 H", 5400)])
+def test_durations(text: str, seconds: float) -> None:
+    assert parse_duration(text) == seconds
+
+
+@pytest.mark.parametrize("text", ["ten", "-5", "10ms", "nan", "1h30", ""])
+def test_other_texts_are_no_durations(text: str) -> None:
+    with pytest.raises(ss.ConfigError, match=r"time_budget: .* 10m"):
+        parse_duration(text)
+
+
+def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path) -> None:
+    run = tmp_path / "run"
+    fixed = ["--total-steps", 5_000, "--algo", "ppo", "--net.core", "none", "--explore", "none", "--workers", 1]
+    process = start("train", "plants:Match", "--time-budget", "5m", *fixed, "--run", run)
+    until(lambda: (run / "attempts/3/config.yaml").exists() and (run / "verdict.json").exists(), 100)
+    os.killpg(process.pid, signal.SIGKILL)
+    finish(process)
+    assert ss.evaluate(run, 32).mean > 8
+    summary = ss.resume(run, show="none").summary
+    attempts, best = summary["attempts"], run / "attempts" / str(summary["best_attempt"])
+    assert [attempt["name"] for attempt in attempts] == ["default", "long horizon", "short horizon", "less noise"]
+    assert all(attempt["steps"] >= 5_000 for attempt in attempts)
+    assert max(attempts, key=lambda attempt: attempt["score"])["number"] == summary["best_attempt"]
+    assert ss.evaluate(run, 16).returns == ss.evaluate(best, 16).returns
+    assert cli.run([*shlex.split(summary["command"])[1:], "--run", str(tmp_path / "again")]) == 0
+    assert load_config(tmp_path / "again/config.yaml") == load_config(best / "config.yaml")
+    for command in (["replay"], ["report"], ["export", "--format", "numpy"], ["resume", "--total-steps", "6000"]):
+        assert cli.run([*command, str(run)]) == 0
+
+
+def test_ctrl_c_in_the_first_attempt_leaves_its_policy(tmp_path: Path) -> None:
+    run, options = tmp_path / "run", ["--total-steps", 10**9, "--env-kwargs", "{wait: 0.0001}", "--exclusive"]
+    process = start("train", "plants:Match", "--time-budget", "5m", *options, "--run", run)
+    until(lambda: any(file.stat().st_size for file in run.glob("attempts/1/metrics.jsonl")), 100)
+    process.send_signal(signal.SIGINT)
+    assert "has the best policy so far" in finish(process).err
+    assert process.returncode == 130
+    assert ss.load(run).act([0.5, 0.5]) in (0, 1)
+    assert not json.loads((run / "budget.json").read_text())["finished"]
+
+
+@pytest.mark.quiet
+def test_the_best_attempt_gets_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "MIN_ATTEMPT_STEPS", 500)
+    monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
+    begun, result = time.monotonic(), ss.train(Match, time_budget=16, run=tmp_path / "run", show="none")
+    assert 10 < time.monotonic() - begun < 16 + MIN_TOLERANCE_SECONDS
+    assert [attempt["name"] for attempt in result.summary["attempts"]] == ["frozen", "default", "default, for longer"]
+    assert result.verdict.mean > 8
+
+
+@pytest.mark.quiet
+@pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
+def test_a_slow_simulator_keeps_its_steps_and_its_deadline(tmp_path: Path, limit: dict) -> None:
+    options = {"env_kwargs": {"folder": str(tmp_path), "wait": 0.05}, "algorithm": "ppo", "verdict": False, **limit}
+    begun, result = time.monotonic(), ss.train(Logged, run=tmp_path / "run", show="none", **options)
+    assert time.monotonic() - begun < 8 + MIN_TOLERANCE_SECONDS
+    assert len(result.summary.get("attempts", ())) <= 1
+    assert result.updates > 0
+    made = [(tmp_path / f"steps-{index}").stat().st_size for index in range(2, 8)]  # the first two are probed as well
+    assert result.steps >= 8 * min(made) > 0
+
+
+def test_all_attempts_start_from_one_clone(tmp_path: Path) -> None:
+    options = {"total_steps": 600, "algo": {"gamma": 0.9}, "run": tmp_path / "run", "show": "none"}
+    result = ss.train(Match, init=name_sign, time_budget="3m", **options)
+    clones = [file.read_bytes() for file in tmp_path.glob("run/attempts/*/init.safetensors")]
+    assert len(clones) > len(set(clones)) == 1
+    assert [other.name for other in result.verdict.comparisons] == ["the controller name_sign"]
+    assert result.verdict.mean > 9
+
+
+def test_an_error_in_one_trial_stops_the_others() -> None:
+    with TrialRunner(2) as runner, pytest.raises(ZeroDivisionError):
+        runner.map(lambda divisor: 1 / divisor and runner.stopping.wait(), [1, 0])
