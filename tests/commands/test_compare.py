@@ -149,7 +149,9 @@ def test_invalid_requests_before_anything_starts(
     monkeypatch.chdir(tmp_path)
     Path("full").mkdir()
     Path("full/file").touch()
-    monkeypatch.setattr(compare, "execute", lambda _: pytest.fail("something was started"))
+    monkeypatch.setattr(
+        "slipstream.training.trials.fresh_process.execute", lambda *_: pytest.fail("something was started")
+    )
     try:
         code = cli.run(["compare", *arguments])
     except SystemExit as e:

@@ -53,24 +53,20 @@ def test_a_search_finds_what_is_good_and_continues(tmp_path: Path) -> None:
     assert "of another search, whose ranges" in other.err
 
 
-def test_the_preset_is_never_pruned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that what comes out is at least that, also where others begin better."""
-    base, metric = run_from_dict({"total_steps": 100}), Metric()
-    work = Search(open_study(tmp_path, {}, metric), base, ranges_of(base, {}), metric, tmp_path, print)
+def test_trials_are_pruned_in_their_second_half_and_the_preset_never(tmp_path: Path) -> None:
+    """So that what comes out is at least the preset, also where others begin better."""
     others, said = threading.Event(), {}
 
-    def trained(options: Any, name: str, should_stop: Any) -> Any:
+    def trained(work: Search, name: str, should_stop: Any) -> None:
         if name == "0000":
             others.wait(30)
-        said[name] = [should_stop(steps, 0.0 if name in ("0000", "0002") else 100.0) for steps in (10, 20, 40)]
-        others.set()
-        return SimpleNamespace(mean_return=0.0, seconds=1.0, steps=40)
+        said[name] = [should_stop(steps, 0.0 if name in ("0000", "0005") else 100.0) for steps in (10, 40, 60)]
+        if name == "0005":
+            others.set()
 
-    monkeypatch.setattr(work, "_train", trained)
-    work.carry_out(3, 2, 0)
-    assert said["0000"] == ["", "", ""]
-    assert said["0001"] == ["", "", ""]
-    assert "pruned" in said["0002"][0]
+    instant(tmp_path, trained).carry_out(6, 2, 0)
+    assert said["0000"] == said["0001"] == ["", "", ""]
+    assert ["pruned" in text for text in said["0005"]] == [False, False, True]
 
 
 def instant(directory: Path, trained: Any = None) -> Search:
@@ -78,7 +74,7 @@ def instant(directory: Path, trained: Any = None) -> Search:
     base, metric = run_from_dict({"total_steps": 100}), Metric()
     work = Search(open_study(directory, {}, metric), base, ranges_of(base, {}), metric, directory, lambda line: None)
     result = SimpleNamespace(mean_return=1.0, seconds=1.0, steps=100)
-    vars(work)["_train"] = lambda options, name, should_stop: (trained and trained(work, name, should_stop), result)[1]
+    work.runner.train = lambda t, *_: (trained and trained(work, t.directory.name, t.should_stop), result)[1]
     return work
 
 

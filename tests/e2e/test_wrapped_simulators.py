@@ -123,6 +123,8 @@ def test_subprocesses_end_with_a_crashed_worker_and_a_stop_closes_within_a_step(
         return program
 
     def step(env: Any) -> None:
+        if not (tmp_path / "run" / "schedule.bin").exists():  # random play
+            return
         if env.steps == 30 and not (tmp_path / "crashed").exists():
             (tmp_path / "crashed").touch()
             os._exit(3)

@@ -51,7 +51,14 @@ def options(batch=32, start=1, ratio=0.0, T=4, n_step=3, total=1000, save_mib=10
     replay = SimpleNamespace(**vars(kept))  # that tests may change
     algo = SimpleNamespace(rollout_steps=T, n_step=n_step, gamma=GAMMA)
     return SimpleNamespace(
-        replay=replay, algo=algo, total_steps=total, chain=chain, n_step=n_step, seed=0, whole_signal=False
+        replay=replay,
+        algo=algo,
+        total_steps=total,
+        chain=chain,
+        n_step=n_step,
+        seed=0,
+        whole_signal=False,
+        cloning_steps=0,
     )
 
 

@@ -21,7 +21,7 @@ BOX = gym.spaces.Box(np.array([0, -1], np.float32), np.array([4, 1], np.float32)
 
 def written(file: Path, lengths: tuple[int, ...] = (3, 2), terminated: tuple[bool, ...] = (True, False)) -> Path:
     """Episodes whose observations and rewards count the steps."""
-    made, t = Episodes(0), 0
+    made, t = Episodes(), 0
     for length, end in zip(lengths, terminated, strict=True):
         seen = np.arange(t, t + length + 1, dtype=np.float32)[:, None]
         made.end(seen, np.tile([1.0, 0.5], (length, 1)), seen[:-1, 0] + 1, end)
@@ -118,7 +118,7 @@ def test_rewards_of_atari_demonstrations_are_clipped_as_the_actors_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pytest.importorskip("ale_py")
-    made = Episodes(0)
+    made = Episodes()
     made.end(np.zeros((4, 4, 84, 84), np.uint8), np.zeros(3, np.int64), np.float32([200, -30, 0.5]), True)
     made.save(tmp_path / "d.npz")
     rewards, mix = [], Demonstrations.mix

@@ -17,8 +17,7 @@ Train a policy. ENV is a Gymnasium id, file.py:Class or module:Class; `slipstrea
 Options that you leave out come from the environment's preset, or are derived from the environment.
 
   --algo NAME               ppo, a2c, a3c, impala, appo, dqn, nstep_q, sac, td3, tqc, xqc, or ./file.py
-  --total-steps N           environment steps, over all workers
-  --time-budget 10m         wall time instead: try several configurations, and deliver the best
+  --time-budget 10m         try several configurations in this time; or --total-steps N, over all workers
   --workers N               worker processes; default: as many as help
   --num-envs N              parallel environments in each worker
   --seed N                  the seed of the run

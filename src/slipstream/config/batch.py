@@ -198,6 +198,14 @@ class Division:
     def _simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
+        if (
+            workers
+            and copies > 1
+            and not (defaults_of(self.run.algorithm) == "ppo" and self.among(workers).split.schedule)
+        ):
+            run, lines = self._described(self.among(workers))  # the user has chosen what each worker computes
+            advice = f"workers={workers * copies} with copies=1 would step them at the same time"
+            return run, [*lines, f"steps wait off the CPU, and a worker's {copies} environments take turns; {advice}"]
         most = max(1, min(cores, self._batch // self._shortest))
         count = workers * copies or max(copies, SIMULATORS, *(n for n in range(1, most + 1) if self._batch % n == 0))
         alone = replace(self, given=self.given - {"copies"}, most_copies=1, sized=False)

@@ -61,4 +61,5 @@ for name in (
     "memfd_create",
 ):
     vars(os).pop(name, None)
-del signal.pidfd_send_signal, socket.SO_PEERCRED
+vars(signal).pop("pidfd_send_signal", None)
+del socket.SO_PEERCRED

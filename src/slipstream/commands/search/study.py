@@ -94,7 +94,7 @@ class Search:
         """`gpus`: the fraction of a GPU that a trial asks of the cluster."""
         self.study, self.base, self.ranges, self.metric = study, base, ranges, metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
-        self.claims, self.gpus = Claims(directory), gpus
+        self.claims, self.gpus, self.runner = Claims(directory), gpus, TrialRunner(warn=self._warn)
 
     def carry_out(self, trials: int, jobs: int, seconds: float) -> None:
         """Try until there are so many trials, or for so long.
@@ -113,7 +113,7 @@ class Search:
                 else:  # the last ones are running; one of another process may yet be stopped
                     self.runner.stopping.wait(0.1)
 
-        self.runner: TrialRunner = TrialRunner(jobs, self._warn)
+        self.runner.jobs = jobs
         with self.runner:
             self.runner.map(work, range(jobs))
 

@@ -409,7 +409,8 @@ def leave_error(file: str, e: BaseException) -> None:
 
     kind = "config" if isinstance(e, ConfigError) else "failed" if isinstance(e, RunFailed) else "raised"
     text, message = "".join(traceback.format_exception(e)), str(e)
-    if type(e).__name__ == "BdbQuit":
+    modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(e.__traceback__)]
+    if modules[-1:] in (["bdb"], ["pdb"]):  # it quits by BdbQuit, and from Python 3.14 by SystemExit
         from slipstream.envs.core.failures import DEBUGGER
 
         kind, message = "config", DEBUGGER

@@ -37,6 +37,7 @@ class TrialRunner:
         self.warned: set[str] = set()
 
     def __enter__(self) -> Self:
+        self.stopping.clear()
         self.cleanup = ExitStack()
         self.signals = self.cleanup.enter_context(stop_signals(save=self.save))
         # The threads last, as each keeps a launcher that has imported the workers' code.
