@@ -127,7 +127,9 @@ def write_typed_options() -> str:
     run["algo"] = "AlgoOptions | Mapping[str, object] | str | ModuleType"  # a custom algorithm has other names
     del run["env"]
     return TYPED_HEAD + "".join(
-        f"\n\nclass {name}(TypedDict, total=False):\n" + "".join(f"    {key}: {kind}\n" for key, kind in fields.items())
+        f"\n\nclass {name}(TypedDict, total=False):\n"
+        + f'    """The options of `{name.removesuffix("Options").lower()}`."""\n\n'
+        + "".join(f"    {key}: {kind}\n" for key, kind in fields.items())
         for name, fields in classes.items()
     )
 

@@ -85,7 +85,14 @@ class Table:
         )
         algo = SimpleNamespace(rollout_steps=T, n_step=STEPS, gamma=GAMMA)
         run: Any = SimpleNamespace(
-            replay=replay, algo=algo, total_steps=10**9, chain=None, n_step=STEPS, seed=0, whole_signal=False
+            replay=replay,
+            algo=algo,
+            total_steps=10**9,
+            chain=None,
+            n_step=STEPS,
+            seed=0,
+            whole_signal=False,
+            cloning_steps=0,
         )
         self.rng = np.random.default_rng(0)
         sampler = prioritized.Sampler(self.memory.cells, replay)

@@ -107,7 +107,7 @@ def test_processes_with_workers_killed(rule: str, workers: int, tmp_path: Path) 
 
     run = train(
         tmp_path / "r", kill, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)},
-        **SMALL, update=rule, workers=workers,
+        **SMALL, algorithm="ppo", update=rule, workers=workers,
     )  # fmt: skip
     assert run.error is None
     assert run.summary["restarts"] == 2

@@ -150,7 +150,10 @@ def test_only_a_single_step_can_hang(tmp_path: Path) -> None:
     assert ss.train(env, run=tmp_path, limits=limits, **options).steps == 12
 
 
-def test_errors_name_the_way_to_a_debugger_and_to_the_right_thread(tmp_path: Path) -> None:
+def test_errors_name_the_way_to_a_debugger_and_to_the_right_thread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PYTHONBREAKPOINT", raising=False)  # Ray sets it
     with pytest.raises(ss.ConfigError, match="backend='thread'"):
         ss.train(scripted(lambda _: breakpoint()), run=tmp_path / "a", **ONE)
     tied = scripted(lambda env: env.own.rollback(), lambda _: sqlite3.connect(":memory:"))

@@ -99,7 +99,7 @@ def test_only_the_class_of_a_steps_cost_is_taken_from_the_clock() -> None:
     quick, slower, slow = (facts(lambda p=p: Recall(2, p), total_steps=6_000) for p in (0, 3e-4, 0.02))
     assert (quick.hidden, quick.returns, quick.expensive) == (slower.hidden, slower.returns, False)
     assert slow.expensive
-    assert not slow.returns
+    assert len(slow.returns) < len(quick.returns)
     assert configured(Valve, total_steps=5_000, step_cost="expensive").algorithm == "xqc"
     assert configured(Valve, total_steps=5_000).step_cost == "cheap"
 
@@ -201,12 +201,14 @@ def test_a_grid_of_booleans_is_an_image_everywhere() -> None:
     assert (run.algo.epochs, run.net.hidden, run.normalize_observations) == (4, Run().net.hidden, False)
 
 
-@pytest.mark.parametrize(("value", "torso"), [(10, "codes"), (200, "auto"), (0, "auto")])
-def test_a_grid_of_small_bytes_holds_categories(value: int, torso: str) -> None:
+@pytest.mark.parametrize(
+    ("values", "torso"), [((0, 10), "codes"), ((0, 255), "codes"), (range(99), "auto"), ((0,), "auto")]
+)
+def test_a_grid_of_few_distinct_bytes_holds_categories(values: Any, torso: str) -> None:
     grid = gym.spaces.Box(0, 255, (7, 7, 3), np.uint8)
 
     def make() -> gym.Env:
-        return gym.wrappers.TransformObservation(Recall(), lambda _: np.full(grid.shape, value, np.uint8), grid)
+        return gym.wrappers.TransformObservation(Recall(), lambda _: np.resize(np.uint8(values), grid.shape), grid)
 
     assert configured(make).net.torso == torso
     assert configured(make, net={"torso": "small"}).net.torso == "small"

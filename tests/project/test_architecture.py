@@ -211,7 +211,7 @@ def reads(tree: ast.AST) -> Iterator[tuple[str, str]]:
 def test_options_reach_the_command_line() -> None:
     """Each field of a run is an option with its help."""
     done = subprocess.run(
-        [sys.executable, "-m", "slipstream", "train", "--help", "all"],
+        [sys.executable, "-m", "slipstream", "train", "CartPole-v1", "--help", "all"],
         capture_output=True,
         text=True,
         timeout=60,

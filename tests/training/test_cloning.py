@@ -60,8 +60,12 @@ def test_the_clone_is_delivered_if_rl_makes_it_worse(tmp_path: Path, monkeypatch
 
 
 def test_the_steps_of_cloning_count(tmp_path: Path) -> None:
-    result = train(Logged, tmp_path, init=name_sign, env_kwargs={"folder": str(tmp_path)}, exclusive=True)
-    assert result.steps <= (tmp_path / "steps-0").stat().st_size < result.steps + 200  # the probe, and open rollouts
+    result = train(
+        Logged, tmp_path, init=name_sign, env_kwargs={"folder": str(tmp_path)}, exclusive=True, algorithm="ppo"
+    )
+    assert (
+        result.steps <= (tmp_path / "steps-0").stat().st_size < result.steps + 50
+    )  # those that derive the configuration
 
 
 def test_a_controller_that_fails_later_gets_one_message(tmp_path: Path) -> None:
@@ -74,7 +78,7 @@ def test_an_agent_starts_with_the_controller_s_actions(tmp_path: Path) -> None:
     options = {"init": name_sign, "total_steps": 1_000, "run": tmp_path / "run", "show": "none"}
     with ss.Agent(env.observation_space, env.action_space, **options) as agent:
         for seed in range(130):
-            (obs, _), reward, episode, total = env.reset(seed=seed), 0.0, agent.episode(), 0.0
+            (obs, _), reward, episode, total = env.reset(seed=seed), None, agent.episode(), 0.0
             for _ in range(10):
                 obs, reward, *_ = env.step(episode.act(obs, reward))
                 total += reward

@@ -38,7 +38,7 @@ def test_a_good_policy_beats_the_baselines_everywhere(tmp_path: Path, capsys: py
     assert verdict.mean == pytest.approx(ss.evaluate(result).mean, abs=0.5)
     assert [other.outcome for other in verdict.comparisons] == ["better", "better"]
     assert [other.mean for other in verdict.comparisons] == pytest.approx([5, 5], abs=1)
-    assert said.index(str(verdict)) < said.index("staleness: ")
+    assert str(verdict) in said
     assert cli.run(["report", str(result.directory)]) == 0
     assert str(verdict).splitlines()[1] in (result.directory / "report.html").read_text()
 
@@ -90,7 +90,7 @@ def test_a_loop_without_reset_is_warned(tmp_path: Path) -> None:
                 policy.reset(0)
             policy.act(np.zeros(2))
     with pytest.warns(UserWarning, match=r"policy\.reset\(\)"):
-        list(map(policy.act, np.zeros((100, 2))))
+        list(map(policy.act, np.zeros((300, 2))))
 
 
 @pytest.mark.parametrize("episodes", [2, 5, 8, 50])

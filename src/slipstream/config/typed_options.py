@@ -7,6 +7,8 @@ from typing import Literal, TypedDict
 
 
 class NetOptions(TypedDict, total=False):
+    """The options of `net`."""
+
     torso: str
     parts: bool | None
     centre: bool
@@ -28,6 +30,8 @@ class NetOptions(TypedDict, total=False):
 
 
 class RuleOptions(TypedDict, total=False):
+    """The options of `rule`."""
+
     quorum: int
     max_staleness: int | None
     stale: Literal["accept", "scale", "drop"]
@@ -41,6 +45,8 @@ class RuleOptions(TypedDict, total=False):
 
 
 class SplitOptions(TypedDict, total=False):
+    """The options of `split`."""
+
     schedule: Literal["rounds", "independent"] | None
     queue: int
     batch: int
@@ -53,6 +59,8 @@ class SplitOptions(TypedDict, total=False):
 
 
 class ReplayOptions(TypedDict, total=False):
+    """The options of `replay`."""
+
     kind: str
     capacity: int
     place: str
@@ -78,6 +86,8 @@ class ReplayOptions(TypedDict, total=False):
 
 
 class PoolOptions(TypedDict, total=False):
+    """The options of `pool`."""
+
     every: int
     share: float
     weighting: Literal["hard", "even"]
@@ -86,6 +96,8 @@ class PoolOptions(TypedDict, total=False):
 
 
 class HierarchyOptions(TypedDict, total=False):
+    """The options of `hierarchy`."""
+
     every: int
     reach: float
     lower: str
@@ -93,6 +105,8 @@ class HierarchyOptions(TypedDict, total=False):
 
 
 class LimitsOptions(TypedDict, total=False):
+    """The options of `limits`."""
+
     max_restarts: int
     max_env_failures: int
     max_nonfinite: int
@@ -103,6 +117,8 @@ class LimitsOptions(TypedDict, total=False):
 
 
 class WatchOptions(TypedDict, total=False):
+    """The options of `watch`."""
+
     every: float
     tensorboard: bool
     wandb: str
@@ -115,6 +131,8 @@ class WatchOptions(TypedDict, total=False):
 
 
 class AlgoOptions(TypedDict, total=False):
+    """The options of `algo`."""
+
     rollout_steps: int
     gamma: float
     gae_lambda: float
@@ -183,6 +201,8 @@ class AlgoOptions(TypedDict, total=False):
 
 
 class TrainOptions(TypedDict, total=False):
+    """The options of `train`."""
+
     env_kwargs: Mapping[str, object]
     algorithm: str | PathLike[str] | ModuleType
     update: str

@@ -121,6 +121,9 @@ class Progress:
         context.next_options, context.stop_reason = changes, "to continue with other options"
 
 
+StopRule = Callable[[int, float], str]  # from the steps and the mean return to a reason to stop, or an empty text
+
+
 class Callbacks(Service):
     """The functions of each event. One object serves all segments of a call."""
 
@@ -131,6 +134,7 @@ class Callbacks(Service):
             ConfigError: something would never be called.
         """
         self.of: dict[str, list[Callback]] = {name: [] for name in EVENTS}
+        self.should_stop: StopRule | None = None  # asked at every poll, as updates may be minutes apart
         self.version = 0  # that `on_update` has seen
         lists = (each if isinstance(each, Iterable) else [each] for each in objects if each is not None)
         for thing in (thing for each in lists for thing in each):
@@ -162,6 +166,8 @@ class Callbacks(Service):
     def poll(self) -> None:
         """Call `on_update` and `on_episode` for what has happened since the last call."""
         context = self.context
+        if self.should_stop and (reason := self.should_stop(self.progress.steps, self.progress.mean_return)):
+            self.progress.stop(reason)
         if self.of["on_update"] and (version := context.store.progress()[0]) > self.version:
             self.version = version
             self._call("on_update")

@@ -290,7 +290,8 @@ def _reopen_budget(
         ledger.seconds = ledger.used + seconds
     if objects.env is not None and objects.env == request.env:
         objects.env = None
-    named = registry.name_of(objects.env or request.env).rpartition(":")[2]
+    env = objects.env or request.env
+    named = (env if isinstance(env, str) else registry.name_of(env)).rpartition(":")[2]
     changes = [name for name, value in settings.items() if value != request.stated.get(name)]
     if changes := changes + ["env"] * (named != request.env.rpartition(":")[2]):
         raise ConfigError(

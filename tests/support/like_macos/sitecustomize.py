@@ -61,5 +61,7 @@ for name in (
     "memfd_create",
 ):
     vars(os).pop(name, None)
+if hasattr(os, "process_cpu_count"):
+    os.process_cpu_count = os.cpu_count
 vars(signal).pop("pidfd_send_signal", None)
 del socket.SO_PEERCRED

@@ -112,7 +112,9 @@ class Clone:
             replace(file, description=self.env.to_dict(), steps=self.run.cloning_steps).write(room / source.FILE)
             checkpoint.write_part(room / source.EXAMPLES_FILE, {}, vars(replace(kept, target=params.numpy())))
             (room / "checkpoints").mkdir()
-            replace(saved, state=saved.state | {"cloning": returns}).write(room / "checkpoints" / checkpoint.CLONE)
+            # Without a configuration of its own, it has that of each run that starts from it.
+            state = {"steps": self.run.cloning_steps, "version": 0, "cloning": returns}
+            replace(saved, state=state).write(room / "checkpoints" / checkpoint.CLONE)
             return {
                 str(path.relative_to(room)): path.read_bytes() for path in sorted(room.rglob("*")) if path.is_file()
             }

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -14,12 +13,10 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import write_user_objects
-from slipstream.training.callbacks import Callbacks, Progress
+from slipstream.training.callbacks import Callbacks, StopRule
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
-
-StopRule = Callable[[int, float], str]  # from the steps and the mean return to a reason to stop, or an empty text
 
 
 @dataclass(frozen=True)
@@ -50,7 +47,8 @@ class Trial:
         """
         if self.run.time_budget or self.run.population > 1:
             raise ConfigError("time_budget and population train several runs, so they are not for a single trial")
-        callbacks = _StoppableCallbacks(self.should_stop)
+        callbacks = Callbacks()
+        callbacks.should_stop = self.should_stop
         for event, functions in (pair for others in self.callbacks for pair in others.of.items()):
             callbacks.of[event] += functions
         segments = Segments(self.show, None, callbacks, deadline=self.deadline)
@@ -66,18 +64,3 @@ class Trial:
         if copied and (loaded := segments.session.context.loaded):  # with its source's episodes it would act alike
             loaded.workers = {i: file for i, file in loaded.workers.items() if i >= self.run.worker_count}
         return segments.run()
-
-
-class _StoppableCallbacks(Callbacks):
-    """Asks the stop rule at every poll, as the updates of a slow environment may be minutes apart."""
-
-    progress: Progress
-
-    def __init__(self, should_stop: StopRule) -> None:
-        super().__init__()
-        self.should_stop = should_stop
-
-    def poll(self) -> None:
-        if reason := self.should_stop(self.progress.steps, self.progress.mean_return):
-            self.progress.stop(reason)
-        super().poll()
