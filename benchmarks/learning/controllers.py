@@ -102,6 +102,7 @@ class MotorController:
 
         env = TASKS["motor"].make().unwrapped
         self.inner = GemController.make(env, "Cont-CC-PMSM-v0", block_diagram=False, plot_references=False)
+        self.inner.reset()
 
     def __call__(self, obs: Any) -> Any:
         return np.clip(self.inner.control(*obs), -1, 1)

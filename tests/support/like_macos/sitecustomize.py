@@ -24,6 +24,9 @@ def ours(frame):
 
 
 class System(types.ModuleType):
+    def __getattr__(self, name):  # without it, Python 3.14 specializes lookups past the property
+        raise AttributeError(name)
+
     @property
     def platform(self):
         return "darwin" if f"{os.sep}slipstream{os.sep}" in sys._getframe(1).f_code.co_filename else REAL
