@@ -36,6 +36,7 @@ from slipstream.config import arguments
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import actions, observations
+from slipstream.experience.logs.steps import read_steps
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.store import policy_file
 from slipstream.training.assembly.fine_tuning import sb3_zip
@@ -203,6 +204,24 @@ def logged_episodes(room: Path) -> Case:
     return case
 
 
+def csv_logs(room: Path) -> Case:
+    """Logs with one row for each step."""
+    path, encoder = room / "log.csv", observations(spaces.Dict(a=spaces.Box(-1, 1, (2,)), b=spaces.Discrete(3)))
+    header = ["episode", "step", "obs_a_0", "obs_a_1", "obs_b", "action", "reward", "terminated"]
+    rows = [header, *([t // 3, t % 3, 0.25, -1e-3, t % 3, 1, 1.5, t == 2] for t in range(5))]
+
+    def case(rng: Random) -> Callable[[], object]:
+        order, delimiter = rng.sample(range(len(header)), len(header)), rng.choice(",;\t")
+        mutated = mutate_data([[row[i] for i in order] for row in rows], rng)
+        lines = (delimiter.join(map(str, row)) if isinstance(row, list) else str(row) for row in mutated)
+        data = "\n".join(lines).replace(".", rng.choice("..,")).encode(rng.choice(("utf-8", "utf-8-sig", "utf-16")))
+        path.write_bytes(mutate_bytes(data, rng) if rng.random() < 0.4 else data)
+        decoder = actions(rng.choice((spaces.Discrete(2), spaces.Box(-1, 1, (1,)))))
+        return lambda: read_steps(path, encoder, decoder, "init", rewards=True)
+
+    return case
+
+
 def protocol(room: Path) -> Case:
     """A client's lines to `slipstream serve`; the connection stays usable after each."""
     run = run_from_dict({"env": "CartPole-v1", "algorithm": "ppo", "workers": 1}).as_new()
@@ -230,7 +249,9 @@ def protocol(room: Path) -> Case:
     return case
 
 
-READERS = {reader.__name__: reader for reader in (policy_files, stored_arguments, zips, logged_episodes, protocol)}
+READERS = {
+    reader.__name__: reader for reader in (policy_files, stored_arguments, zips, logged_episodes, csv_logs, protocol)
+}
 
 
 def outcome(read: Callable[[], object]) -> str:

@@ -50,6 +50,7 @@ class Step(NamedTuple):
         uneventful: a promise that all rows are valid, no other flag is set and all optional fields are absent.
         last_infos: the `info` of each episode that ended, by its environment's index. With `over`, of all or of none.
         late_reward: float32 `[B]`, rewards of agents that have left the episode before this step.
+        raw_returns: of the episodes that ended, by environment, where a wrapper has changed the rewards.
     """
 
     obs: Array
@@ -70,6 +71,7 @@ class Step(NamedTuple):
     uneventful: bool = False
     last_infos: dict[int, dict[str, Any]] | None = None
     late_reward: Array | None = None
+    raw_returns: dict[int, float] | None = None
 
 
 class Environment(Protocol):

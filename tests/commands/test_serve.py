@@ -8,6 +8,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import gymnasium as gym
@@ -17,6 +18,7 @@ from gymnasium import spaces
 import slipstream as ss
 from benchmarks.common.clients import Client, drive, play, serving, stated
 from slipstream.commands.serve import server as tcp
+from slipstream.commands.serve.services import Learning
 from slipstream.commands.serve.spaces import read_space
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "external"
@@ -45,7 +47,7 @@ def test_another_address_needs_a_token() -> None:
 
 
 def test_bad_clients_harm_nobody_and_a_stopped_run_continues(tmp_path: Path) -> None:
-    env, command = gym.make("CartPole-v1"), ("--total-steps", 4_000, "--run", tmp_path, "--token", "sésame")
+    env, command = gym.make("CartPole-v1"), ("--total-steps", 4_000, "--run", tmp_path, "--token", "sésame", "--wait")
     with serving(*command) as (server, port):
         good, bad = Client(port, env, token="sésame"), Client(port, env, token="sésame")
         for seed in range(20):
@@ -83,6 +85,52 @@ def test_bad_clients_harm_nobody_and_a_stopped_run_continues(tmp_path: Path) -> 
         good.close()
         assert server.wait(30) == 0
     assert ss.load(tmp_path).steps >= 4_000
+
+
+@pytest.mark.parametrize(
+    ("form", "space"),
+    [
+        ({"n": 2.0, "start": [1]}, spaces.Discrete(2, start=1)),
+        ({"n": [2], "low": [], "high": [], "shape": None}, spaces.Discrete(2)),
+        ({"nvec": [[2.0], [3]]}, spaces.MultiDiscrete([2, 3])),
+        ({"low": [0], "high": [9, 9], "dtype": ["float32"], "n": {}}, spaces.Box(0, 9, (2,))),
+        ({"low": [], "high": 0, "shape": 2.0, "dtype": "float32"}, spaces.Box(-float("inf"), 0, (2,))),
+    ],
+)
+def test_spaces_as_other_languages_write_them(form: dict, space: gym.Space) -> None:
+    assert read_space(form, "observations") == space
+
+
+def test_an_endless_client_with_the_same_fields_in_every_line(tmp_path: Path, capfd: pytest.CaptureFixture) -> None:
+    line = {"protocol": [1], "observations": {"n": 3}, "actions": {"n": 2}, "obs": [], "reward": 0, "info": []}
+    line |= {"terminated": [False], "action_mask": {}}
+    with serving("--total-steps", 600, "--run", tmp_path, "--show", "none") as (server, port):
+        mistaken, client = Client(port), Client(port)
+        assert mistaken.ask(line | {"actions": {"n": 5}}) == {"ok": True}
+        assert "'{\"obs\": 1' and ';5}'" in mistaken.ask(b'{"obs": 1;5}')["error"]
+        mistaken.socket.shutdown(socket.SHUT_WR)
+        assert not mistaken.lines.read()
+        assert client.ask(line) == {"ok": True}
+        assert all("error" in client.ask({"done": False}) for _ in range(3))
+        while "training" not in (answer := client.ask(line | {"obs": [2.0], "action_mask": [[0], [1]]})):
+            assert answer == {"action": 1}
+        assert answer == {"action": 1, "training": False}
+        server.terminate()
+        assert json.loads(client.lines.readline()) == {"error": "the server has ended", "training": False}
+    said = capfd.readouterr().err
+    assert said.count("'done'") == said.count("client 2 has joined") == 1
+
+
+def test_no_answer_waits_for_the_start_of_the_learner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    may_start, begin = threading.Event(), ss.Agent._begin
+    monkeypatch.setattr(ss.Agent, "_begin", lambda *arguments: may_start.wait(60) and begin(*arguments))
+    service, env = Learning({"total_steps": 400, "run": tmp_path, "show": "none"}), gym.make("CartPole-v1")
+    service.admit(env.observation_space, env.action_space)
+    for seed in range(4):
+        play(service.agent, env, seed)
+    may_start.set()
+    drive(service.agent, env)
+    assert service.agent.close().steps >= 400
 
 
 @pytest.mark.skipif(not (shutil.which("cc") and shutil.which("node")), reason="needs a C compiler and Node.js")

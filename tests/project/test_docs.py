@@ -63,6 +63,7 @@ LATER = {
     "trace.json",
     "episode.json",
     "budget.json",
+    "sources.json",
     "attempts/",
     "cloning.safetensors",
     "evaluation.json",

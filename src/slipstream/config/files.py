@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import math
 import os
 import typing
@@ -11,7 +12,7 @@ from numbers import Real
 from pathlib import Path
 from typing import Any
 
-from slipstream.config import arguments, hints
+from slipstream.config import arguments, hints, source_files
 from slipstream.config.registry import hyperparameters, spelled_out, whole_name
 from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, Json, UnknownOption, coerce, flat, overlay, without_aliases
@@ -114,6 +115,8 @@ def write_file(path: Path, data: bytes, durable: bool = True) -> None:
 
 def save_config(run: Run, path: Path) -> None:
     """Write the whole configuration as YAML; `load` gives it back equal."""
+    if sources := source_files.list_sources(run_to_dict(run), path.parent):
+        write_file(path.with_name(source_files.FILE), json.dumps(sources, indent=1).encode())
     write_file(path, to_yaml({"format": FORMAT, **run_to_dict(run)}).encode())
 
 
@@ -135,7 +138,7 @@ def read_config(path: str | Path) -> Json:
     of_a_run = Path(path).name == "config.yaml" and Path(path).with_name("log.jsonl").exists()
     values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
     check_format(values.pop("format", 1), path)
-    return without_aliases(values)
+    return source_files.relocate_sources(without_aliases(values), Path(path).parent)
 
 
 def check_format(number: object, where: str | Path) -> None:

@@ -118,10 +118,12 @@ def _slurm_memory() -> int:
 
 
 def usable_cores() -> int:
-    """Cores this process may use: the least of its affinity and its cgroups' quotas, at least 1."""
+    """Cores this process may use: the least of its affinity, its cgroups' quotas and SLURM's grant, at least 1."""
     cores = os.cpu_count() or 1
     if sys.platform == "linux":
         cores = len(os.sched_getaffinity(0))
+    granted = os.environ.get("SLURM_CPUS_PER_TASK") or os.environ.get("SLURM_CPUS_ON_NODE", "")
+    cores = min(cores, int(granted)) if granted.isdecimal() else cores
     return max(1, min([cores, *(math.floor(q) for q in _group_quotas())]))
 
 

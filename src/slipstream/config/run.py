@@ -370,6 +370,7 @@ class ModuleState:
 
     origin: str
     values: dict[tuple[str, str, str], bytes]
+    edited: tuple[str, ...] = ()  # modules whose files have changed since that process imported them
 
 
 @dataclass

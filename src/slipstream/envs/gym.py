@@ -143,7 +143,10 @@ def make(
         if kwargs and "unexpected keyword" in str(e):
             raise EnvArgumentError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
         if "required positional argument" in str(e) or "required keyword-only argument" in str(e):
-            raise ConfigError(f"env: {name} needs arguments, which are given in env_kwargs: {e}") from None
+            raise ConfigError(
+                f"env: {name} needs arguments, which are given in env_kwargs: {e}. For a table or a wrapper, write a "
+                f'function such as `def make_env(): return {name}(pd.read_csv("data.csv"))`, and train file.py:make_env'
+            ) from None
         raise old_api(e) or e from None
 
 

@@ -63,6 +63,6 @@ class StepCost:
 
 def _count_voluntary_switches() -> int | None:
     """Return how often this thread has blocked. Only Linux counts a sleep as such a switch."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and "RUSAGE_THREAD" in vars(resource):
         return resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw
     return None

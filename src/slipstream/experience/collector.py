@@ -59,6 +59,7 @@ class Collector:
         self.agent_ids = described.team.ids if described.team is not None else ()
         self.has_lost_reward = False
         self.last_infos: dict[tuple[int, int], Json] = {}  # by timestep and environment
+        self.raw_returns: dict[tuple[int, int], float] = {}  # likewise
         T, B, shape = steps, env.copies * env.agents, env.shape
         self.raw = np.zeros((T + 1, B, *shape), env.dtype) if normalizer.obs else None
         self.stack = stack_of(described, normalizer.obs)
@@ -104,7 +105,7 @@ class Collector:
         env: Any = self.env  # `send` and `recv` exist only on asynchronous environments
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
-        r.last_infos, self.last_infos = {}, {}
+        r.last_infos, self.last_infos, self.raw_returns = {}, {}, {}
         r.has_bootstrap[:] = False
         r.state[:] = self.state
         self._open(obs_out)
@@ -167,6 +168,8 @@ class Collector:
             r.failures += step.failures
         if step.late_reward is not None:
             self._credit(t, step.late_reward)
+        if step.raw_returns:
+            self.raw_returns |= {(t, b): total for b, total in step.raw_returns.items()}
         if step.over:
             infos = iter((step.last_infos or {}).values())
             for total, length, who, success in step.over:
@@ -276,7 +279,7 @@ class Collector:
         begun = np.zeros(len(self.returns), np.int64)  # the first timestep that is not yet counted
         for t, b in np.argwhere(ended).tolist():
             span, begun[b] = slice(begun[b], t + 1), t + 1
-            total = self.returns[b] + sum(reward[span, b].tolist())
+            total = self.raw_returns.get((t, b), self.returns[b] + sum(reward[span, b].tolist()))
             # an episode lost to a failure, or to NaN, is not counted
             if (r.terminated[t, b] or r.truncated[t, b]) and math.isfinite(total):
                 length = int(self.lengths[b]) + np.count_nonzero(r.valid[span, b])

@@ -147,8 +147,10 @@ class Small(nn.Module):
         if not self.last:
             x = x.permute(0, 2, 3, 1)
         if self.codes:
-            places = torch.arange(self.BITS, dtype=torch.uint8, device=x.device)
-            x = (x.to(torch.uint8).unsqueeze(-1) >> places & 1).flatten(-2).float()
+            # ONNX lacks bitwise operators in older opsets.
+            places = torch.tensor([2.0**bit for bit in range(self.BITS)], device=x.device)
+            shifted = (x.to(torch.uint8).float().unsqueeze(-1) / places).floor()
+            x = (shifted - 2 * (shifted / 2).floor()).flatten(-2)
         elif x.dtype == torch.uint8:
             x = x.float() / 255.0
         x = x.permute(0, 3, 1, 2)  # channels last in memory

@@ -84,6 +84,7 @@ class Rule:
         try:
             if store.tick != tick or not self._complete(tick):
                 return waiting
+            store.fence()  # the offers are read after their flags
             store.control[Word.HOLDER] = (store.worker or 0) + 1
             store.row[Counter.PHASE] = Phase.APPLY
             begun = store.spans.add(Counter.T_BLOCKED, waiting)

@@ -174,7 +174,9 @@ class EvalCallback(BaseCallback):
             original.helper("sync_envs_normalization")(self.training_env, self.eval_env)
         successes: list[bool] = []
         how = self.n_eval_episodes, self.deterministic, self.render, note
-        returns, lengths = evaluate_policy(self.model, self.eval_env, *how, return_episode_rewards=True)
+        returns, lengths = evaluate_policy(
+            self.model, self.eval_env, *how, return_episode_rewards=True, use_masking=False
+        )
         self.evaluations_timesteps.append(self.num_timesteps)
         self.evaluations_results.append(returns)
         self.evaluations_length.append(lengths)

@@ -139,7 +139,9 @@ class ScriptEnvironments:
                     self.encoder.encode(said[i]["terminal_observation"]),
                     said[i].get("TimeLimit.truncated", False),
                 )
-        step = step._replace(terminated=dones & ~truncated, truncated=truncated)
+        monitored = {i: said[i].get("episode") for i in rows.tolist()}
+        raw_returns = {i: float(e["r"]) for i, e in monitored.items() if isinstance(e, dict) and "r" in e}
+        step = step._replace(terminated=dones & ~truncated, truncated=truncated, raw_returns=raw_returns)
         if self.off_policy and (dones.all() or self.relabels):
             # The replay buffer keeps final observations in a timestep of their own, at which open episodes are split.
             self.resetting = True

@@ -7,7 +7,7 @@ import pickle
 import time
 import warnings
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core import instances
 from slipstream.envs.core.fingerprint import layers
 from slipstream.envs.core.infos import as_reward
+from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.gym import EnvFactory
 from slipstream.errors import ArgumentError
 from slipstream.sb3 import original
@@ -66,7 +67,7 @@ class DummyVecEnv:
     def _envs(self) -> list[gym.Env[Any, Any]]:
         envs: list[gym.Env[Any, Any]] = []
         for make in self.env_fns:
-            env = make()
+            env = convert_old_gym(make())
             envs.append(_copy(env) if any(env.unwrapped is other.unwrapped for other in envs) else env)
         return envs
 
@@ -85,8 +86,9 @@ class DummyVecEnv:
     def _first(self) -> gym.Env[Any, Any]:
         if "_envs" in vars(self) or (self.num_envs == 1 and not self.parallel):
             return self._envs[0]
-        with closing(self.env_fns[0]()) as env:
-            return env
+        env: gym.Env[Any, Any] = convert_old_gym(self.env_fns[0]())
+        env.close()
+        return env
 
     def __getattr__(self, name: str) -> Any:
         if name in ("observation_space", "action_space", "render_mode", "metadata"):
@@ -269,6 +271,7 @@ def make_vec_env(
             env = factory(**renders | kwargs)
         except TypeError:  # it may take no render_mode
             env = factory(**kwargs)
+        env = convert_old_gym(env)
         if seed is not None:
             env.action_space.seed(seed + rank)
         file = monitor_dir and str(Path(monitor_dir, str(rank)))
@@ -297,6 +300,7 @@ def vectorized(env: Any) -> Any:
         )
     if hasattr(type(env), "step_async"):
         return env
+    env = convert_old_gym(env)
     if any(type(layer).__name__ == "Monitor" for layer in layers(env)):
         return DummyVecEnv([lambda: env])
     return DummyVecEnv([lambda: (original.helper("Monitor") if original.is_imported() else EpisodeInfo)(env)])

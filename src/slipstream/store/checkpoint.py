@@ -20,6 +20,7 @@ from safetensors.numpy import load, save
 
 from slipstream.config.files import FORMAT, check_format, read_config, run_from_dict
 from slipstream.config.files import write_file as write_file
+from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json, flat
 from slipstream.errors import ConfigError, reading, shell_word
 from slipstream.rollout import Array
@@ -192,6 +193,7 @@ class Loaded:
             file = path / name
             if not file.is_file() or _digest(file.read_bytes()) != digest:
                 raise ConfigError(f"{file}: missing or damaged")
+        self.state = relocate_sources(self.state, path.absolute().parent.parent)
         _, self.arrays = read_part(path / "store.safetensors")
         self.workers = {int(f.stem): f for f in path.glob("*.state")}
 
@@ -293,7 +295,7 @@ def read_policy(path: Path) -> SavedPolicy:
         check_format(state["format"], path)
         if is_policy(path) and not _is_of_run(state["config"], home(path)):
             raise ConfigError(f"{path} is of another run than {home(path)}, as it names other code; move it elsewhere")
-    return SavedPolicy(path, state, arrays)
+    return SavedPolicy(path, relocate_sources(state, home(path)), arrays)
 
 
 def _is_of_run(config: Json, directory: Path) -> bool:

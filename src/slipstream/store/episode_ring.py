@@ -30,6 +30,7 @@ def write(store: Store, worker: int, index: int, numbers: Sequence[float], info:
     if info:
         store.infos[worker].data[start % INFO_BYTES :][: len(info)] = info
     store.rings[worker, index % RING] = *numbers, start, len(info)
+    store.fence()
 
 
 def read_info(store: Store, worker: int, index: int) -> bytes:

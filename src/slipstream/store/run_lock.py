@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -15,21 +17,49 @@ import psutil
 from slipstream.errors import ConfigError
 
 HANDLER = "handles SIGTERM"  # after the process id, for systems without /proc
+QUIET_SECONDS = 60  # after which a run on a file system without locks counts as dead
+
+
+def lock_file(fd: int, operation: int) -> bool:
+    """Apply `flock`; returns False on a file system without it, as some of clusters are."""
+    try:
+        fcntl.flock(fd, operation)
+    except OSError as error:
+        if error.errno not in (errno.ENOSYS, errno.ENOLCK, errno.EOPNOTSUPP, 524):  # the last is Linux's ENOTSUPP
+            raise
+        return False
+    return True
+
+
+def _has_recent_writes(directory: Path) -> bool:
+    files = (directory / name for name in (".lock", "metrics.jsonl", "budget.json"))
+    return any(file.exists() and time.time() - file.stat().st_mtime < QUIET_SECONDS for file in files)
+
+
+def release(fd: int) -> None:
+    """End a claim."""
+    with suppress(OSError):
+        if not lock_file(fd, fcntl.LOCK_UN):
+            os.ftruncate(fd, 0)
+    os.close(fd)
 
 
 def claim(directory: Path) -> int:
-    """Hold a run directory until the descriptor returned is unlocked: two processes in one would spoil it.
+    """Hold a run directory until the descriptor returned is released: two processes in one would spoil it.
 
     Raises:
         ConfigError: another process holds it.
     """
     fd = os.open(directory / ".lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    owner = os.read(fd, 32).decode(errors="replace").partition("\n")[0]
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        busy = not lock_file(fd, fcntl.LOCK_EX | fcntl.LOCK_NB) and bool(owner) and _has_recent_writes(directory)
     except BlockingIOError:
-        owner = os.read(fd, 32).decode().partition("\n")[0]
+        busy = True
+    if busy:
         os.close(fd)
-        raise ConfigError(f"{directory}: process {owner} trains in it; stop that first") from None
+        ours = " (this one: close its agent, or stop its background run)" * (owner == str(os.getpid()))
+        raise ConfigError(f"{directory}: process {owner} trains in it; stop that first{ours}")
     with suppress(OSError):  # a full disk
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
@@ -44,7 +74,7 @@ def hold_directory(directory: Path) -> Iterator[None]:
     try:
         yield
     finally:
-        os.close(fd)
+        release(fd)
 
 
 def note_sigterm_handler(fd: int) -> None:

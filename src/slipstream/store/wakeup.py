@@ -16,7 +16,7 @@ from contextlib import suppress
 from time import perf_counter, sleep
 
 LONGEST = 5e-3  # the longest wait in seconds, for events without a wake-up (stop, pause, dead worker) and for lost ones
-NAP = 50e-6  # without bells
+NAP, LONGEST_NAP = 50e-6, 2e-3  # without bells: a tenth of the time without work, within these
 SPIN = 1e-3  # seconds for which a wait may be busy
 SELDOM = 255  # the most waits without spinning after a spin that failed
 
@@ -52,6 +52,7 @@ class Bell:
         self.name = f"\0slipstream-{status.st_dev}-{status.st_ino}-"
         self.seats: dict[int, bytes] = {}  # addresses of those that were rung
         self.socket: socket.socket | None = None
+        self.idle_since = self.woken = 0.0
         if sys.platform != "linux":  # no abstract socket addresses
             return
         with suppress(OSError):  # another handle has this address
@@ -67,7 +68,10 @@ class Bell:
     def wait(self, longest: float | None = None) -> None:
         """Return when rung, and after a while anyway: after `longest` seconds where that is given, and to be kept."""
         if self.socket is None:
-            sleep(NAP)
+            if (now := perf_counter()) > self.woken + 4 * NAP:
+                self.idle_since = now
+            sleep(max(NAP, min((now - self.idle_since) / 10, longest or LONGEST_NAP, LONGEST_NAP)))
+            self.woken = perf_counter()
             return
         if longest is not None and not select.select([self.socket], [], [], longest)[0]:
             return
@@ -77,6 +81,7 @@ class Bell:
     def ring(self, seat: int) -> None:
         """Wake the process at this seat, if there is one."""
         if self.socket is None:
+            self.woken = 0.0
             return
         if seat not in self.seats:
             self.seats[seat] = f"{self.name}{seat}".encode()

@@ -78,6 +78,7 @@ class Episodes:
         fresh: list[tuple[float, ...]] = []
         for w in range(store.layout.workers):
             head = int(store.rows[w, Counter.EPISODE_HEAD])
+            store.fence()
             first = max(int(self.heads[w]), head - RING + 16)  # rows about to be overwritten are left out
             self.lost += first - int(self.heads[w])
             ring = store.rings[w]

@@ -37,6 +37,7 @@ from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, unknown
 from slipstream.store.checkpoint import write_file
+from slipstream.store.run_lock import lock_file
 from slipstream.training.trials.runner import TrialRunner
 
 SYNCHRONOUS = ("a2c", "ppo")
@@ -335,7 +336,7 @@ def claim(directory: Path, patience: float = 0.0) -> Iterator[None]:
         deadline = time.monotonic() + patience
         while True:
             try:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock_file(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except BlockingIOError:
                 if time.monotonic() >= deadline:

@@ -16,6 +16,7 @@ import tyro
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.config.machine import one_thread
+from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.store.policy_file import SUFFIX
@@ -110,9 +111,11 @@ def export(
         spaces = policy.description.observation_space, policy.description.action_space
         policy.objects.env = partial(external.StandIn, *spaces)
     if policy.run.hierarchy.every:
-        raise ConfigError(f"{run}: a hierarchical policy keeps subgoals between steps; only the format policy takes it")
+        raise ConfigError(f"{Path(run)}: a hierarchical policy keeps subgoals; only the format policy takes it")
     if any(decoder.parts for decoder in (policy.env.decoders if policy.description.team else [policy.env.decoder])):
-        raise ConfigError(f"{run}: actions of Dict and Tuple spaces are not exported; the format policy takes them")
+        raise ConfigError(
+            f"{Path(run)}: actions of Dict and Tuple spaces are not exported; the format policy takes them"
+        )
     file = Path(out) if out is not None else beside(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")
@@ -206,8 +209,8 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
     return {
         "slipstream": __version__,
         "run": policy.checkpoint.name if policy.file else policy.checkpoint.resolve().parents[1].name,
-        "env": policy.run.env,
-        "algorithm": policy.run.algorithm,
+        "env": hide_folder(policy.run.env),
+        "algorithm": hide_folder(policy.run.algorithm),
         "steps": policy.steps,
         "version": policy.version,
         "inputs": [asdict(i) for i in standalone.inputs],

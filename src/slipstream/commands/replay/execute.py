@@ -27,6 +27,7 @@ from slipstream.config.files import read_config, run_from_dict
 from slipstream.config.machine import one_thread, this_machine
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, shell_word
@@ -176,7 +177,7 @@ def _parts(directory: Path) -> list[Json]:
     if not (directory / "parts.json").exists():
         raise ConfigError(f"{directory}: not a run directory")
     read_config(directory / "config.yaml")  # rejects a newer format
-    parts: list[Json] = json.loads((directory / "parts.json").read_text(encoding="utf-8"))
+    parts = [relocate_sources(part, directory) for part in json.loads((directory / "parts.json").read_bytes())]
     for part in parts:
         if why_not := run_from_dict(part["config"]).unrepeatable:
             raise ConfigError(f"{directory}: {why_not}")

@@ -17,6 +17,7 @@ from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
 from slipstream.config.presets import has_preset, preset_for, preset_under
 from slipstream.config.run import Run
+from slipstream.config.source_files import hide_folder
 from slipstream.config.values import KWARGS, Json, flat, nested
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
@@ -91,6 +92,7 @@ def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
         raise ConfigError(f"{directory}: no run there{near(directory)}")
     try:
         options = flat(read_config(directory / "config.yaml"))
+        options = {name: hide_folder(value) if isinstance(value, str) else value for name, value in options.items()}
     except ConfigError:  # being written, or damaged
         options = {}
     if metrics is None:

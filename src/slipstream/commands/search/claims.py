@@ -8,6 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
+from slipstream.errors import ConfigError
+from slipstream.store.run_lock import lock_file
+
 
 class Claims:
     """The locks in a search's directory. They exclude threads as they do processes: each use opens its file."""
@@ -20,7 +23,8 @@ class Claims:
     def exclusive(self) -> Iterator[None]:
         """While no other process starts a trial."""
         with (self.folder / "search").open("ab") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
+            if not lock_file(file.fileno(), fcntl.LOCK_EX):
+                raise ConfigError(f"out: the file system of {self.folder.parent} has no locks; choose another --out")
             yield
 
     def claim(self, trial: int) -> IO[bytes]:

@@ -46,7 +46,6 @@ def main(arguments: list[str]) -> Result | None:
             raise ConfigError(f"{[*rest, '--wait'][1]}: is for training, and the policy {rest[0]} does not learn")
         server = Server(Acting(load(rest[0]), a.sample), token)
         with listen(a.host, a.port, token) as listener, stop_signals() as signals:
-            _announce(listener)
             asyncio.run(server.serve(listener, lambda: False, lambda: bool(signals)))
         return None
     if a.sample:
@@ -65,13 +64,8 @@ def main(arguments: list[str]) -> Result | None:
         return _train(service, listener, token)
 
 
-def _announce(listener: socket.socket) -> None:
-    print("listening on {}:{}".format(*listener.getsockname()), flush=True)
-
-
 def _train(service: Learning, listener: socket.socket, token: str) -> Result | None:
     with stop_signals(save=service.save) as signals:
-        _announce(listener)
         try:
             asyncio.run(Server(service, token).serve(listener, lambda: not service.training, lambda: bool(signals)))
             stopped = service.training

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import hmac
 import json
+from collections.abc import Callable
 from typing import Any, Protocol
 
 import numpy as np
 
+from slipstream.commands.serve.dialects import drop_empty, flatten_array, read_scalar, read_scalars
 from slipstream.commands.serve.spaces import read_space
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import Space
@@ -24,12 +26,17 @@ ENCODER = json.JSONEncoder(default=lambda value: value.tolist())
 class Service(Protocol):
     """What answers the clients: an agent that learns, or a trained policy."""
 
+    learns: bool
+
     @property
     def training(self) -> bool:
         """Whether it needs more steps."""
 
     def admit(self, observations: Space, actions: Space) -> None:
         """Raise ConfigError unless a client with these spaces can be served."""
+
+    def release(self) -> None:
+        """Note that an admitted client has left."""
 
     def episode(self) -> AgentEpisode:
         """A new episode."""
@@ -42,37 +49,50 @@ class Conversation:
         admitted: its greeting has been accepted.
     """
 
-    def __init__(self, service: Service, token: str) -> None:
-        self.service, self.token, self.admitted = service, token, False
+    def __init__(self, service: Service, token: str, on_refusal: Callable[[str], None] = lambda why: None) -> None:
+        self.service, self.token, self.on_refusal, self.admitted = service, token, on_refusal, False
+        self.greeting: Json = {}
         self.episode: AgentEpisode | None = None
 
     def answer(self, line: bytes) -> bytes:
         """The line in answer to a line. Raises only what has ended the run."""
         try:
-            message = _parse(line, STEP if self.admitted else GREETING)
+            message = self._check_keys(_parse(line))
             return encode(self._step(message) if self.admitted else self._greet(message))
         except ArgumentError as e:
-            return encode({"error": one_line(e, 600)})
+            self.on_refusal(why := one_line(e, 600))
+            return encode({"error": why})
+
+    def _check_keys(self, message: Json) -> Json:
+        """Refuse other keys, except those that a client sends only because each of its lines has the same fields."""
+        keys, others = (STEP, GREETING) if self.admitted else (GREETING, STEP)
+        for key in sorted(message.keys() - keys):
+            unset = key != "obs" and read_scalar(message[key]) == 0
+            if key not in others or not (unset or message[key] == self.greeting.get(key)):
+                raise ArgumentError(str(unknown("key" if self.admitted else "key of the first line", key, keys)))
+        return message
 
     def close(self) -> None:
         """The client has left, which costs its open episode."""
         if self.episode is not None:
             self.episode.abandon()
+        if self.admitted:
+            self.service.release()
 
     def _greet(self, message: Json) -> Json:
-        if self.token and not hmac.compare_digest(ascii(message.get("token")), ascii(self.token)):
+        if self.token and not hmac.compare_digest(ascii(read_scalar(message.get("token"))), ascii(self.token)):
             raise ArgumentError("token: is missing or wrong")
-        if message.get("protocol") != VERSION:
+        if read_scalar(message.get("protocol")) != VERSION:
             raise ArgumentError(f"protocol: {brief(message.get('protocol'))}, but this server speaks {VERSION}")
         try:
             self.service.admit(*(read_space(message.get(name), name) for name in ("observations", "actions")))
         except ConfigError as e:
             raise ArgumentError(str(e)) from None
-        self.admitted = True
+        self.admitted, self.greeting = True, message
         return {"ok": True}
 
     def _step(self, message: Json) -> Json:
-        obs, reward, info = message.get("obs"), message.get("reward"), message.get("info")
+        obs, reward, info = message.get("obs"), message.get("reward"), read_scalars(message.get("info"))
         terminated, truncated = _flag(message, "terminated"), _flag(message, "truncated")
         episode = self.episode or self.service.episode()
         if terminated or truncated:
@@ -83,7 +103,8 @@ class Conversation:
             raise ArgumentError("obs: is missing")
         action = episode.act(obs, reward, action_mask=_mask(message.get("action_mask")), info=info)
         self.episode = episode
-        return {"action": action}
+        ended = self.service.learns and not self.service.training
+        return {"action": action, "training": False} if ended else {"action": action}
 
 
 def encode(answer: Json) -> bytes:
@@ -91,20 +112,21 @@ def encode(answer: Json) -> bytes:
     return f"{ENCODER.encode(answer)}\n".encode()
 
 
-def _parse(line: bytes, keys: frozenset[str]) -> Json:
+def _parse(line: bytes) -> Json:
     try:
         message = json.loads(line.decode().lstrip("\ufeff"))
         if line.count(b"[") + line.count(b"{") > DEEPEST and _too_deep(message):
             raise RecursionError
     except RecursionError:
         raise ArgumentError(f"the line is nested deeper than the limit of {DEEPEST} levels") from None
+    except json.JSONDecodeError as e:
+        before, after = e.doc[max(0, e.pos - 30) : e.pos], e.doc[e.pos : e.pos + 30]
+        raise ArgumentError(f"the line is not JSON: {e.msg}, between {before!r} and {after!r}") from None
     except ValueError as e:
         raise ArgumentError(f"the line is not JSON: {e}") from None
     if not isinstance(message, dict):
         raise ArgumentError(f"the line is not a JSON object: {brief(message)}")
-    if others := message.keys() - keys:
-        raise ArgumentError(str(unknown("key of the first line" if keys is GREETING else "key", min(others), keys)))
-    return message
+    return drop_empty(message)
 
 
 def _too_deep(message: object) -> bool:
@@ -116,12 +138,15 @@ def _too_deep(message: object) -> bool:
 
 
 def _flag(message: Json, name: str) -> bool:
-    if (value := message.get(name)) not in (None, True, False):
+    if (value := read_scalar(message.get(name))) not in (None, True, False):
         raise ArgumentError(f"{name}: {brief(value)} is neither true nor false")
     return bool(value)
 
 
 def _mask(mask: object) -> Any:
-    if mask is not None and not (isinstance(mask, list) and all(flag in (True, False) for flag in mask)):
-        raise ArgumentError(f"action_mask: {brief(mask)} is not a flat array of true and false, or of 1 and 0")
-    return None if mask is None else np.array(mask, bool)
+    if mask is None:
+        return None
+    flags = flatten_array(mask)
+    if not all(flag in (True, False) for flag in flags):
+        raise ArgumentError(f"action_mask: {brief(mask)} is not an array of true and false, or of 1 and 0")
+    return np.array(flags, bool)

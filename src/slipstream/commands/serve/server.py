@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import re
 import socket
+import sys
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import cast
 
 from slipstream.commands.serve.protocol import Conversation, Service, encode
@@ -15,6 +19,7 @@ LONGEST_LINE = 4 * 2**20  # bytes
 MOST_CLIENTS = 256
 GREETING_SECONDS = 60.0  # within which a client must be admitted
 FAREWELL_SECONDS = 30.0  # for which clients may finish their episodes after training
+MAX_NOTICES = 30  # of connections, and of the kinds of refusal
 KEEPALIVE_SECONDS = 60  # of silence, after which TCP checks that a client's machine is still there
 
 
@@ -39,11 +44,31 @@ class Server:
         self.service, self.token = service, token
         self.clients: set[_Client] = set()
         self.failure: Exception | None = None
+        self.connections, self.refusals = 0, set[str]()
+
+    def report_connection(self, number: int, event: str) -> None:
+        """Print an event of one of the first connections."""
+        if number <= MAX_NOTICES:
+            last = "; later clients are not listed" * (number == MAX_NOTICES)
+            print(f"client {number} {event}; {len(self.clients)} connected{last}", file=sys.stderr, flush=True)
+
+    def report_refusal(self, number: int, why: str) -> None:
+        """Print the first refusal of each kind."""
+        kind = re.sub(r"[^a-z]", "", why)[:24]
+        if kind not in self.refusals and len(self.refusals) < MAX_NOTICES:
+            self.refusals.add(kind)
+            printable = "".join(c if c.isprintable() else "?" for c in why)
+            print(f"warning: a line of client {number} was refused: {printable}", file=sys.stderr, flush=True)
 
     async def serve(self, listener: socket.socket, finished: Callable[[], bool], stopped: Callable[[], bool]) -> None:
         """Until `stopped`, or until `finished` and the clients have left. Raises what has ended the run."""
         loop = asyncio.get_running_loop()
-        server = await loop.create_server(lambda: _Client(self), sock=listener, backlog=MOST_CLIENTS)
+        listeners, (host, port, *_) = [listener], listener.getsockname()
+        if host == "127.0.0.1":  # a client's localhost may be either address
+            with suppress(OSError):
+                listeners.append(socket.create_server(("::1", port), family=socket.AF_INET6))
+        servers = [await loop.create_server(lambda: _Client(self), sock=s, backlog=MOST_CLIENTS) for s in listeners]
+        print(f"listening on {host}:{port}", flush=True)
         try:
             while not (self.failure or stopped() or finished()):
                 await asyncio.sleep(0.05)
@@ -51,8 +76,11 @@ class Server:
             while not (self.failure or stopped()) and self.clients and loop.time() < end:
                 await asyncio.sleep(0.05)
         finally:
-            server.close()
+            for server in servers:
+                server.close()
             for client in list(self.clients):
+                if not client.transport.is_closing():
+                    client.transport.write(encode({"error": "the server has ended", "training": False}))
                 client.transport.abort()
         if self.failure:
             raise self.failure
@@ -60,7 +88,9 @@ class Server:
 
 class _Client(asyncio.Protocol):
     def __init__(self, server: Server) -> None:
-        self.server, self.conversation = server, Conversation(server.service, server.token)
+        server.connections += 1
+        self.server, self.number = server, server.connections
+        self.conversation = Conversation(server.service, server.token, partial(server.report_refusal, self.number))
         self.received = bytearray()
         self.skipping = self.blocked = False  # within a line that is too long; its answers are not being read
 
@@ -69,6 +99,7 @@ class _Client(asyncio.Protocol):
         if len(self.server.clients) >= MOST_CLIENTS:
             return self._dismiss(f"the limit of {MOST_CLIENTS} connections is reached")
         self.server.clients.add(self)
+        self.server.report_connection(self.number, "has joined")
         connection = transport.get_extra_info("socket")
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -80,9 +111,13 @@ class _Client(asyncio.Protocol):
         if not self.conversation.admitted:
             self._dismiss(f"no whole first line came within {GREETING_SECONDS:g} s; a line ends with a newline")
 
+    def _refuse(self, why: str) -> None:
+        self.server.report_refusal(self.number, why)
+        self.transport.write(encode({"error": why}))
+
     def _dismiss(self, why: str) -> None:
         if not self.transport.is_closing():
-            self.transport.write(encode({"error": why}))
+            self._refuse(why)
             self.transport.close()
 
     def data_received(self, data: bytes) -> None:
@@ -108,7 +143,7 @@ class _Client(asyncio.Protocol):
     def _answer(self, line: bytes) -> None:
         try:
             if len(line) > LONGEST_LINE:
-                self.transport.write(encode({"error": f"the line is longer than the limit of {LONGEST_LINE:,} bytes"}))
+                self._refuse(f"the line is longer than the limit of {LONGEST_LINE:,} bytes")
             else:
                 self.transport.write(self.conversation.answer(line))
         except Exception as e:
@@ -130,5 +165,6 @@ class _Client(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self.server.clients.discard(self)
+        self.server.report_connection(self.number, "has left")
         self.received.clear()
         self.conversation.close()

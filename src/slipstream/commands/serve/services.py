@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 
 from slipstream.commands.serve.spaces import check_same
@@ -14,11 +13,17 @@ from slipstream.training.external.episode import AgentEpisode, Trained
 from slipstream.training.trained.policy import Policy
 
 
+class _ServingAgent(Agent):
+    _start_patience = 0.01  # clients have timeouts
+
+
 class Learning:
-    """An agent with the spaces of its run, or else of the first client."""
+    """An agent with the spaces of its run, or else of the first client that makes a step."""
+
+    learns = True
 
     def __init__(self, arguments: Json) -> None:
-        self.arguments = arguments
+        self.arguments, self.clients = arguments, 0
         self.agent: Agent | None = None
 
     @property
@@ -28,13 +33,19 @@ class Learning:
 
     def admit(self, observations: Space, actions: Space) -> None:
         """See `Service.admit`."""
+        if self.agent is not None and not self.clients and self.agent._withdraw_if_unused():
+            self.agent = None
+        self.agent = self.agent or _ServingAgent(observations, actions, **self.arguments)
         try:
-            self.agent = self.agent or Agent(observations, actions, **self.arguments)
-        except ConfigError as e:  # the options may be at fault
-            print(f"slipstream: a client was refused: {e}", file=sys.stderr)
-            raise
-        check_same("observations", observations, self.agent.observation_space, bounds=True)
-        check_same("actions", actions, self.agent.action_space, bounds=True)
+            check_same("observations", observations, self.agent.observation_space, bounds=True)
+            check_same("actions", actions, self.agent.action_space, bounds=True)
+        except ConfigError as e:
+            raise ConfigError(f"{e}; for other spaces, restart the server with a new --run") from None
+        self.clients += 1
+
+    def release(self) -> None:
+        """See `Service.release`."""
+        self.clients -= 1
 
     def episode(self) -> AgentEpisode:
         """See `Service.episode`."""
@@ -50,7 +61,7 @@ class Learning:
 class Acting:
     """A trained policy of a single agent."""
 
-    training = False
+    learns = training = False
 
     def __init__(self, policy: Policy, sample: bool) -> None:
         """Raises ConfigError for a policy of several agents."""
@@ -65,6 +76,9 @@ class Acting:
         """See `Service.admit`."""
         check_same("observations", observations, self.controller.description.observation_space, bounds=False)
         check_same("actions", actions, self.controller.description.action_space, bounds=True)
+
+    def release(self) -> None:
+        """See `Service.release`."""
 
     def episode(self) -> AgentEpisode:
         """See `Service.episode`."""

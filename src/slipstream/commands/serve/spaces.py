@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.commands.serve.dialects import drop_empty, flatten_array, read_scalar
 from slipstream.envs.core.spaces import Space, paths, width
 from slipstream.errors import ConfigError, brief, reading
 
@@ -30,6 +31,10 @@ def read_space(data: object, name: str) -> Space:
 
 
 def _space(data: Any, room: int, limit: int) -> Space:
+    if isinstance(data, dict):  # an empty bound is no bound, unless the space is of another kind
+        given = drop_empty(data)
+        is_box = not given.keys() & KEYS.keys() - {"low"}
+        data = {end: data[end] or None for end in ("low", "high") if end in data and is_box} | given
     kind = next((key for key in KEYS if isinstance(data, dict) and key in data), None)
     if kind is None or data.keys() - KEYS[kind] - {kind} or (kind == "low" and "high" not in data):
         raise ValueError(f"{brief(data)} must have low and high, or one of n, nvec, binary, dict and tuple")
@@ -41,25 +46,27 @@ def _space(data: Any, room: int, limit: int) -> Space:
             parts[key] = _space(part, room, limit)
             room -= max(width(parts[key]), limit // 1024)
         return spaces.Dict(parts) if kind == "dict" else spaces.Tuple(parts.values())
-    sizes = (
-        data.get("shape", list(np.shape(data["low"]) or np.shape(data["high"]) or [1])) if kind == "low" else data[kind]
-    )
-    sizes = sizes if isinstance(sizes, list) and kind != "n" else [sizes]
+    sizes = data.get("shape", _infer_shape(data)) if kind == "low" else data[kind]
+    sizes = list(map(read_scalar, [sizes] if kind == "n" else flatten_array(sizes)))
     if not sizes or not all(type(n) is int and n > 0 for n in sizes):
         raise ValueError(f"{brief(sizes)} are not positive whole numbers")
     if (sum(sizes) if kind == "nvec" else math.prod(sizes[:33])) > room:
         raise ValueError(f"it has more than the limit of {limit:,} numbers, or of 1,024 parts")
     if kind == "low":
         return _box(data, tuple(sizes))
-    if type(start := data.get("start", 0)) is not int or abs(start) >= 2**31:
+    if type(start := read_scalar(data.get("start", 0))) is not int or abs(start) >= 2**31:
         raise ValueError(f"start {brief(start)} is not a 32-bit integer")
     if kind == "n":
         return spaces.Discrete(sizes[0], start=start)
     return spaces.MultiDiscrete(sizes) if kind == "nvec" else spaces.MultiBinary(math.prod(sizes))
 
 
+def _infer_shape(box: dict[str, Any]) -> list[int]:
+    return list(np.broadcast_shapes(np.shape(box["low"]), np.shape(box["high"]), (1,)))
+
+
 def _box(data: dict[str, Any], shape: tuple[int, ...]) -> Space:
-    if (dtype := data.get("dtype", DTYPES[0])) not in DTYPES:
+    if (dtype := read_scalar(data.get("dtype", DTYPES[0]))) not in DTYPES:
         raise ValueError(f"dtype {brief(dtype)} is none of {', '.join(DTYPES)}")
     low, high = (np.broadcast_to(np.array(data[end], np.float64), shape) for end in ("low", "high"))
     low, high = np.where(np.isnan(low), -np.inf, low), np.where(np.isnan(high), np.inf, high)  # null: unbounded

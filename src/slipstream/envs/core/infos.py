@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
-from gymnasium import spaces
+from gymnasium import Wrapper, spaces
 
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import Space, leaves, width
@@ -19,7 +19,7 @@ Sums = dict[str, tuple[float, float]]
 NUMBERS = (int, float, np.number, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
 MASK = "action_mask"
-LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "terminal_observation")
+LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "final_observation", "terminal_observation")
 DEEPEST = 8  # levels of nested dictionaries that are read
 LONGEST = 256  # elements of an array, or characters of a text, in an episode's last `info`
 
@@ -186,6 +186,15 @@ def asks(env: Any) -> Callable[[], Any] | None:
     except AttributeError:
         return None
     return method if callable(method) else None
+
+
+def is_masked_by_wrapper(env: object) -> bool:
+    """Tell whether a wrapper has its own `action_masks`, which then knows the actions better than the inner `info`."""
+    while isinstance(env, Wrapper):
+        if "action_masks" in dir(env):
+            return True
+        env = env.env
+    return False
 
 
 def masked(space: Space, head: Head) -> bool:

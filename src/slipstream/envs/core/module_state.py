@@ -21,6 +21,7 @@ import cloudpickle
 import gymnasium as gym
 
 from slipstream.config.run import ModuleState
+from slipstream.envs.core.edited_modules import is_edited
 from slipstream.envs.core.fingerprint import layers
 from slipstream.envs.core.generators import GENERATORS
 from slipstream.envs.core.instances import Instance, is_instance
@@ -32,15 +33,16 @@ _applied: dict[str, tuple[list[str], list[str]]] = {}  # by origin
 
 def capture(env: object) -> ModuleState:
     """The public values of the modules that an environment's code reaches; of installed ones only the constants."""
-    values = {}
-    for module in _reached(env):
+    values, modules = {}, _reached(env)
+    for module in modules:
         classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
         for owner, place in {"": module, **classes}.items():
             for name, value in () if isinstance(place, enum.EnumMeta) else list(vars(place).items()):
                 if not name.startswith("_") and (name.isupper() or _is_users(module)) and _is_setting(value):
                     with suppress(Exception):  # a connection or a lock belongs to its process
                         values[module.__name__, owner, name] = cloudpickle.dumps(value)
-    return ModuleState(f"{PROCESS}:{os.getpid()}", values)
+    edited = tuple(module.__name__ for module in modules if _is_users(module) and is_edited(module))
+    return ModuleState(f"{PROCESS}:{os.getpid()}", values, edited)
 
 
 def _is_users(module: ModuleType) -> bool:

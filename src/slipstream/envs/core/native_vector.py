@@ -14,9 +14,17 @@ from slipstream.envs.core import infos, snapshot
 from slipstream.envs.core.failures import Failures
 from slipstream.envs.core.spaces import Actions, Observations, actions, observations
 from slipstream.envs.core.sync_vector import close
+from slipstream.envs.core.tensors import TensorBridge
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved, Step
+
+FINAL_KEYS = ("final_obs", "final_observation")
+UNDECLARED_MODE = (
+    "the vectorized environment has no metadata['autoreset_mode']. Unless its info has final_obs, the step after an "
+    "episode's end is taken for a reset and is not learned from; if it resets within the last step, declare "
+    "gymnasium.vector.AutoresetMode.SAME_STEP"
+)
 
 
 class Native:
@@ -30,6 +38,7 @@ class Native:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
         self.env = build()
         self.mode = AutoresetMode(self.env.metadata.get("autoreset_mode", AutoresetMode.NEXT_STEP))
+        self.declares_mode, self.tensors = "autoreset_mode" in self.env.metadata, TensorBridge()
         self.encoder = observations(self.env.single_observation_space, parts)
         self.decoder = actions(self.env.single_action_space)
         self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
@@ -42,7 +51,7 @@ class Native:
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
-        obs, info = self.env.reset(seed=int(self.rng.integers(2**31)))
+        obs, info = self.tensors.to_arrays(self.env.reset(seed=int(self.rng.integers(2**31))))
         self.ended = np.zeros(self.copies, bool)
         self.afresh = False
         return self.encoder.encode(obs, (self.copies,)), self._mask(obs, info, ~self.ended)
@@ -57,7 +66,10 @@ class Native:
             return self._failed(e)
 
     def _step(self, action: Array) -> Step:
-        obs, reward, terminated, truncated, info = self.env.step(self.decoder.unpack(self.decoder.decode(action)))
+        chosen = self.decoder.unpack(self.decoder.decode(action))
+        obs, reward, terminated, truncated, info = self.tensors.step(self.env, chosen)
+        if not self.declares_mode and any(key in info for key in FINAL_KEYS):
+            self.mode = AutoresetMode.SAME_STEP
         self.steps += 1
         self.recent.steps += self.copies
         ended = np.logical_or(terminated, truncated)
@@ -66,13 +78,14 @@ class Native:
         mask = self._mask(obs, info, np.ones_like(ended) if same else ~ended)
         if info:
             self.infos.add_batch(info, valid & ~ended if same else valid)
-            self.infos.add_batch(info.get("final_info", {}), ended)
-            self.infos.end_batch(info.get("final_info", {}) if same else info, ended)
+            self._add_final_infos(info.get("final_info", {}), ended, None if same else info)
         if self.mode == AutoresetMode.NEXT_STEP:
             starts, self.ended = self.ended, ended
         else:
             starts = ended
             if ended.any():
+                if same and not any(key in info for key in FINAL_KEYS) and np.any(truncated):
+                    raise RunFailed("the vectorized environment truncates episodes, so its info needs final_obs")
                 obs, final, mask = self._resetting(obs, ended, info, mask)
         return Step(
             obs=self.encoder.encode(obs, (self.copies,)),
@@ -86,6 +99,15 @@ class Native:
             **self.infos.take(),
         )
 
+    def _add_final_infos(self, final: Any, ended: Array, last: dict[str, Any] | None) -> None:
+        if isinstance(final, dict):
+            self.infos.add_batch(final, ended)
+            self.infos.end_batch(last or final, ended)
+            return
+        for copy in np.flatnonzero(ended).tolist():  # one dictionary for each, as before Gymnasium 1.0
+            self.infos.add(copy, final[copy] or {})
+            self.infos.end(copy, final[copy] or {})
+
     def _mask(self, obs: Any, info: dict[str, Any], rows: Array, before: Array | None = None) -> Array | None:
         if self.masked and infos.MASK not in info:
             info = {infos.MASK: obs[infos.MASK]}
@@ -97,11 +119,11 @@ class Native:
         """Final observations of rows that ended, and observations and masks that begin the next episodes."""
         rows = np.flatnonzero(ended)
         if self.mode == AutoresetMode.SAME_STEP:
-            finals = info["final_obs"]
+            finals = next((info[key] for key in FINAL_KEYS if key in info), obs)  # a terminal one has no value
             seen = np.stack([self.encoder.encode(_row(finals, int(b))) for b in rows])
             return obs, (rows, seen), mask
         seen = self.encoder.encode(obs, (self.copies,))[rows]  # a copy
-        obs, info = self.env.reset(options={"reset_mask": ended})
+        obs, info = self.tensors.to_arrays(self.env.reset(options={"reset_mask": ended}))
         return obs, (rows, seen), self._mask(obs, info, ended, mask)
 
     def _begin_again(self, failures: tuple[str, ...] = ()) -> Step:

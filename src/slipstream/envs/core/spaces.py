@@ -175,9 +175,14 @@ def _supported(space: Space, what: str) -> None:
             _supported(part, what)
     elif not isinstance(space, LEAVES) and not is_text(space):
         raise ConfigError(
-            f"{what} space {space} is not supported; supported are Box, Discrete, MultiDiscrete, MultiBinary, Text, "
-            "and Dict and Tuple of these"
+            f"{what} space {_name_space(space)} is not supported; supported are Box, Discrete, MultiDiscrete, "
+            "MultiBinary, Text, and Dict and Tuple of these"
         )
+
+
+def _name_space(space: object) -> str:
+    old = type(space).__module__.startswith("gym.")
+    return f"{space} of the old package gym (use gymnasium.spaces)" if old else str(space)
 
 
 def width(space: Space) -> int:
@@ -463,6 +468,6 @@ def actions(space: Space) -> Actions:
             return Actions(space, Head("multi", sizes) if len(sizes) > 1 else Head("categorical", sizes), parts)
         return Actions(space, Head("mixed", sizes, numbers), parts)
     raise ConfigError(
-        f"action space {space} is not supported; supported are Discrete, MultiDiscrete, MultiBinary, Box, "
-        "and Dict and Tuple of these"
+        f"action space {_name_space(space)} is not supported; supported are Discrete, MultiDiscrete, MultiBinary, "
+        "Box, and Dict and Tuple of these"
     )

@@ -187,7 +187,7 @@ class Copies:
         self.mask: Array | None = None
         self.infos = infos.Infos(copies)
         self.masked, self.asks = infos.masked(first.observation_space, self.head), infos.asks(first) is not None
-        self.discrete = self.head.choices > 0
+        self.discrete, self.wrapper_masks = self.head.choices > 0, self.asks and infos.is_masked_by_wrapper(first)
         self.failures: list[str] = []  # not yet reported
         # terminated, truncated, valid and starts of a step in which no episode ends or starts; these are read-only
         self.uneventful = tuple(np.broadcast_to(flag, copies) for flag in (False, False, True, False))
@@ -230,8 +230,8 @@ class Copies:
         if ended:  # nothing is chosen in a final state, and its mask may well be empty
             self.mask[b] = True
             return
-        allowed = info.get(infos.MASK)
-        if allowed is None and self.masked:
+        allowed = None if self.wrapper_masks else info.get(infos.MASK)
+        if allowed is None and self.masked and not self.wrapper_masks:
             allowed = obs[infos.MASK]
         if allowed is None and self.asks and (method := infos.asks(self.envs[b])) is not None:
             allowed = method()

@@ -26,7 +26,7 @@ from slipstream.envs.core import instances, module_state
 from slipstream.envs.core.fingerprint import fingerprint
 from slipstream.envs.core.goals import REACHED, WANTED, GoalFunction, goals_of, info_needed, outermost
 from slipstream.envs.core.infos import KeptInfo
-from slipstream.envs.core.native_vector import Native
+from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
 from slipstream.envs.core.spaces import is_image, leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent import rows as agents
@@ -104,6 +104,13 @@ def _layout(
             f"{left}: this program has another value than the workers, where the module's own code sets it; if it is "
             "a setting, pass it in env_kwargs"
         )
+    if run.backend == "process" and objects.module_state and objects.module_state.edited:
+        warnings.append(
+            f"{', '.join(objects.module_state.edited)}: the file has changed since this program imported it. Workers "
+            "train the new code, and this program evaluates the old; reload the module, or restart the program"
+        )
+    if isinstance(batch := env.batch if isinstance(env, FirstOfBatch) else env, Native) and not batch.declares_mode:
+        warnings += [UNDECLARED_MODE] * registry.family_of(objects.env or run.env).wraps
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
     path = compute_path.choose(run, objects, described)

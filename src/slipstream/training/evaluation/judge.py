@@ -49,6 +49,7 @@ class Allowance:
         validation: only the policy is measured, on other seeds than those of a verdict.
         max_steps: truncates an episode; 0: by what the time allows.
         cores: 0: all.
+        parallel_runs: like this one, whose environments were open at the same time.
     """
 
     seconds: float
@@ -56,6 +57,7 @@ class Allowance:
     validation: bool = False
     max_steps: int = 0
     cores: int = 0
+    parallel_runs: int = 1
     should_stop: Callable[[], bool] = lambda: False
 
 
@@ -141,7 +143,9 @@ class Judge:
             return None
         entrants = self._list_entrants(allowance.validation)
         processes = 1 if run.backend == "thread" else allowance.cores or usable_cores()
-        processes = min(run.worker_count, MAX_PROCESSES if run.waits else min(processes, MAX_PROCESSES))
+        processes = min(
+            run.worker_count * allowance.parallel_runs, MAX_PROCESSES if run.waits else min(processes, MAX_PROCESSES)
+        )
         affordable = allowance.seconds / max(1e-6, summary.get("step_seconds", 0.0) * self.env.agents)  # by a process
         usual = float(np.mean(lengths or 0))
         if affordable < usual:

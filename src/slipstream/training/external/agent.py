@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 import threading
 import time
 from collections.abc import Callable
+from concurrent import futures
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -25,6 +27,7 @@ from slipstream.store.parameters import Store
 from slipstream.training.assembly.architecture import architecture
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.callbacks import EVENTS, Callbacks
+from slipstream.training.external import program_end
 from slipstream.training.external.actor import ExternalActor
 from slipstream.training.external.episode import AgentEpisode, Controller, Trained
 from slipstream.training.external.first_episodes import FirstEpisodes
@@ -49,7 +52,7 @@ class Agent:
 
     The first episodes are played at random, to derive the configuration; the `act` after them waits until the learner
     has started. With a controller as `init`, the first episodes clone it instead.
-    Episodes that begin after training get the deterministic actions of the trained policy.
+    Episodes that begin after training get the actions of the trained policy.
 
     Args:
         observation_space, action_space: Gymnasium spaces.
@@ -63,6 +66,8 @@ class Agent:
     Raises:
         ConfigError: the spaces or the options are not valid, or do not fit the run that is there.
     """
+
+    _start_patience = math.inf  # seconds that an action waits for the learner's start, before it is a random one
 
     def __init__(
         self,
@@ -93,10 +98,13 @@ class Agent:
         self._actor: ExternalActor | None = None
         self._live: LiveRun | None = None
         self._trained: Trained | None = None
+        self._starting: tuple[futures.Future[None], FirstEpisodes] | None = None
+        self._starter = futures.ThreadPoolExecutor(1)
         if run and requeue.can_continue(Path(run)):
             self._continue(Path(run))
         else:
             self._prepare()
+        program_end.call_at_end(self._close_at_exit)
 
     def _prepare(self) -> None:
         """Raise now what would fail after random play."""
@@ -157,6 +165,11 @@ class Agent:
     def _controller(self, current: Controller | None) -> Controller:
         if (actor := self._actor) is not None and actor.ready and not actor.over:
             return actor
+        if self._starting is not None:
+            started, random_play = self._starting
+            if futures.wait([started], self._start_patience).not_done:
+                return random_play
+            started.result()
         if self._first is not None:
             if self._cloning is not None:
                 if not self._cloning.dagger.done:
@@ -164,13 +177,17 @@ class Agent:
                 self._objects.clone = self._cloning.dagger.finish()
             elif not self._first.enough:
                 return self._first
+            elif self._start_patience < math.inf and not self._wait:
+                random_play = FirstEpisodes(self._first.run, self._first.description)
+                self._starting = self._starter.submit(self._begin, self._first), random_play
+                return random_play
             self._begin(self._first)
         if isinstance(current, ExternalActor):  # the episode continues with the last weights
             self._poll()
             return current
         if (actor := self._await_actor()) is not None:
             return actor
-        self._trained = self._trained or Trained(self.policy())
+        self._trained = self._trained or Trained(policy := self.policy(), policy.deterministic)
         return self._trained
 
     def _poll(self) -> None:
@@ -202,7 +219,12 @@ class Agent:
 
     def close(self) -> Result | None:
         """Learn from the steps that are left, and end the run with a checkpoint; None if training has not begun."""
+        program_end.cancel_call(self._close_at_exit)
         with self._lock:
+            if self._starting is not None:
+                self._starting[0].result()
+            if self._first is not None and self._first.steps and self._place:  # its next start then trains at once
+                self._begin(self._first)
             if self._first is not None and self._cloning is not None and (steps := self._cloning.dagger.steps):
                 self._request = self._request.with_arguments({"cloning_steps": steps})  # the labels so far are kept
                 self._objects.clone = self._cloning.dagger.finish()
@@ -218,9 +240,23 @@ class Agent:
                 time.sleep(0.002)
         return self.result
 
+    def _close_at_exit(self) -> None:
+        if self._first is not None and not hasattr(sys, "last_value"):  # a running run ends by its own handler
+            self.close()
+
+    def _withdraw_if_unused(self) -> bool:
+        """Give the agent up if it has had no step and has begun no run."""
+        if self._first is None or self._first.steps or (self._cloning is not None and self._cloning.dagger.steps):
+            return False
+        self._first = None
+        self.close()
+        return True
+
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is not None and issubclass(kind, Exception) and self._cloning is None:
+            self._place = None  # the few steps of a faulty program are not to fix the configuration
         with suppress(*([Exception] if kind else [])):  # the program's own error comes first
             self.close()

@@ -60,7 +60,7 @@ class AgentEpisode:
 
         Args:
             obs: an element of the observation space.
-            reward: for the previous action; left out in the first call of an episode.
+            reward: for the previous action; left out, or 0, in the first call of an episode.
             action_mask: True for each action that is allowed now.
             info: its numbers become metrics, as those of a Gymnasium environment do.
 
@@ -69,6 +69,8 @@ class AgentEpisode:
             RunFailed: training has failed.
         """
         with self._lock:
+            if self._play is None and infos.numeric(reward) and not np.asarray(reward).any():
+                reward = None
             controller = self._next(self._controller)
             m = self._checked(controller.description, obs, reward, action_mask, info)
             total, length = self.total_reward + m.reward, self.length + (reward is not None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from contextlib import suppress
 
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
@@ -18,6 +19,9 @@ def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -
         if error["kind"] == "failed":
             return RunFailed(error["message"])
         return RunFailed(f"{problem}: {error['message']}\n{error['traceback']}")
+    with suppress(OSError):  # it could not even write its error
+        if shutil.disk_usage(pool.room).free < 2**20:
+            return RunFailed(f"{problem}, as the disk of {pool.room.parent} is full")
     return RunFailed(f"{problem} (exit code {ended.code})\n{read_job_output(pool, ended.index)[-2000:]}")
 
 

@@ -18,6 +18,7 @@ import ctypes
 import faulthandler
 import gc
 import importlib
+import io
 import json
 import os
 import pickle
@@ -41,7 +42,7 @@ from slipstream.training.processes.pidfd import open_pidfd
 
 PR_SET_PDEATHSIG = 1
 STOPPING = {signal.SIGINT, signal.SIGTERM}
-NEEDS_TORCH = signal.SIGUSR2
+NEEDS_TORCH = signal.SIGURG
 JOB_MODULES = ("slipstream.training.evaluation.survey",)  # of higher layers, whose jobs must start quickly
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
@@ -239,7 +240,7 @@ def ignore_signals() -> None:
 
 def _ignore_batch_signals() -> None:
     """A batch system or a closing terminal may send these to every process, and the parent writes a checkpoint."""
-    for number in (signal.SIGHUP, signal.SIGUSR1):
+    for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, lambda *_: None)
             signal.siginterrupt(number, False)
@@ -384,6 +385,8 @@ def _run(job: dict[str, Any]) -> None:
         os.dup2(out, 1)
         os.dup2(out, 2)
         os.close(out)
+        if isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(line_buffering=True)
         faulthandler.enable()
         faulthandler.register(signal.SIGUSR1, all_threads=True)
         sys.path[:] = job["path"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -18,6 +19,7 @@ from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.workers.entry_points import BEAT, beat_into, describe
 
 POLL = 0.005  # seconds between polls
+PROMPT_SECONDS, MAX_PROMPT_LINES = 1.0, 10  # an environment that stalls may have asked the user to start a program
 WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
 
 
@@ -64,7 +66,7 @@ def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:
 
 def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[], str | None]) -> None:
     """Wait for job 0 of a pool, which makes the environment, `seconds` after each heartbeat; raises as `prepare`."""
-    begun = None
+    begun, shown = None, len(read_job_output(pool, 0))
     while not (ended := pool.ended()):
         time.sleep(POLL)
         if why := asked():
@@ -72,6 +74,8 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
         if (begun is None and pool.begun(0)) or (pool.room / BEAT).exists() or pool.in_debugger(0):
             (pool.room / BEAT).unlink(missing_ok=True)
             begun = time.monotonic()
+        if begun is not None and time.monotonic() - begun > PROMPT_SECONDS:
+            shown = _show_output(pool, shown)
         if begun is not None and time.monotonic() - begun > seconds:
             pool.dump(0)
             time.sleep(0.1)  # for the dump
@@ -82,3 +86,11 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
     (pool.room / BEAT).unlink(missing_ok=True)
     if ended[0].code != 0:
         raise read_job_error(pool, ended[0], "the run could not be set up")
+
+
+def _show_output(pool: ProcessPool | ThreadPool, shown: int) -> int:
+    """Print the job's output after its first `shown` characters, and return its length."""
+    output = read_job_output(pool, 0)
+    for line in output[shown:].strip().splitlines()[-MAX_PROMPT_LINES:]:
+        print(f"environment: {line}", file=sys.stderr, flush=True)
+    return len(output)

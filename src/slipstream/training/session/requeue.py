@@ -17,7 +17,7 @@ from slipstream.envs import registry
 from slipstream.errors import ConfigError, reading
 from slipstream.experience.logs.data_frames import is_data_frame
 from slipstream.store import checkpoint
-from slipstream.store.run_lock import trainer
+from slipstream.store.run_lock import hold_directory
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.run_directory import discard
 
@@ -36,8 +36,9 @@ def can_continue(directory: Path) -> bool:
     ):
         return True
     ours = (directory / ".lock").exists() and not (directory / "summary.json").exists()
-    if ours and trainer(directory) is None:
-        discard(directory, made=False)
+    if ours:
+        with hold_directory(directory):  # raises for a live run, also one on another node
+            discard(directory, made=False)
     return False
 
 

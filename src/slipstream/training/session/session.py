@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import fcntl
 import os
 import time
 from collections.abc import Sequence
@@ -19,7 +18,7 @@ from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word, layout_from
-from slipstream.store.run_lock import claim, note_sigterm_handler
+from slipstream.store.run_lock import claim, note_sigterm_handler, release
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.processes.launcher import Launcher
@@ -72,8 +71,7 @@ class Session:
         """Train until the segment ends. No process and no shared memory is left, whatever happens."""
         context = self.context
         with ExitStack() as cleanup:
-            cleanup.callback(os.close, self.claim)
-            cleanup.callback(fcntl.flock, self.claim, fcntl.LOCK_UN)
+            cleanup.callback(release, self.claim)
             cleanup.callback(context.log.close)
             self.pool = make_pool(context.run, context.directory, self.launcher, context.local_actor)
             try:

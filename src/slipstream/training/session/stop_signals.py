@@ -1,4 +1,4 @@
-"""Ctrl-C, SIGTERM and SIGHUP ask for a clean end, and SIGUSR1 for a checkpoint."""
+"""Ctrl-C, SIGTERM and SIGHUP ask for a clean end, and SIGUSR1 and SIGUSR2 for a checkpoint."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def stop_signals(
 
     Args:
         again: called with them when one comes that is not the first.
-        save: called for SIGUSR1.
+        save: called for SIGUSR1 and SIGUSR2.
     """
     came: list[str] = []
     if threading.current_thread() is not threading.main_thread():
@@ -27,7 +27,7 @@ def stop_signals(
     terminals = [fd for fd in (1, 2) if os.isatty(fd)]
 
     def handler(number: int, frame: object) -> None:
-        if number == signal.SIGUSR1:
+        if number in (signal.SIGUSR1, signal.SIGUSR2):
             save()
             return
         if number == signal.SIGHUP:
@@ -39,7 +39,8 @@ def stop_signals(
         if again is not None and len(came) > 1:
             again(came)
 
-    unclaimed = [s for s in (signal.SIGHUP, signal.SIGUSR1) if signal.getsignal(s) is signal.SIG_DFL]  # not by nohup
+    optional = signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2
+    unclaimed = [s for s in optional if signal.getsignal(s) is signal.SIG_DFL]  # not by nohup
     before = {s: signal.signal(s, handler) for s in (signal.SIGINT, signal.SIGTERM, *unclaimed)}
     try:
         yield came

@@ -43,7 +43,8 @@ from slipstream.watch import terminal
 from slipstream.watch.digits import figure
 
 PORTFOLIO_FRACTION, MAX_ATTEMPT_FRACTION = 0.55, 0.25  # of the time
-VERDICT_FRACTION, SLOW_VERDICT_FRACTION = 0.03, 0.08
+MIN_VERDICT_FRACTION, MAX_VERDICT_FRACTION, VERDICT_EPISODES = 0.03, 0.08, 300
+ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 VALIDATION_FRACTION = 0.08  # of an attempt's time
 MAX_OVERRUN = 1.4  # times an attempt's time, where it is slower than its pilot run
 MIN_ATTEMPT_STEPS = 50_000  # fewer do not rank the candidates
@@ -63,12 +64,18 @@ class TimeBudget:
         self.begun = time.monotonic() - ledger.used
         self.view = terminal.view("plain" if show == "auto" else show, "", 0)
         self.judged = bool(plan.run.verdict) and not exists_once(plan.run, objects)
-        reserve = self.judged * (SLOW_VERDICT_FRACTION if plan.run.has_slow_steps else VERDICT_FRACTION)
-        self.end_of_training = self.begun + (1 - reserve) * ledger.seconds
+        self.end_of_training = self.begun + (1 - self.judged * self._estimate_verdict_fraction()) * ledger.seconds
         self.pilots: dict[object, Pilot] = {}
         self.progress: dict[int, str] = {}
         self.lock, self.next_progress = threading.Lock(), time.monotonic() + PROGRESS_SECONDS
         self.satisfied = False  # the target is reached, or a callback has asked to stop
+
+    def _estimate_verdict_fraction(self) -> float:
+        facts = self.plan.facts
+        if facts is None or self.plan.run.has_slow_steps:
+            return MAX_VERDICT_FRACTION if self.plan.run.has_slow_steps else MIN_VERDICT_FRACTION
+        seconds = VERDICT_EPISODES * max(facts.length, facts.lockstep) * facts.step_seconds
+        return min(MAX_VERDICT_FRACTION, max(MIN_VERDICT_FRACTION, seconds / self.ledger.seconds))
 
     def run(self) -> Result:
         """Use the time, and return the best attempt with its verdict.
@@ -179,7 +186,10 @@ class TimeBudget:
 
     def _measure_speed(self, options: Json, cores: int, seconds: float) -> Pilot:
         """Fly a pilot for an attempt of these seconds, unless one with the same costs has flown."""
-        run = self._resolve(options | {"total_steps": Run.total_steps}, cores).run
+        steps, facts = Run.total_steps, self.plan.facts
+        if facts and facts.step_seconds and not self.plan.run.has_slow_steps:  # a larger batch would prolong the pilot
+            steps = min(steps, max(MIN_ATTEMPT_STEPS // 2, int(seconds / facts.step_seconds / 2)))
+        run = replace(self._resolve(options | {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
         if (key := (run.algorithm, run.net.core, run.explore, cores)) not in self.pilots:
             duration = max(MIN_PILOT_SECONDS, PILOT_FRACTION * seconds)
             train = partial(self.runner.train, cluster=self._uses_node(cores))
@@ -305,7 +315,10 @@ class TimeBudget:
             should_stop=self.runner.stopping.is_set,
         )
         verdict = Judge(result.directory, self.objects, result.summary).pass_verdict(allowance)
-        attempt.score, attempt.margin = verdict.mean, verdict.margin or 0.0
+        attempt.score, attempt.margin = (
+            verdict.mean,
+            ASSUMED_MARGIN * abs(verdict.mean or 0) if verdict.margin is None else verdict.margin,
+        )
 
     def _beats_the_best(self, attempt: Attempt) -> bool:
         """The longer run wins within a standard error, as the best of several scores is flattered by its selection."""
@@ -328,7 +341,12 @@ class TimeBudget:
         self.view.say(f"\nattempt {best.number}, {best.name}, is delivered. This trains it again:\n  {command}")
         seconds = min(0.1 * ledger.seconds, self.begun + ledger.seconds - time.monotonic() + 2.0)
         random_returns = self.plan.facts.returns if self.plan.facts else ()
-        result = add_verdict(from_summary(summary, self.objects), Allowance(seconds), self.show, random_returns)
+        result = add_verdict(
+            from_summary(summary, self.objects),
+            Allowance(seconds, parallel_runs=ledger.slots),
+            self.show,
+            random_returns,
+        )
         ledger.finished = True
         self._write_ledger()
         return result

@@ -16,11 +16,13 @@ from slipstream.config.files import load_config
 from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import UserObjects
+from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json, nested
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
 
-NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json")  # TensorBoard shows the attempts themselves
+# TensorBoard shows the attempts themselves.
+NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
 
 
 def deliver(attempt: Path, directory: Path) -> None:
@@ -65,7 +67,11 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
         )
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
         return f"ss.train({', '.join([request.env if objects.env else repr(request.env), *keywords])})"
-    words = ["slipstream", "train", request.env]
+    words = [
+        "slipstream",
+        "train",
+        hide_folder(request.env) if Path(request.env).is_relative_to(Path.cwd()) else request.env,
+    ]
     for name, value in options.items():
         value = json.dumps(arguments.stored_form(value)) if isinstance(value, dict) else value
         words += [f"--{name.replace('_', '-')}", *map(str, value if isinstance(value, list | tuple) else [value])]

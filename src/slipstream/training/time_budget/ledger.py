@@ -12,6 +12,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import run_from_dict, run_to_dict, write_file
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request
+from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.errors import reading
 
@@ -94,6 +95,7 @@ def read_unfinished(directory: Path) -> Ledger | None:
     if not (directory / FILE).is_file():
         return None
     with reading(f"{directory / FILE}: damaged"):
-        values = json.loads((directory / FILE).read_bytes())
-        ledger = Ledger(**values | {"attempts": [Attempt(**attempt) for attempt in values["attempts"]]})
+        values = relocate_sources(json.loads((directory / FILE).read_bytes()), directory)
+        values["attempts"] = [Attempt(**attempt) for attempt in values["attempts"]]
+        ledger = Ledger(**values)
     return None if ledger.finished else ledger

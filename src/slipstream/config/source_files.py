@@ -1,0 +1,52 @@
+"""The user's Python files that a run names. A project that is copied or moved with its runs uses its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from slipstream.config.values import KWARGS, Json, flat
+
+FILE = "sources.json"  # each absolute path that the run has named, and the way to it from the run's directory
+ABSOLUTE = re.compile(r"^/.*\.py(?=:|$)")
+
+
+def _read_sources(directory: Path) -> dict[str, str]:
+    with suppress(OSError, ValueError, AttributeError):
+        return {path: str(way) for path, way in json.loads((directory / FILE).read_bytes()).items()}
+    return {}
+
+
+def list_sources(options: Json, directory: Path) -> dict[str, str]:
+    """Return the content of `FILE` for a run with these options."""
+    named = (
+        ABSOLUTE.match(v) for name, v in flat(options).items() if isinstance(v, str) and not name.startswith(KWARGS)
+    )
+    return _read_sources(directory) | {m[0]: os.path.relpath(m[0], directory.resolve()) for m in named if m}
+
+
+def relocate_sources(stored: Json, directory: Path) -> Json:
+    """Replace each stored path by the file that is now in its place beside the run, if there is one."""
+    beside = {path: os.path.realpath(directory / way) for path, way in _read_sources(directory).items()}
+    moved = {old: new for old, new in beside.items() if new != old and os.path.isfile(new)}
+
+    def relocate(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {key: relocate(item) for key, item in value.items()}
+        return ABSOLUTE.sub(lambda m: moved.get(m[0], m[0]), value) if isinstance(value, str) else value
+
+    return relocate(stored) if moved else stored
+
+
+def hide_folder(name: str) -> str:
+    """Name a file from the working directory, or else without its folder, for what is shared with others."""
+
+    def shorten(match: re.Match[str]) -> str:
+        path = Path(match[0])
+        return f"./{path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path.name}"
+
+    return ABSOLUTE.sub(shorten, name)
