@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -32,7 +33,7 @@ NETWORKS = {  # observations, actions, options, and the further formats that tak
 
 class Noise(gym.Env):
     def __init__(self, observations: gym.Space, actions: gym.Space) -> None:
-        self.observation_space, self.action_space = observations, actions
+        self.observation_space, self.action_space = copy.deepcopy(observations), actions
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
         self.observation_space.seed(seed)

@@ -50,3 +50,10 @@ def hide_folder(name: str) -> str:
         return f"./{path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path.name}"
 
     return ABSOLUTE.sub(shorten, name)
+
+
+def hide_folders(text: str) -> str:
+    """Apply `hide_folder` to each Python file in a message."""
+    return re.sub(
+        r"""(?<![^\s"'(])/(?:[^\s/:"'][^\n/:"']*(?<! )/)+[^\s/:"']+\.py\b""", lambda m: hide_folder(m[0]), text
+    )

@@ -19,6 +19,7 @@ from slipstream.commands.report import charts
 from slipstream.commands.report.charts import Chart, Groups
 from slipstream.commands.report.family import family
 from slipstream.commands.report.run_files import RunFiles, commands, groups
+from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
 from slipstream.training.evaluation.intervals import Comparison
 
@@ -373,7 +374,7 @@ def _line(line: Json) -> list[str]:
     when = line.get("time")
     clock = time.strftime("%H:%M:%S", time.localtime(when)) if isinstance(when, int | float) else ""
     who = "parent" if line.get("worker") is None else f"worker {line['worker']}"
-    return [clock, who, str(line.get("level", "")), line["message"][-2000:]]
+    return [clock, who, str(line.get("level", "")), hide_folders(line["message"][-2000:])]
 
 
 def _words(line: str) -> str:

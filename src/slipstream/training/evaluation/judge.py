@@ -24,7 +24,13 @@ from slipstream.store import checkpoint
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.evaluation import players, traces
 from slipstream.training.evaluation.episodes import PlayedEpisode
-from slipstream.training.evaluation.intervals import average_return, compare_paired, compare_unpaired, estimate_margin
+from slipstream.training.evaluation.intervals import (
+    Comparison,
+    average_return,
+    compare_paired,
+    compare_unpaired,
+    estimate_margin,
+)
 from slipstream.training.evaluation.survey import TEST_SEEDS, VALIDATION_SEEDS, Entrant, Survey
 from slipstream.training.evaluation.trend import find_trend
 from slipstream.training.evaluation.verdict import Verdict
@@ -32,6 +38,7 @@ from slipstream.training.trained.policy import exists_once
 
 DETERMINISTIC, SAMPLED, CLONE = "deterministic", "sampled", "clone"
 POLICY_EPISODES, BASELINE_EPISODES, VALIDATION_EPISODES = 100, 32, 1_000
+FEW_EPISODES = 8
 MAX_COPIES, MAX_PROCESSES = 16, 16
 MAX_EPISODE_STEPS = 100_000
 MIN_SECONDS = 0.3  # less would not even start the workers
@@ -72,6 +79,7 @@ class Judge:
         self.env = description.stored(self.loaded.state["parts"])
         clone = directory / "checkpoints" / checkpoint.CLONE
         self.clone = checkpoint.read_policy(clone) if self.run.teacher and clone.exists() else None
+        self.cloning_returns: dict[str, list[float]] = self.clone.state["cloning"] if self.clone else {}
         self.controller_name = f"the controller {name_controller(self.run.init)}"
 
     def pass_verdict(self, allowance: Allowance) -> Verdict:
@@ -169,13 +177,15 @@ class Judge:
         played = {name: episodes for name, episodes in played.items() if math.isfinite(average_return(episodes))}
         samples = SAMPLED in played and _is_sampling_clearly_better(played[DETERMINISTIC], played[SAMPLED])
         own = played[SAMPLED if samples else DETERMINISTIC]
-        if delivers_clone := CLONE in played and compare_paired(own, played[CLONE], CLONE).difference < 0:
+        if delivers_clone := CLONE in played and self._is_clone_better(compare_paired(own, played[CLONE], CLONE)):
             own, samples = played[CLONE], False
         returns = [episode.total for episode in own]
         baselines = [name for name in survey.entrants if name not in (DETERMINISTIC, SAMPLED, CLONE)]
         compared = {name: compare_paired(own, played[name], name) for name in baselines if name in played}
         if players.RANDOM_PLAY not in compared and self.random_returns and not self.run.time_limit:
             compared[players.RANDOM_PLAY] = compare_unpaired(returns, self.random_returns, players.RANDOM_PLAY)
+        if self.controller_name not in compared and (earlier := self.cloning_returns.get("controller")):
+            compared[self.controller_name] = compare_unpaired(returns, earlier, self.controller_name)
         unmeasured = tuple(name for name in baselines if name not in compared)
         constants = [compared.pop(name) for name in players.list_constant_actions(self.env) if name in compared]
         comparisons = (*compared.values(), *sorted(constants, key=lambda other: other.difference)[:1])
@@ -194,13 +204,20 @@ class Judge:
             unmeasured=unmeasured,
         )
 
+    def _is_clone_better(self, fresh: Comparison) -> bool:
+        """Where a few fresh episodes leave it open, those of training and of cloning must agree with them."""
+        of_training, of_clone = self.loaded.state["returns"][-FEW_EPISODES:], self.cloning_returns.get("clone")
+        if fresh.episodes < FEW_EPISODES and fresh.outcome != "worse" and of_training and of_clone:
+            return fresh.difference < 0 and bool(np.mean(of_training) < np.mean(of_clone))
+        return fresh.difference < 0
+
     def _judge_training_episodes(self, reason: str) -> Verdict:
         state = self.loaded.state
         returns = [r for r in state["returns"][-max(1, state["episodes"] // 4) :] if math.isfinite(r)]
         if not returns:
             return Verdict(reason=f"no training episode has ended and {reason}")
         if self.clone is not None:
-            return replace(self._compare_with_cloning(returns, self.clone.state["cloning"]), reason=reason)
+            return replace(self._compare_with_cloning(returns, self.cloning_returns), reason=reason)
         verdict = replace(_summarize_returns(returns), reason=reason, unmeasured=("constant actions",))
         if not self.random_returns:
             return replace(verdict, unmeasured=(players.RANDOM_PLAY, *verdict.unmeasured))
