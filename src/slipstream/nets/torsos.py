@@ -63,6 +63,7 @@ class Convolutions(nn.Module):
     """Convolutions with ReLU, then a fully connected layer with ReLU."""
 
     centre = True
+    exact_mean = False  # a mean halfway between two bytes is rounded as in the kernels
     background: nn.Parameter | None
 
     def __init__(
@@ -82,8 +83,9 @@ class Convolutions(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Features of a batch of images."""
+        centring = self.centre, self.background, self.exact_mean
         for i, layer in enumerate(self.layers):
-            x = torch.relu_(_convolve(layer, x) if i else _enter(layer, x, self.last, self.centre, self.background))
+            x = torch.relu_(_convolve(layer, x) if i else _enter(layer, x, self.last, *centring))
         return torch.relu(self.fc(x.flatten(1)))
 
 
@@ -259,7 +261,9 @@ def remember_background(network: nn.Module, seen: Tensor) -> None:
             torso.background.copy_(mean.round() if x.dtype == torch.uint8 else mean)
 
 
-def _enter(layer: nn.Module, x: Tensor, last: bool, centre: bool, background: Tensor | None) -> Tensor:
+def _enter(
+    layer: nn.Module, x: Tensor, last: bool, centre: bool, background: Tensor | None, exact_mean: bool = False
+) -> Tensor:
     """The first convolution of raw images, scaled to [0, 1], minus the background and each channel's mean.
 
     The mean is over every fourth pixel and line, and is rounded for bytes, so that bfloat16 holds the differences
@@ -271,7 +275,11 @@ def _enter(layer: nn.Module, x: Tensor, last: bool, centre: bool, background: Te
     scale, dtype = 1.0 / 255.0 if x.dtype == torch.uint8 else 1.0, conv.weight.dtype
     mean = x[:, :, ::4, ::4].to(dtype).mean((2, 3)) if centre else None
     if mean is not None and background is not None:
-        mean = mean - background[:, ::4, ::4].mean((1, 2))
+        sampled = background[:, ::4, ::4]
+        if exact_mean:
+            mean = (x[:, :, ::4, ::4].to(dtype) - sampled).sum((2, 3)) / sampled[0].numel()
+        else:
+            mean = mean - sampled.mean((1, 2))
     if mean is not None and x.dtype == torch.uint8:
         mean = mean.round()
     copied = x.dtype != dtype

@@ -29,6 +29,7 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
 from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
+from slipstream.nets.torsos import Convolutions
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.trained.policy import Policy
@@ -130,6 +131,8 @@ class Standalone(nn.Module):
         for part in self.network.modules():
             if isinstance(part, LSTM):
                 part.in_numpy = part.compiled = False  # only torch operations can be exported
+            if isinstance(part, Convolutions):
+                part.exact_mean = policy.compiled
         if self.encoder.parts is not None:  # see `encode`
             self.network.shape = (width(self.space),)
         self.masks, self.memory = masks, self.network.state_size > 0
