@@ -16,8 +16,7 @@ THRESHOLD, ZOO = "the package's reward threshold", "rl-baselines3-zoo's TQC with
 def _build_classic(name: str) -> gym.Env:
     import gym_classics
 
-    if f"{name}-v0" not in gym.registry:
-        gym_classics.register("gymnasium")
+    gym_classics.register("gymnasium")  # it also selects the base class, so a worker that has the ids needs it too
     return gym.make(f"{name}-v0").unwrapped
 
 

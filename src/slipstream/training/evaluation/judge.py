@@ -56,6 +56,7 @@ class Allowance:
         validation: only the policy is measured, on other seeds than those of a verdict.
         max_steps: truncates an episode; 0: by what the time allows.
         cores: 0: all.
+        episode_factor: multiplies the episodes of a verdict, where its time is reserved anyway.
         parallel_runs: like this one, whose environments were open at the same time.
     """
 
@@ -65,6 +66,7 @@ class Allowance:
     max_steps: int = 0
     cores: int = 0
     parallel_runs: int = 1
+    episode_factor: int = 1
     should_stop: Callable[[], bool] = lambda: False
 
 
@@ -164,7 +166,7 @@ class Judge:
         return Survey(
             replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs),
             self.objects,
-            entrants,
+            {name: replace(e, episodes=e.episodes * allowance.episode_factor) for name, e in entrants.items()},
             processes,
             copies,
             allowance.max_steps or max_steps,

@@ -117,7 +117,7 @@ class ProcessPool:
         """Have a worker leave the step that it is in, and close its environments."""
         if (pid := self.pid(index)) is not None:
             with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGUSR2)
+                os.kill(pid, signal.SIGURG)
 
     def kill(self, index: int) -> None:
         """Kill a worker at once, with what it has started."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.machine import free_memory
@@ -88,9 +89,21 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
         raise read_job_error(pool, ended[0], "the run could not be set up")
 
 
+def _is_asleep(pool: ProcessPool | ThreadPool) -> bool:
+    import psutil
+
+    with suppress(psutil.Error):
+        return any(
+            psutil.Process(pid).status() == psutil.STATUS_SLEEPING for pid, job in pool.pids().items() if job == 0
+        )
+    return False
+
+
 def _show_output(pool: ProcessPool | ThreadPool, shown: int) -> int:
     """Print the job's output after its first `shown` characters, and return its length."""
     output = read_job_output(pool, 0)
+    if len(output) == shown or not _is_asleep(pool):  # a slow import only prints its banner
+        return shown
     for line in output[shown:].strip().splitlines()[-MAX_PROMPT_LINES:]:
         print(f"environment: {line}", file=sys.stderr, flush=True)
     return len(output)

@@ -339,11 +339,11 @@ class TimeBudget:
         summary |= {"run": str(self.directory), "best_attempt": best.number, "command": command}
         summary["attempts"] = [vars(attempt) for attempt in ledger.attempts if attempt.done]
         self.view.say(f"\nattempt {best.number}, {best.name}, is delivered. This trains it again:\n  {command}")
-        seconds = min(0.1 * ledger.seconds, self.begun + ledger.seconds - time.monotonic() + 2.0)
+        seconds = min(0.1 * ledger.seconds, self.begun + ledger.seconds - time.monotonic() + 1.0)
         random_returns = self.plan.facts.returns if self.plan.facts else ()
         result = add_verdict(
             from_summary(summary, self.objects),
-            Allowance(seconds, parallel_runs=ledger.slots),
+            Allowance(seconds, parallel_runs=ledger.slots, episode_factor=10),
             self.show,
             random_returns,
         )

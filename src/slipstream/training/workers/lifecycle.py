@@ -94,7 +94,7 @@ def live(life: Life, job: Job) -> None:
 
 
 def _watch_environments(store: Store) -> None:
-    """Give a heartbeat between calls to environments, and leave there when the run stops, or on SIGUSR2 within one."""
+    """Give a heartbeat between calls to environments, and leave there when the run stops, or on SIGURG within one."""
     row, control, beat, stop = store.row, store.control, int(Counter.BEAT), int(Word.STOP)
 
     def heartbeat() -> None:
@@ -108,7 +108,7 @@ def _watch_environments(store: Store) -> None:
 
     HEARTBEAT.set(heartbeat)
     if threading.current_thread() is threading.main_thread():
-        signal.signal(signal.SIGUSR2, interrupt)
+        signal.signal(signal.SIGURG, interrupt)
 
 
 def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path | None) -> Member:
