@@ -312,7 +312,7 @@ def test_options_named_exist(page: str) -> None:
     from slipstream.commands.train_options import options_of
 
     flags = {f"--{name}" for name in options_of(Run)}
-    every = flags | {"--preset", "--resume", "--algo", "--against"}
+    every = flags | {"--preset", "--resume", "--algo", "--against", "--wait"}
     every |= {f"--{name.replace('_', '-')}" for name in (*options(), *ALIASES)}
     every |= {
         f"--{n}"

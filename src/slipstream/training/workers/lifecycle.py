@@ -103,7 +103,7 @@ def _watch_environments(store: Store) -> None:
             raise Stopped
 
     def interrupt(*_: object) -> None:
-        if HEARTBEAT.get() is heartbeat and row[Counter.PHASE] in (Phase.STARTING, Phase.COLLECT):
+        if control[stop] and HEARTBEAT.get() is heartbeat and row[Counter.PHASE] in (Phase.STARTING, Phase.COLLECT):
             raise Stopped
 
     HEARTBEAT.set(heartbeat)
