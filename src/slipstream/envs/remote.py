@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import os
 import pickle
+import select
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Generic, Protocol, TypeVar, cast
 
 import cloudpickle
+import psutil
 
+from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 
-CLOSING_SECONDS = 20.0
+STARTING_SECONDS, CLOSING_SECONDS = 60.0, 20.0
 
 
 class Closable(Protocol):
@@ -53,20 +57,25 @@ class Remote(Generic[Held]):
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
         )
-        self._exchange(make)
+        self._exchange(make, STARTING_SECONDS)
 
     def call(self, method: Callable[[Held], Answer]) -> Answer:
         """Apply a function to the object; what it raises arrives as a SlipstreamError."""
         return cast(Answer, self._exchange(method))
 
-    def _exchange(self, function: object) -> object:
+    def _exchange(self, function: object, patience: float = 0.0) -> object:
+        """For `patience` seconds, a process that computes does not hang: a new interpreter imports everything."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         try:
             cloudpickle.dump(function, self.process.stdin)
             self.process.stdin.flush()
+            end = time.monotonic() + patience
+            while time.monotonic() < end and not select.select([self.process.stdout], [], [], 0.1)[0]:
+                if psutil.Process(self.process.pid).status() != psutil.STATUS_SLEEPING:
+                    HEARTBEAT.get()()
             answer = pickle.load(self.process.stdout)
-        except (OSError, EOFError):
+        except (OSError, EOFError, psutil.Error):
             answer = RunFailed("the environment's process has ended")
         if isinstance(answer, SlipstreamError):
             self.close()
