@@ -146,7 +146,7 @@ def _train(arguments: list[str], launcher: Launcher | None) -> int:
         resume=parsed.resume,
         **asked.settings,
     )
-    return _finished(result, parsed.json, show != "none")
+    return _print_result(result, parsed.json, show != "none")
 
 
 def _resume(arguments: list[str], launcher: Launcher | None) -> int:
@@ -166,10 +166,10 @@ def _resume(arguments: list[str], launcher: Launcher | None) -> int:
     changed = {"env": env, "config": parsed.config, **named(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
     result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
-    return _finished(result, parsed.json, show != "none")
+    return _print_result(result, parsed.json, show != "none")
 
 
-def _finished(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
+def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int:
     s = result.summary
     code = int(not s["steps"] and s["steps_asked"] > 0)  # the time ran out before the first step
     if as_json:
@@ -408,7 +408,7 @@ def _serve(arguments: list[str]) -> int:
     from slipstream.commands.serve.cli import main
 
     result = main(arguments)
-    return 0 if result is None else _finished(result, "--json" in arguments)
+    return 0 if result is None else _print_result(result, "--json" in arguments)
 
 
 COMMANDS: dict[str, Callable[[list[str]], int]] = {

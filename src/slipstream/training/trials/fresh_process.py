@@ -65,10 +65,13 @@ def execute(arguments: list[str], should_stop: Callable[[], bool]) -> Json:
     parent, begun = os.getpid(), time.monotonic()
     with tempfile.TemporaryFile() as errors:
         process = subprocess.Popen(
-            [sys.executable, "-m", "slipstream", *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-            stderr=errors, preexec_fn=lambda: die_with_parent(parent),
+            [sys.executable, "-m", "slipstream", *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=errors,
+            preexec_fn=lambda: die_with_parent(parent),
             env={**os.environ, VARIABLE: "0"},  # no standby launcher, so that all resource use is the run's own
-        )  # fmt: skip
+        )
         try:
             used, tree = _watch(process, should_stop)
         except BaseException:
@@ -79,10 +82,13 @@ def execute(arguments: list[str], should_stop: Callable[[], bool]) -> Json:
         said = errors.read().decode(errors="replace")[-4000:].strip()
     reaped = used.ru_utime + used.ru_stime  # rusage omits unreaped descendants; the samples omit the last moment
     return {
-        "code": process.returncode, "error": said if process.returncode else None, "wall": wall,
-        "cpu_seconds": max(reaped, sum(tree.cpu.values())), "peak_memory_mib": round(tree.peak_mib, 1),
+        "code": process.returncode,
+        "error": said if process.returncode else None,
+        "wall": wall,
+        "cpu_seconds": max(reaped, sum(tree.cpu.values())),
+        "peak_memory_mib": round(tree.peak_mib, 1),
         "gpu": float(np.mean(tree.gpu)) if tree.gpu else None,
-    }  # fmt: skip
+    }
 
 
 def _watch(process: subprocess.Popen[bytes], should_stop: Callable[[], bool]) -> tuple[Any, Tree]:
