@@ -12,11 +12,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from zlib import crc32
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
+
+if TYPE_CHECKING:
+    from torch import Tensor
 
 Array = NDArray[Any]
 Forward = Callable[[Array, Array, Array], tuple[Array, Array]]  # one step: (obs, state, starts) -> (outputs, state)
@@ -130,6 +133,8 @@ class Rollout:
     kept_info: Array | None = field(default=None, kw_only=True)
     # [T, B], of each step in the loss, where some environments have contributed more steps than others
     weight: Array | None = field(default=None, kw_only=True)
+    # `obs` on the learner's device, if it has been uploaded
+    uploaded_obs: Tensor | None = field(default=None, kw_only=True)
     stack: int = 1  # frames in an observation, each of which is stored once
     version: int = 0
     samples: int = 0  # valid rows
@@ -158,6 +163,11 @@ class Rollout:
         first = np.maximum.accumulate(np.where(self.starts, rows + self.stack - 1, -1))  # frame of the last start
         return np.asarray(np.maximum(rows[..., None] + np.arange(self.stack), first[..., None]))
 
+    def index_frames(self) -> Array:
+        """Return the `frames` as indices into `obs` with its first two axes flattened."""
+        columns = self.obs.shape[1]
+        return self.frames() * columns + np.arange(columns)[:, None]
+
     def observations(self, out: Array | None = None, planar: bool = False) -> Array:
         """What the policy saw, `[T+1, B, *shape]`; `out` and `planar` are as in `stacked`."""
         if self.stack == 1:
@@ -165,9 +175,7 @@ class Rollout:
                 return self.obs
             out[:] = self.obs
             return out
-        B = self.obs.shape[1]
-        places = self.frames() * B + np.arange(B)[:, None]
-        return stacked(self.obs.reshape(-1, *self.obs.shape[2:]), places, out, planar)
+        return stacked(self.obs.reshape(-1, *self.obs.shape[2:]), self.index_frames(), out, planar)
 
 
 def fingerprint(r: Any) -> int:

@@ -301,7 +301,6 @@ class Endless(Choices):
         ),
         ("Pendulum-v1", {"normalize_epsilon": -1.0}, "normalize_epsilon: -1.0 is negative"),
         ("Pendulum-v1", {"net": {"core": "lstm"}}, "core"),
-        ("Pendulum-v1", {"device": "cuda"}, "learns on the CPU"),
         ("Pendulum-v1", {"algo": {"chosen": 3}}, "chosen: 3 is more than the 2 critics"),
     ],
 )

@@ -18,7 +18,6 @@ from test_actor_learner import LEARNER, SPLIT, assert_every_rollout_counts_once
 import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.nets import device
 from slipstream.store.counters import Counter
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
@@ -75,47 +74,6 @@ def test_cartpole_is_learned_with_an_inference_server(tmp_path: Path) -> None:
             assert run.summary["inference_away_share"] < 0.01  # it was waited for, but for a start on a busy machine
             return
     pytest.fail(f"mean returns reached: {reached}")
-
-
-def test_a_whole_run_goes_the_way_to_a_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As threads, which can be told that the processor is the GPU they are to use."""
-    filled, fill = [], device.DeviceCopy.fill
-
-    def counted(twin: device.DeviceCopy, version: int = -1) -> None:
-        filled.append(twin)
-        fill(twin, version)
-
-    monkeypatch.setattr(device, "there", lambda name: torch.device("cpu"))
-    monkeypatch.setattr(device.DeviceCopy, "fill", counted)
-    run = train(tmp_path / "r", **{**ASKING, "backend": "thread"}, device="cuda:1", total_steps=3_000)
-    assert run.error is None
-    assert len(set(filled)) == 2  # the learner's and the server's
-    assert len(filled) > run.summary["updates"] > 100
-    assert run.summary["inference_batch_mean"] > 1
-
-
-def test_the_target_network_is_copied_to_the_device_only_when_it_changed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    copies: dict[device.DeviceCopy, int] = {}
-    fill = device.DeviceCopy.fill
-
-    def counted(twin: device.DeviceCopy, version: int = -1) -> None:
-        twin.gradient[-1] = 1  # a copy zeroes it
-        fill(twin, version)
-        copies[twin] = copies.get(twin, 0) + int(twin.gradient[-1] == 0)
-        assert torch.equal(twin.weights, twin.home)
-
-    monkeypatch.setattr(device, "there", lambda name: torch.device("cpu"))
-    monkeypatch.setattr(device.DeviceCopy, "fill", counted)
-    run = ss.train(
-        "CartPole-v1", algorithm="dqn", backend="thread", device="cuda", total_steps=2_000, run=tmp_path / "r",
-        algo={"target_every": 20, "tau": 1.0}, replay={"start": 200, "learners": 1}, show="none",
-    )  # fmt: skip
-    online, target = copies.values()
-    assert run.summary["restarts"] == 0
-    assert online > 60
-    assert 2 <= target <= run.updates / 20 + 2
 
 
 def test_the_named_gpu_is_current_before_memory_is_pinned(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,7 @@ def derived(facts: Facts, **settings: Any) -> Run:
         (Facts("gaussian"), {"algo": {"entropy": 0.1, "epochs": 2}, "update": "sync"}, "ppo"),
         (Facts("gaussian"), {"workers": 1, "copies": 1}, "appo"),
         (Facts("gaussian", goals=True), {}, "sac"),
-        (Facts("gaussian", goals=True), {"device": "cuda"}, "ppo"),
+        (Facts("gaussian", goals=True), {"device": "cuda"}, "sac"),
         (Facts("gaussian", goals=True), {"algo": {"hindsight": 1}}, "a3c"),
         (Facts("gaussian", goals=True), {"algo": {"learning_rate": 0.01}}, "sac"),
         (Facts("gaussian", goals=True), {"algo": {"epochs": 3}}, "ppo"),

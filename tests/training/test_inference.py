@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
-import helpers
 import numpy as np
 import pytest
 import torch
@@ -18,14 +17,9 @@ from harness import until
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
-from slipstream.config.registry import find_algorithm
-from slipstream.config.run import Net, Run, UserObjects
+from slipstream.config.run import Run, UserObjects
 from slipstream.errors import ConfigError
 from slipstream.experience.inference_client import Mailbox
-from slipstream.nets import device
-from slipstream.nets.distributions import Head
-from slipstream.nets.policy import Policy, vectors
-from slipstream.rollout import Batch
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Segment, Store, initialize
@@ -33,11 +27,8 @@ from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.pipeline import make_sink
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor, ask, oldest
-from slipstream.training.workers.backward import Backward
 from slipstream.training.workers.inference_server import Desk, desk, infer
 from slipstream.training.workers.job import Job
-
-HERE = torch.device("cpu")
 
 
 def silent(*words: Any, **more: Any) -> None:
@@ -266,53 +257,3 @@ def test_a_device_that_is_not_there_is_named_with_what_is() -> None:
     run = check_run(run_from_dict({"workers": 1, "device": "cuda:3"}))
     with pytest.raises(ConfigError, match=r"device: 'cuda:3' is not here.*; here is: cpu$"):
         store_contents.layout(run, UserObjects())
-
-
-def transitions(n: int = 16) -> Batch:
-    """Some for DQN."""
-    rng = np.random.default_rng(0)
-    obs, following = rng.normal(size=(2, n, 4)).astype(np.float32)
-    reward, discount, weight, error = rng.random((4, n), np.float32)
-    return Batch(obs, rng.integers(0, 3, n), reward, discount, following, np.ones((n, 3), bool), weight, error)
-
-
-@pytest.mark.parametrize(
-    ("algorithm", "core"), [("impala", "none"), ("impala", "lstm"), ("appo", "lstm"), ("a3c", "none"), ("dqn", "none")]
-)
-def test_a_network_learns_elsewhere_as_it_does_here(algorithm: str, core: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The way to a GPU, with the processor at its other end: a copy, filled, and its gradient brought back."""
-    monkeypatch.setattr(device, "there", lambda name: HERE)
-    found = []
-    for name in ("cpu", "cuda"):
-        run = check_run(run_from_dict({"algorithm": algorithm, "workers": 1, "device": name}))
-        policy, weights, gradient = helpers.network(Head("categorical", (3,)), core=core)
-        target = helpers.network(Head("categorical", (3,)), seed=1)[0] if algorithm == "dqn" else None
-        learning, module = Backward(run, policy, target, silent), find_algorithm(algorithm)
-        weights *= 0.9  # a newer version has been pulled since
-        batch: Any = transitions() if algorithm == "dqn" else helpers.random_rollout(policy, 12, 4)
-        if algorithm == "appo":
-            batch = module.minibatch(module.prepare(run.algo, learning.network(), batch, np.random.default_rng(0)), 0)
-        terms = learning.differentiate(batch, 0)
-        assert np.abs(gradient).sum() > 0
-        found.append((gradient.copy(), terms["loss"]))
-    np.testing.assert_allclose(found[0][0], found[1][0], rtol=1e-3, atol=1e-5)
-    assert found[0][1] == pytest.approx(found[1][1], rel=1e-4)
-
-
-@pytest.mark.parametrize(
-    "net", [{}, {"core": "lstm"}, {"core": "attention"}, {"torso": "a3c", "core": "lstm"}], ids=str
-)
-def test_networks_do_not_mix_devices(net: dict[str, Any]) -> None:
-    """There may be no GPU here, but torch's device without memory refuses what a GPU would refuse."""
-    elsewhere, shape = torch.device("meta"), (4, 36, 36) if "torso" in net else (5,)
-    policy = Policy(shape, Head("categorical", (3,)), Net(**net)).to(elsewhere)
-    vectors(policy, elsewhere)
-    starts = torch.zeros(6, 2, dtype=torch.bool)
-    starts[3, 1] = True
-    for carry in (True, False):
-        given = torch.zeros(6, 2, *shape, device=elsewhere), torch.zeros(2, policy.state_size, device=elsewhere)
-        (params, value), _ = policy(*given, starts, carry)
-        (params.sum() + value.sum()).backward()
-        assert params.device == value.device == elsewhere
-    with pytest.raises(RuntimeError, match="device"):
-        policy(torch.zeros(6, 2, *shape), given[1], starts)

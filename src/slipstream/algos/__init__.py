@@ -5,6 +5,8 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable
 
+from slipstream.algos._tensor_loss import tensor_loss as tensor_loss
+
 FORMER = (
     "differentiate differentiate_with draw quantile_huber standardized divided evaluated penalized possible apart "
     "wanted_entropy WHOLE"

@@ -47,10 +47,10 @@ def into_minibatches(
     data = {**estimates, "action": r.action, "valid": r.valid, "starts": r.starts[:T]}
     if r.mask is not None:
         data["mask"] = r.mask
-    if r.stack == 1:
+    if r.stack == 1 and r.uploaded_obs is None:
         data["obs"] = r.obs[:T]
     else:  # frames are not copied
-        data["places"] = r.frames()[:T] * r.obs.shape[1] + np.arange(r.obs.shape[1])[:, None]
+        data["places"] = r.index_frames()[:T]
     if policy.state_size:
         data = {k: v.copy() for k, v in data.items()}  # the rollout is overwritten by the next one
         state = r.state.copy()
@@ -65,7 +65,7 @@ def into_minibatches(
     for epoch in order:
         for part, chosen in zip(epoch, np.array_split(rng.permutation(columns), parts), strict=True):
             part[: len(chosen)] = chosen
-    if r.stack > 1:
+    if "places" in data:
         data["frames"] = r.obs.reshape(-1, *r.obs.shape[2:])
     return {**data, "state": state, "order": order.reshape(hyper.epochs * parts, width)}
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names, impala
+from slipstream.algos import former_names, impala, tensor_loss
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance, gae, normalized
+from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
 
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.policy import Policy
+    from slipstream.nets.tensors import RolloutTensors, Terms
 
 DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
@@ -86,9 +87,10 @@ class Hyperparameters:
         return impala.Hyperparameters(trace_lambda=self.gae_lambda, **{name: getattr(self, name) for name in same})
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: Policy, rollout: Rollout, steps: int, horizon: int
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int
+) -> tuple[Tensor, Terms]:
     """The loss of one rollout, and its terms for the metrics.
 
     -log pi(a|s) A - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Mnih et al. 2016, alg. S3,
@@ -101,37 +103,29 @@ def loss(
         steps: global environment steps, for the entropy schedule.
         horizon: steps at which schedules end.
     """
-    import torch
 
     from slipstream.nets.heads import log_prob_and_entropy
+    from slipstream.nets.tensors import compute_explained_variance
 
     if hyper.hindsight:
         return impala.loss(hyper.corrected(), policy, rollout, steps, horizon)
-    T = len(rollout.action)
-    seen = rollout.observations()
-    (params, value), _ = policy(
-        torch.from_numpy(seen),
-        torch.from_numpy(rollout.state),
-        torch.from_numpy(rollout.starts),
-        carry=False,
-    )
-    predicted, r = value.detach().numpy(), rollout
-    advantage, target = advantages(hyper, r, predicted, policy.networks(seen))
-    weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples))
-    mask = torch.from_numpy(r.mask) if r.mask is not None else None
-    log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], torch.from_numpy(r.action), mask)
+    r, T = rollout, len(rollout.action)
+    (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
+    advantage, target = r.scan(lambda values: advantages(hyper, r.host, values, policy.networks(r.host.obs)), value)
+    weight = r.valid / max(1, r.samples)
+    log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
 
-    policy_loss = -(log_prob * torch.from_numpy(advantage) * weight).sum()
-    value_loss = 0.5 * ((torch.from_numpy(target) - value[:T]).square() * weight).sum()
+    policy_loss = -(log_prob * advantage * weight).sum()
+    value_loss = 0.5 * ((target - value[:T]).square() * weight).sum()
     mean_entropy = (entropy * weight).sum()
     total = policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss
     return total, {
-        "loss": total.item(),
-        "policy_loss": policy_loss.item(),
-        "value_loss": value_loss.item(),
-        "entropy": mean_entropy.item(),
-        "explained_variance": explained_variance(predicted[:-1], target, r.valid),
+        "loss": total,
+        "policy_loss": policy_loss,
+        "value_loss": value_loss,
+        "entropy": mean_entropy,
+        "explained_variance": compute_explained_variance(value[:T], target, r.valid),
     }
 
 

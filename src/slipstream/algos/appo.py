@@ -12,7 +12,16 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from slipstream.algos import former_names, ppo
-from slipstream.algos.ppo import BONUS, log_probs_and_values, loss, magnet_update, minibatch, too_far
+from slipstream.algos.ppo import (
+    BONUS,
+    advantage_sums,
+    log_probs_and_values,
+    loss,
+    magnet_update,
+    minibatch,
+    standardize,
+    too_far,
+)
 from slipstream.config.ranges import check_ranges
 from slipstream.returns import vtrace
 from slipstream.rollout import Array, Rollout
@@ -21,9 +30,18 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
 
 __all__ = [
-    "BONUS", "SPLIT", "TURNS", "Hyperparameters", "loss", "magnet_update", "minibatch", "prepare",
+    "BONUS",
+    "SPLIT",
+    "TURNS",
+    "Hyperparameters",
+    "advantage_sums",
+    "loss",
+    "magnet_update",
+    "minibatch",
+    "prepare",
+    "standardize",
     "too_far",
-]  # fmt: skip
+]
 DEFAULTS_OF = "appo"
 SPLIT = True  # separate actors and a learner
 TURNS = True  # `vtrace` handles agents that wait for their turn

@@ -12,18 +12,16 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos import former_names
+from slipstream.algos import former_names, tensor_loss
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.policy import Policy
-    from slipstream.rollout import Sequences
+    from slipstream.nets.tensors import BatchTensors, SequenceTensors, Terms
 
 DEFAULTS_OF = "dqn"
 SPLIT = True  # separate actors and a learner
@@ -118,9 +116,15 @@ def explore(
     return np.full(len(copies), hyper.explore_start + (hyper.explore_end - hyper.explore_start) * done, np.float32)
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: Policy, batch: Batch | Sequences, steps: int, horizon: int, target: Policy
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters,
+    policy: Policy,
+    batch: BatchTensors | SequenceTensors,
+    steps: int,
+    horizon: int,
+    target: Policy,
+) -> tuple[Tensor, Terms]:
     """The loss of one batch and its metrics; stores the TD errors in the batch.
 
     L = mean of w h(Q(s, a) - y), with h the Huber loss or half the square, and y = R + discount * Q'(s', argmax_a Q(s',
@@ -146,30 +150,31 @@ def loss(
     from torch.nn import functional as F
 
     from slipstream.nets import heads
+    from slipstream.nets.tensors import BatchTensors, compute_explained_variance
 
     members = getattr(policy, "ensemble", None) is not None
-    several, valid = hyper.quantiles > 0 or members, np.ones(len(batch.action), bool)
-    if isinstance(batch, Batch):
+    several = hyper.quantiles > 0 or members
+    if isinstance(batch, BatchTensors):
         q, chooser, later = _single(hyper, policy, batch, target)
-        weight = batch.weight
+        valid, weight = None, batch.weight
     else:
         q, chooser, later = _in_order(hyper, policy, batch, target)
         valid = batch.valid.reshape(-1)
-        weight = np.where(batch.valid, batch.weight, np.float32(0)).reshape(-1)
+        weight = torch.where(batch.valid, batch.weight, 0).reshape(-1)
     if batch.bonus is not None:
-        more = torch.from_numpy(batch.bonus.reshape(*batch.bonus.shape, *(1,) * several))
+        more = batch.bonus.reshape(*batch.bonus.shape, *(1,) * several)
         chooser, later = chooser + more, later + more
-    n, rows = max(1, batch.samples), torch.arange(len(valid))
-    mask = torch.from_numpy(batch.mask.reshape(len(valid), -1))
-    reward, discount = (torch.from_numpy(a.reshape(-1, *(1,) * several)) for a in (batch.reward, batch.discount))
+    n, rows = max(1, batch.samples), torch.arange(len(q), device=q.device)
+    mask = batch.mask.reshape(len(q), -1)
+    reward, discount = (a.reshape(-1, *(1,) * several) for a in (batch.reward, batch.discount))
     with torch.no_grad():
         if members:
             best = heads.best_action(chooser.transpose(-1, -2), mask.unsqueeze(-2))
             value = later.gather(-2, best.unsqueeze(-2)).squeeze(-2)
         else:
             value = later[rows, heads.best_action(chooser.mean(-1) if several else chooser, mask)]
-        y = reward + torch.where(discount == 0, torch.zeros(()), discount * value)
-    q = q[rows, torch.from_numpy(batch.action.reshape(-1))]
+        y = reward + torch.where(discount == 0, 0, discount * value)
+    q = q[rows, batch.action.reshape(-1)]
     predicted = q.detach()
     if hyper.quantiles:
         part, error = heads.quantile_loss(q, y, hyper.huber), heads.distance(predicted, y)
@@ -179,35 +184,37 @@ def loss(
         part, error = kind(q, y, reduction="none") * (1.0 if hyper.huber else 0.5), predicted - y
         if members:
             part, error, predicted, y = (x.mean(-1) for x in (part, error, predicted, y))
-    total = (part * torch.from_numpy(weight)).sum() / n
-    batch.set_errors(error.numpy())
+    total = (part * weight).sum() / n
+    batch.set_errors(error)
     return total, {
-        "loss": total.item(),
-        "value_loss": total.item(),
-        "q_value": float(predicted.numpy()[valid].mean()),
-        "explained_variance": explained_variance(predicted.numpy(), y.numpy(), valid),
+        "loss": total,
+        "value_loss": total,
+        "q_value": (predicted if valid is None else torch.where(valid, predicted, 0)).sum() / n,
+        "explained_variance": compute_explained_variance(predicted, y, valid),
     }
 
 
-def _single(hyper: Hyperparameters, policy: Policy, batch: Batch, target: Policy) -> tuple[Tensor, Tensor, Tensor]:
+def _single(
+    hyper: Hyperparameters, policy: Policy, batch: BatchTensors, target: Policy
+) -> tuple[Tensor, Tensor, Tensor]:
     """Q-values `[N, A, ...]` of `obs`, and of `next_obs` under the selecting network and the target network."""
     import torch
 
-    next_obs = torch.from_numpy(batch.next_obs)
+    next_obs = batch.next_obs
     with torch.no_grad():
         later = values(hyper, target, next_obs)
         chooser = values(hyper, policy, next_obs) if hyper.double else later
-    return values(hyper, policy, torch.from_numpy(batch.obs)), chooser, later
+    return values(hyper, policy, batch.obs), chooser, later
 
 
 def _in_order(
-    hyper: Hyperparameters, policy: Policy, batch: Sequences, target: Policy
+    hyper: Hyperparameters, policy: Policy, batch: SequenceTensors, target: Policy
 ) -> tuple[Tensor, Tensor, Tensor]:
     """As `_single` for sequences `[L * N, A, ...]`: both networks start from the actor's stored hidden state."""
     import torch
 
     first, (L, N) = batch.burn_in, batch.valid.shape
-    obs, starts, begun = (torch.from_numpy(a) for a in (batch.obs, batch.starts, batch.state))
+    obs, starts, begun = batch.obs, batch.starts, batch.state
 
     def unrolled(network: Policy) -> Tensor:
         state = begun
@@ -216,7 +223,7 @@ def _in_order(
                 _, state = network(obs[:first], state, starts[:first])
         return _values(hyper, network, obs[first:], state, starts[first:])
 
-    then, columns = torch.from_numpy(batch.then - first), torch.arange(N)
+    then, columns = batch.then - first, torch.arange(N, device=obs.device)
     with torch.no_grad():
         later = unrolled(target)[then, columns].flatten(0, 1)
     q = unrolled(policy)
@@ -229,7 +236,9 @@ def values(hyper: Hyperparameters, policy: Policy, obs: Tensor) -> Tensor:
     import torch
 
     n = len(obs)
-    return _values(hyper, policy, obs[None], torch.zeros(n, 0), torch.zeros(1, n, dtype=torch.bool))[0]
+    return _values(hyper, policy, obs[None], torch.zeros(n, 0, device=obs.device), torch.zeros(1, n, dtype=torch.bool))[
+        0
+    ]
 
 
 def _values(hyper: Hyperparameters, policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> Tensor:

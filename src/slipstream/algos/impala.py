@@ -7,14 +7,15 @@ A3C's n-step actor-critic loss.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names
+from slipstream.algos import former_names, tensor_loss
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance, vtrace
+from slipstream.returns import vtrace
 from slipstream.rollout import Rollout
 from slipstream.schedule import Shape, scheduled
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.policy import Policy
+    from slipstream.nets.tensors import RolloutTensors, Terms
 
 DEFAULTS_OF = "impala"
 SPLIT = True  # separate actors and a learner
@@ -85,9 +87,10 @@ class Hyperparameters:
             )
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: Policy, rollout: Rollout, steps: int, horizon: int
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int
+) -> tuple[Tensor, Terms]:
     """The loss of one batch of rollouts, and its terms for the metrics.
 
     -rho log pi(a|s) A - beta H(pi) + c_v (v - V)^2 / 2, the mean over valid rows, with v, rho and A by V-trace
@@ -103,33 +106,33 @@ def loss(
     import torch
 
     from slipstream.nets.heads import log_prob_and_entropy
+    from slipstream.nets.tensors import compute_explained_variance
 
     r, T = rollout, len(rollout.action)
-    (params, value), _ = policy(
-        torch.from_numpy(r.observations()), torch.from_numpy(r.state), torch.from_numpy(r.starts), carry=False
+    (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
+    log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
+    recursion = partial(
+        vtrace, r.host, gamma=hyper.gamma, lam=hyper.trace_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
     )
-    mask = torch.from_numpy(r.mask) if r.mask is not None else None
-    log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], torch.from_numpy(r.action), mask)
-    predicted, now = value.detach().numpy(), log_prob.detach().numpy()
-    trace = vtrace(
-        r, predicted, now, gamma=hyper.gamma, lam=hyper.trace_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
-    )
-    target = predicted[:-1] + trace.change
+    change, delta, carried, rho = r.scan(recursion, value, log_prob)
+    target = value[:T].detach() + change
 
-    weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples) * (1 if r.weight is None else r.weight))
+    weight = r.valid / max(1, r.samples) * (1 if r.weight is None else r.weight)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
-    advantage = trace.advantage if r.bonus is None else trace.advantage + r.bonus
-    policy_loss = -(log_prob * torch.from_numpy(trace.rho * advantage) * weight).sum()
-    value_loss = 0.5 * ((torch.from_numpy(target) - value[:T]).square() * weight).sum()
+    advantage = delta + carried if r.bonus is None else delta + carried + r.bonus
+    policy_loss = -(log_prob * (rho * advantage) * weight).sum()
+    value_loss = 0.5 * ((target - value[:T]).square() * weight).sum()
     mean_entropy = (entropy * weight).sum()
     total = policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss
+    assert r.log_prob is not None
+    log_ratio = torch.where(r.valid, log_prob.detach() - r.log_prob, 0).clamp(-20, 20)
     return total, {
-        "loss": total.item(),
-        "policy_loss": policy_loss.item(),
-        "value_loss": value_loss.item(),
-        "entropy": mean_entropy.item(),
-        "explained_variance": explained_variance(predicted[:-1], target, r.valid),
-        "approx_kl": approximate_kl(r, now),
+        "loss": total,
+        "policy_loss": policy_loss,
+        "value_loss": value_loss,
+        "entropy": mean_entropy,
+        "explained_variance": compute_explained_variance(value[:T], target, r.valid),
+        "approx_kl": (log_ratio.exp() - 1 - log_ratio).sum() / max(1, r.samples),
     }
 
 

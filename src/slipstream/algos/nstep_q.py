@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos import former_names
+from slipstream.algos import former_names, tensor_loss
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance, n_step_returns
+from slipstream.returns import n_step_returns
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape
 
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.policy import Policy
+    from slipstream.nets.tensors import RolloutTensors, Terms
 
 DEFAULTS_OF = "nstep_q"
 FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # final epsilons, sec. 5.1
@@ -99,9 +100,10 @@ def explore(
     return np.asarray(1 + (last - 1) * done, np.float32)
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: Policy, rollout: Rollout, steps: int, horizon: int, target: Policy
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int, target: Policy
+) -> tuple[Tensor, Terms]:
     """The loss of one rollout, and its terms for the metrics.
 
     L = mean of (R - Q(s, a))^2 / 2 over valid steps. R is the n-step return to the end of the rollout or episode,
@@ -118,25 +120,25 @@ def loss(
     import torch
 
     from slipstream.nets import heads
+    from slipstream.nets.tensors import compute_explained_variance
 
     r, T = rollout, len(rollout.action)
-    seen, state, starts = torch.from_numpy(r.observations()), torch.from_numpy(r.state), torch.from_numpy(r.starts)
+    seen, state, starts = r.observations(), r.state, r.starts
     with torch.no_grad():
         (params, value), _ = target(seen, state, starts, carry=False)
-        later = heads.q_values(params, value, hyper.dueling).numpy()
-    next_value = tail_values(hyper, later, r)
-    returns = n_step_returns(r, next_value, hyper.gamma)
+        later = heads.q_values(params, value, hyper.dueling)
+    (returns,) = r.scan(lambda q: [n_step_returns(r.host, tail_values(hyper, q, r.host), hyper.gamma)], later)
     (params, value), _ = policy(seen, state, starts, carry=False)
-    action = torch.from_numpy(r.action).unsqueeze(-1)
+    action = r.action.unsqueeze(-1)
     q = heads.q_values(params, value, hyper.dueling)[:T].gather(-1, action).squeeze(-1)
-    weight = torch.from_numpy(r.valid.astype("float32") / max(1, r.samples))
-    total = 0.5 * ((torch.from_numpy(returns) - q).square() * weight).sum()
+    weight = r.valid / max(1, r.samples)
+    total = 0.5 * ((returns - q).square() * weight).sum()
     predicted = q.detach()
     return total, {
-        "loss": total.item(),
-        "value_loss": total.item(),
-        "q_value": (predicted * weight).sum().item(),
-        "explained_variance": explained_variance(predicted.numpy(), returns, r.valid),
+        "loss": total,
+        "value_loss": total,
+        "q_value": (predicted * weight).sum(),
+        "explained_variance": compute_explained_variance(predicted, returns, r.valid),
     }
 
 

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names
+from slipstream.algos import former_names, tensor_loss
 from slipstream.algos._minibatches import advantage_sums as advantage_sums
 from slipstream.algos._minibatches import into_minibatches as into_minibatches
 from slipstream.algos._minibatches import minibatch as minibatch
 from slipstream.algos._minibatches import standardize as standardize
 from slipstream.config.ranges import check_ranges
-from slipstream.returns import explained_variance, gae, normalized
+from slipstream.returns import gae, normalized
 from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
 
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.policy import Policy
+    from slipstream.nets.tensors import Terms
 
 DEFAULTS_OF = "ppo"
 BONUS = True  # see `into_minibatches`
@@ -165,20 +166,21 @@ def log_probs_and_values(policy: Policy, rollout: Rollout) -> tuple[Array, Array
     import torch
 
     from slipstream.nets.heads import log_prob_and_entropy
+    from slipstream.nets.tensors import RolloutTensors
+    from slipstream.nets.transfers import download
 
-    r = rollout
+    r = RolloutTensors(rollout, next(policy.parameters()).device)
     with torch.no_grad():
-        (params, value), _ = policy(
-            torch.from_numpy(r.observations()), torch.from_numpy(r.state), torch.from_numpy(r.starts), carry=False
-        )  # fmt: skip
-        mask = torch.from_numpy(r.mask) if r.mask is not None else None
-        log_prob, _ = log_prob_and_entropy(policy.head, params[:-1], torch.from_numpy(r.action), mask)
-    return log_prob.numpy(), value.numpy()
+        (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
+        log_prob, _ = log_prob_and_entropy(policy.head, params[:-1], r.action, r.mask)
+    log_probs, values = download([log_prob, value])
+    return log_probs, values
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: Policy, batch: dict[str, Array], steps: int, horizon: int
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: Policy, batch: dict[str, Tensor], steps: int, horizon: int
+) -> tuple[Tensor, Terms]:
     """The loss of one minibatch, and its terms for the metrics.
 
     -w min(rho A, clip(rho, 1 - eps, 1 + eps) A) - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Schulman
@@ -196,50 +198,49 @@ def loss(
     import torch
 
     from slipstream.nets.heads import log_prob_and_entropy
+    from slipstream.nets.tensors import compute_explained_variance
 
-    cut = {k: torch.from_numpy(v) for k, v in batch.items()}
-    valid = cut["valid"]
-    samples = max(1, int(valid.sum()))
-    weight = valid.float() / samples * cut.get("weight", 1.0)
+    valid = batch["valid"]
+    weight = valid / valid.sum().clamp(min=1)
+    if "weight" in batch:
+        weight = weight * batch["weight"]
     end = hyper.schedule_steps or horizon
 
-    (params, value), _ = policy(cut["obs"], cut["state"], cut["starts"], carry=False)
-    log_prob, entropy = log_prob_and_entropy(policy.head, params, cut["action"], cut.get("mask"))
-    advantage = cut["advantage"]
-    if hyper.normalize_advantages and hyper.normalize_over == "minibatch" and samples > 1:
+    (params, value), _ = policy(batch["obs"], batch["state"], batch["starts"], carry=False)
+    log_prob, entropy = log_prob_and_entropy(policy.head, params, batch["action"], batch.get("mask"))
+    advantage = batch["advantage"]
+    if hyper.normalize_advantages and hyper.normalize_over == "minibatch":
         advantage = normalized(advantage, valid, policy.networks(batch["obs"]), partial(torch.std, correction=0))
     # Invalid steps hold arbitrary values; their ratio must not become 0 * inf.
-    old = cut["log_prob"]
-    if "proximal" in cut:
+    old = batch["log_prob"]
+    if "proximal" in batch:
         now = log_prob.detach()
-        behaviour, old = old.maximum(now - LOG_IMPORTANCE), cut["proximal"].clamp(now - LOG_RATIO, now + LOG_RATIO)
+        behaviour, old = old.maximum(now - LOG_IMPORTANCE), batch["proximal"].clamp(now - LOG_RATIO, now + LOG_RATIO)
         advantage = advantage * torch.where(valid, old - behaviour, 0).exp()
-    change = torch.where(valid, log_prob - old, torch.zeros(()))
+    change = torch.where(valid, log_prob - old, 0)
     ratio = change.exp()
     reach = scheduled(hyper.clip_range, hyper.clip_schedule, steps, end)
     gain = torch.minimum(ratio * advantage, ratio.clamp(1 - reach, 1 + reach) * advantage)
     policy_loss = -(gain * weight).sum()
 
-    error = (value - cut["target"]).square()
+    error = (value - batch["target"]).square()
     if hyper.value_clip > 0:
-        near = cut["value"] + (value - cut["value"]).clamp(-hyper.value_clip, hyper.value_clip)
-        error = torch.maximum(error, (near - cut["target"]).square())
+        near = batch["value"] + (value - batch["value"]).clamp(-hyper.value_clip, hyper.value_clip)
+        error = torch.maximum(error, (near - batch["target"]).square())
     value_loss = 0.5 * (error * weight).sum()
     mean_entropy = (entropy * weight).sum()
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, end)
     total = policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss
     moved = ratio.detach() - 1
     return total, {
-        "loss": total.item(),
-        "policy_loss": policy_loss.item(),
-        "value_loss": value_loss.item(),
-        "entropy": mean_entropy.item(),
-        "explained_variance": explained_variance(
-            cut["value"].numpy(), cut["target"].numpy(), cut["valid"].numpy()
-        ),
-        "approx_kl": ((moved - change.detach()) * weight).sum().item(),
-        "clip_fraction": ((moved.abs() > reach).float() * weight).sum().item(),
-    }  # fmt: skip
+        "loss": total,
+        "policy_loss": policy_loss,
+        "value_loss": value_loss,
+        "entropy": mean_entropy,
+        "explained_variance": compute_explained_variance(batch["value"], batch["target"], batch["valid"]),
+        "approx_kl": ((moved - change.detach()) * weight).sum(),
+        "clip_fraction": ((moved.abs() > reach) * weight).sum(),
+    }
 
 
 def too_far(hyper: Hyperparameters, terms: dict[str, float]) -> bool:

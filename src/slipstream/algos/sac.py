@@ -8,23 +8,23 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from functools import reduce
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.algos import former_names
+from slipstream.algos import former_names, tensor_loss
 from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
+    from slipstream.nets.tensors import BatchTensors, Terms
 
 DEFAULTS_OF = "sac"
 SPLIT = True  # separate actors and a learner
@@ -153,9 +153,10 @@ def explore(
     return np.full(len(copies), 1.0 if steps < hyper.random_steps else hyper.random_share, np.float32)
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: ActorCritic, batch: Batch, steps: int, horizon: int, target: ActorCritic
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic
+) -> tuple[Tensor, Terms]:
     """The loss of one batch and its metrics; stores the TD errors in the batch.
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount (min_j Q'_j(s', a') - alpha log pi(a'|s'))
@@ -172,24 +173,25 @@ def loss(
     import torch
 
     from slipstream.nets.actor_critic import draw
+    from slipstream.nets.tensors import compute_explained_variance
 
-    alpha = temperature(hyper, policy)
-    weight, next_obs = torch.from_numpy(batch.weight), torch.from_numpy(batch.next_obs)
-    later, now = normal(batch.rng, (2, *batch.action.shape))
+    alpha = compute_temperature(hyper, policy)
+    weight, next_obs = batch.weight, batch.next_obs
+    later, now = batch.sample_normal(2, *batch.action.shape)
     with torch.no_grad():
         action, log_prob = draw(policy.parameters_of(next_obs), later)
         value = later_value(hyper, batch.rng, target.q_values(next_obs, action)[..., 0])
-        y = torch.from_numpy(batch.reward) + torch.from_numpy(batch.discount) * (value - alpha * log_prob)
-    q = policy.q_values(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))[..., 0]
+        y = batch.reward + batch.discount * (value - alpha * log_prob)
+    q = policy.q_values(batch.obs, batch.action)[..., 0]
     error = q - y
     critic_loss = (error.square() * weight).mean(1).sum() / 2
-    batch.set_errors(error.detach().abs().mean(0).numpy())
+    batch.set_errors(error.detach().abs().mean(0))
     actor_loss, terms = improve(hyper, policy, batch, alpha, now)
     return critic_loss + actor_loss, {
-        "loss": critic_loss.item(),
-        "value_loss": critic_loss.item(),
-        "q_value": q.detach().mean().item(),
-        "explained_variance": explained_variance(q[0].detach().numpy(), y.numpy()),
+        "loss": critic_loss,
+        "value_loss": critic_loss,
+        "q_value": q.detach().mean(),
+        "explained_variance": compute_explained_variance(q[0].detach(), y),
         **terms,
     }
 
@@ -197,7 +199,9 @@ def loss(
 def later_value(hyper: Hyperparameters, rng: np.random.Generator, later: Any) -> Any:
     """The minimum over the target critics' values `[critics, N]`, or over a random subset for each target (REDQ)."""
     if hyper.chosen:
-        later = later[rng.choice(len(later), hyper.chosen, replace=False)]
+        subset = rng.choice(len(later), hyper.chosen, replace=False).tolist()
+        # Indexing by an array would make the host wait for a device.
+        return clip_to_value_range(hyper, reduce(lambda a, b: a.clip(max=b), (later[critic] for critic in subset)))
     return clip_to_value_range(hyper, later.min(0) if isinstance(later, np.ndarray) else later.amin(0))
 
 
@@ -216,8 +220,13 @@ def value_range(hyper: Any) -> tuple[float, float]:
 
 
 def improve(
-    hyper: Hyperparameters, policy: ActorCritic, batch: Batch, alpha: float, noise: Tensor, average: bool = False
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters,
+    policy: ActorCritic,
+    batch: BatchTensors,
+    alpha: Tensor | float,
+    noise: Tensor,
+    average: bool = False,
+) -> tuple[Tensor, Terms]:
     """The policy's loss, the mean of alpha log pi(a|s) - Q(s, a) (eq. 9), with that of the temperature (eq. 18).
 
     Q is the minimum over the critics; it is their mean with `average` (TQC) or `chosen` (REDQ).
@@ -226,7 +235,7 @@ def improve(
 
     from slipstream.nets.actor_critic import draw
 
-    obs = torch.from_numpy(batch.obs)
+    obs = torch.as_tensor(batch.obs)  # a loss that was written for NumPy passes arrays
     action, log_prob = draw(policy.parameters_of(obs), noise)
     q_all = policy.q_values(obs, action, frozen=True).mean(-1)
     actor_loss = (alpha * log_prob - (q_all.mean(0) if average or hyper.chosen else q_all.amin(0))).mean()
@@ -234,7 +243,7 @@ def improve(
     total = actor_loss
     if not hyper.temperature and policy.log_temperature is not None:
         total = total + policy.log_temperature * (entropy - target_entropy(hyper, action.shape[-1]))
-    return total, {"policy_loss": actor_loss.item(), "entropy": entropy.item(), "temperature": alpha}
+    return total, {"policy_loss": actor_loss, "entropy": entropy, "temperature": alpha}
 
 
 def target_entropy(hyper: Hyperparameters, components: int) -> float:
@@ -242,15 +251,22 @@ def target_entropy(hyper: Hyperparameters, components: int) -> float:
     return -float(components) if hyper.target_entropy is None else hyper.target_entropy
 
 
-def temperature(hyper: Hyperparameters, policy: ActorCritic) -> float:
-    """The temperature alpha."""
+def compute_temperature(hyper: Hyperparameters, policy: ActorCritic) -> Tensor | float:
+    """Compute the temperature alpha, without a gradient."""
+    from slipstream.nets.tensors import widen
+
     if hyper.temperature or policy.log_temperature is None:
         return hyper.temperature
-    return hyper.initial_temperature * float(np.exp(policy.log_temperature.item()))
+    return hyper.initial_temperature * widen(policy.log_temperature).exp()
+
+
+def temperature(hyper: Hyperparameters, policy: ActorCritic) -> float:
+    """Return the temperature as a number, for losses that take NumPy arrays."""
+    return float(compute_temperature(hyper, policy))
 
 
 def normal(rng: np.random.Generator, shape: tuple[int, ...]) -> Tensor:
-    """Standard normal numbers."""
+    """Sample standard normal noise on the CPU, for losses that take NumPy arrays."""
     import torch
 
     return torch.from_numpy(rng.standard_normal(shape, dtype=np.float32))

@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
-from slipstream.algos import former_names
+from slipstream.algos import former_names, tensor_loss
 from slipstream.algos.sac import PRESETS as SAC
-from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, clip_to_value_range, explore, normal
+from slipstream.algos.sac import REPLAY, SPLIT, TURNS, check_decay, check_rewards, clip_to_value_range, explore
 from slipstream.algos.sac import SEARCH as SAC_SEARCH
 from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance
-from slipstream.rollout import Array, Batch
+from slipstream.rollout import Array
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
+    from slipstream.nets.tensors import BatchTensors, Terms
 
 DEFAULTS_OF = "td3"
 PRESETS: dict[str, dict[str, Any]] = SAC
@@ -113,9 +113,10 @@ def target_update(hyper: Hyperparameters, since: int) -> float:
     return hyper.tau if since >= hyper.policy_every else 0.0
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: ActorCritic, batch: Batch, steps: int, horizon: int, target: ActorCritic
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic
+) -> tuple[Tensor, Terms]:
     """The loss of one batch and its metrics; stores the TD errors in the batch.
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount min_j Q'_j(s', a'), a' the target policy's
@@ -124,22 +125,24 @@ def loss(
     """
     import torch
 
-    next_obs, obs = torch.from_numpy(batch.next_obs), torch.from_numpy(batch.obs)
-    reward, discount, weight = (torch.from_numpy(a) for a in (batch.reward, batch.discount, batch.weight))
+    from slipstream.nets.tensors import compute_explained_variance
+
+    next_obs, obs = batch.next_obs, batch.obs
+    reward, discount, weight = batch.reward, batch.discount, batch.weight
     with torch.no_grad():
         most = hyper.target_noise_clip
-        noise = (hyper.target_noise * normal(batch.rng, batch.action.shape)).clamp(-most, most)
+        noise = (hyper.target_noise * batch.sample_normal(*batch.action.shape)).clamp(-most, most)
         action = (torch.tanh(target.parameters_of(next_obs).chunk(2, -1)[0]) + noise).clamp(-1, 1)
         y = reward + discount * clip_to_value_range(hyper, target.q_values(next_obs, action)[..., 0].amin(0))
-    q = policy.q_values(obs, torch.from_numpy(batch.action))[..., 0]
+    q = policy.q_values(obs, batch.action)[..., 0]
     error = q - y
     total = critic_loss = (error.square() * weight).mean(1).sum() / 2
-    batch.set_errors(error.detach().abs().mean(0).numpy())
-    terms = {
-        "loss": critic_loss.item(),
-        "value_loss": critic_loss.item(),
-        "q_value": q.detach().mean().item(),
-        "explained_variance": explained_variance(q[0].detach().numpy(), y.numpy()),
+    batch.set_errors(error.detach().abs().mean(0))
+    terms: Terms = {
+        "loss": critic_loss,
+        "value_loss": critic_loss,
+        "q_value": q.detach().mean(),
+        "explained_variance": compute_explained_variance(q[0].detach(), y),
     }
     if batch.version % hyper.policy_every == 0:
         outputs = policy.parameters_of(obs).chunk(2, -1)[0]
@@ -147,7 +150,7 @@ def loss(
         if hyper.action_cost:  # Andrychowicz et al. 2017, appendix A
             actor_loss = actor_loss + hyper.action_cost * outputs.square().mean()
         total = total + actor_loss
-        terms |= {"policy_loss": actor_loss.item(), "saturation": saturation(outputs.detach().numpy())}
+        terms |= {"policy_loss": actor_loss, "saturation": (outputs.abs() > FLAT).float().mean()}
     return total, terms
 
 

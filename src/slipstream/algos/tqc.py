@@ -8,30 +8,28 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from slipstream.algos import former_names, sac
+from slipstream.algos import former_names, sac, tensor_loss
 from slipstream.algos.sac import (
     PRESETS,
     REPLAY,
     SPLIT,
     TURNS,
     clip_to_value_range,
+    compute_temperature,
     explore,
     improve,
-    normal,
     target_update,
-    temperature,
-)  # fmt: skip
+)
 from slipstream.config.contracts import Critics
 from slipstream.config.options import on_in_new_runs
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.returns import explained_variance
-from slipstream.rollout import Batch
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
+    from slipstream.nets.tensors import BatchTensors, Terms
 
 __all__ = [
     "PRESETS", "REPLAY", "SEARCH", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss",
@@ -69,9 +67,10 @@ def critics(hyper: Hyperparameters) -> Critics:
     return Critics(hyper.critics, hyper.quantiles, layer_norm=hyper.layer_norm)
 
 
+@tensor_loss
 def loss(
-    hyper: Hyperparameters, policy: ActorCritic, batch: Batch, steps: int, horizon: int, target: ActorCritic
-) -> tuple[Tensor, dict[str, float]]:
+    hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic
+) -> tuple[Tensor, Terms]:
     """The loss of one batch as in `sac.loss`, with quantile critics.
 
     Each critic is trained by quantile regression (eq. 11) on the pooled target quantiles without the largest (eq. 9).
@@ -80,27 +79,28 @@ def loss(
 
     from slipstream.nets import heads
     from slipstream.nets.actor_critic import draw
+    from slipstream.nets.tensors import compute_explained_variance
 
-    alpha = temperature(hyper, policy)
-    reward, discount, weight = (torch.from_numpy(a) for a in (batch.reward, batch.discount, batch.weight))
-    next_obs = torch.from_numpy(batch.next_obs)
-    later, now = normal(batch.rng, (2, *batch.action.shape))
+    alpha = compute_temperature(hyper, policy)
+    reward, discount, weight = batch.reward, batch.discount, batch.weight
+    next_obs = batch.next_obs
+    later, now = batch.sample_normal(2, *batch.action.shape)
     with torch.no_grad():
         action, log_prob = draw(policy.parameters_of(next_obs), later)
         pooled = target.q_values(next_obs, action).transpose(0, 1).flatten(1).sort(-1).values
         kept = clip_to_value_range(hyper, pooled[:, : pooled.shape[1] - hyper.dropped * hyper.critics])
         kept = kept - alpha * log_prob.unsqueeze(-1)
         y = reward.unsqueeze(-1) + discount.unsqueeze(-1) * kept
-    q = policy.q_values(torch.from_numpy(batch.obs), torch.from_numpy(batch.action))
+    q = policy.q_values(batch.obs, batch.action)
     critic_loss = (heads.quantile_loss(q, y.expand(len(q), -1, -1)) * weight).mean(1).sum()
     expected, mean = q.detach().mean(-1), y.mean(-1)
-    batch.set_errors((expected - mean).abs().mean(0).numpy())
+    batch.set_errors((expected - mean).abs().mean(0))
     actor_loss, terms = improve(hyper, policy, batch, alpha, now, bool(hyper.mean_of_critics))
     return critic_loss + actor_loss, {
-        "loss": critic_loss.item(),
-        "value_loss": critic_loss.item(),
-        "q_value": expected.mean().item(),
-        "explained_variance": explained_variance(expected[0].numpy(), mean.numpy()),
+        "loss": critic_loss,
+        "value_loss": critic_loss,
+        "q_value": expected.mean(),
+        "explained_variance": compute_explained_variance(expected[0], mean),
         **terms,
     }
 

@@ -10,19 +10,18 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-import numpy as np
-
-from slipstream.algos.sac import explore, normal, target_update
+from slipstream.algos import tensor_loss
+from slipstream.algos.sac import explore, target_update
 from slipstream.config.contracts import Critics
 from slipstream.config.ranges import check_ranges
 from slipstream.errors import ConfigError
-from slipstream.rollout import Batch
 from slipstream.schedule import Shape
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.actor_critic import ActorCritic
+    from slipstream.nets.tensors import BatchTensors, Terms
 
 __all__ = ["PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss", "target_update"]
 DEFAULTS_OF = "xqc"
@@ -126,14 +125,15 @@ def critics(hyper: Hyperparameters) -> Critics:
     return Critics(hyper.critics, hyper.atoms, hidden=hyper.critic_hidden, support=hyper.support)
 
 
+@tensor_loss
 def loss(
     hyper: Hyperparameters,
     policy: ActorCritic,
-    batch: Batch,
+    batch: BatchTensors,
     steps: int,
     horizon: int,
     target: ActorCritic,
-) -> tuple[Tensor, dict[str, float]]:
+) -> tuple[Tensor, Terms]:
     """The loss of one batch and its metrics; stores the TD errors in the batch.
 
     Critics: the cross-entropy with the distribution of R + discount (z - alpha log pi(a'|s')), where the atoms z have
@@ -142,33 +142,31 @@ def loss(
     import torch
 
     from slipstream.nets.actor_critic import draw
+    from slipstream.nets.tensors import widen
 
     assert policy.log_temperature is not None
     assert policy.categorical is not None
-    n, atoms, alpha = (
-        batch.samples,
-        policy.categorical.atoms,
-        hyper.initial_temperature * policy.log_temperature.exp().item(),
-    )
-    later, now = normal(batch.rng, (2, *batch.action.shape))
+    n, atoms = batch.samples, policy.categorical.atoms
+    alpha = hyper.initial_temperature * widen(policy.log_temperature.exp())
+    later, now = batch.sample_normal(2, *batch.action.shape)
     # A terminal observation may be a placeholder, which must not enter the batch statistics.
     ended = (batch.discount == 0).reshape(n, *[1] * (batch.obs.ndim - 1))
-    both = torch.from_numpy(np.concatenate([batch.obs, np.where(ended, batch.obs, batch.next_obs)]))
-    reward, discount, weight = map(torch.from_numpy, (batch.reward, batch.discount, batch.weight))
+    both = torch.cat([batch.obs, torch.where(ended, batch.obs, batch.next_obs)])
+    reward, discount, weight = batch.reward, batch.discount, batch.weight
     with torch.no_grad():
         next_action, log_prob = draw(policy.parameters_of(both[n:]), later)
-        actions = torch.cat([torch.from_numpy(batch.action), next_action])
+        actions = torch.cat([batch.action, next_action])
         each = target.logits(both, actions, slice(n, None))[0].softmax(-1)
-        lowest = each[(each @ atoms).argmin(0), torch.arange(n)]
+        lowest = each[(each @ atoms).argmin(0), torch.arange(n, device=each.device)]
         returns = reward[:, None] + discount[:, None] * (atoms - alpha * log_prob[:, None])
         wanted, y = projected(returns, lowest, hyper.support), (returns * lowest).sum(-1)
     logits, statistics = policy.logits(both, actions, slice(n))
     log_probs = logits.log_softmax(-1)
     total = critic_loss = -((wanted * log_probs).sum(-1) * weight).mean(1).sum()
     q = log_probs.detach().exp() @ atoms
-    batch.set_errors((q - y).abs().mean(0).numpy())
-    terms = {"loss": critic_loss.item(), "value_loss": critic_loss.item(), "q_value": q.mean().item()}
-    terms["beyond_support"] = (y.abs() > 0.95 * hyper.support).float().mean().item()
+    batch.set_errors((q - y).abs().mean(0))
+    terms: Terms = {"loss": critic_loss, "value_loss": critic_loss, "q_value": q.mean()}
+    terms["beyond_support"] = (y.abs() > 0.95 * hyper.support).float().mean()
     if batch.version % hyper.policy_delay == 0:
         action, log_prob = draw(policy.parameters_of(both[:n]), now)
         actor_loss = (alpha * log_prob - policy.q_values(both[:n], action, True, statistics)[..., 0].amin(0)).mean()
@@ -180,7 +178,7 @@ def loss(
             + policy.log_temperature * (entropy - goal)
             + policy.categorical.tracking_loss(statistics)
         )
-        terms |= {"policy_loss": actor_loss.item(), "entropy": entropy.item(), "temperature": alpha}
+        terms |= {"policy_loss": actor_loss, "entropy": entropy, "temperature": alpha}
     return total, terms
 
 

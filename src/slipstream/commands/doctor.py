@@ -100,7 +100,8 @@ def _gpu() -> Json:
     import torch
 
     names = [torch.cuda.get_device_name(i) for i in range(torch.cuda.device_count())]
-    text = f"{', '.join(names)}: --device cuda" if names else "none that torch can use; learning is on the CPU"
+    names += ["Apple's MPS"] * torch.backends.mps.is_available()
+    text = f"{', '.join(names)}: --device auto" if names else "none that torch can use; learning is on the CPU"
     return {"name": "GPU", "ok": bool(names), "text": text, "needed": False}
 
 

@@ -18,6 +18,7 @@ REFERENCE = 2  # workers of a configuration that names no number
 SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
+DEVICE_BATCH_TOLERANCE = 0.02  # by which a GPU's batch may differ in size, so that every other core has an actor
 
 # The most workers that are started unasked, and why more would not help.
 MOST = {
@@ -70,7 +71,9 @@ class Division:
         most, why = self._most()
         for workers in range(max(min(cores, most), self._fewest()), 0, -1):
             made = self.among(workers)
-            if made.split.schedule == "rounds" and workers == cores > 4:
+            if (made.split.schedule == "rounds" and workers == cores > 4) or (
+                self._feeds_device(made) and workers == cores > 1
+            ):
                 continue  # the learner needs a core
             if self._keeps_updates(made) and _accepted(made):
                 break
@@ -125,12 +128,16 @@ class Division:
 
     def _most(self) -> tuple[int, str]:
         run = self.among(self.workers + 1)
-        if self.fixed and not run.cluster:
+        if self.fixed and not (run.cluster or self._feeds_device(run)):
             return self.workers, "this configuration does not gain from more workers"
         if run.cluster or run.split.schedule is not None or (run.processes.has_learner and _has_minibatches(run)):
             return 1024, INDIVISIBLE
         kind = "sync" if _joint(run) else "minibatches" if _has_minibatches(run) else "stale"
         return MOST["replay" if run.has_replay else kind]
+
+    def _feeds_device(self, run: Run) -> bool:
+        """Tell whether the workers are actors of a learner on a GPU."""
+        return run.device != "cpu" and run.processes.has_learner
 
     def _fewest(self) -> int:
         """Workers share a core where the user's options leave no other way to keep the updates."""
@@ -142,7 +149,7 @@ class Division:
         if run.algo.rollout_steps < self._shortest:
             return False
         if _joint(run):
-            return bool(workers * steps == self._batch)
+            return bool(abs(workers * steps / self._batch - 1) <= DEVICE_BATCH_TOLERANCE * self._feeds_device(run))
         if run.processes.has_learner and _has_minibatches(run):
             return bool(run.cluster) or workers <= 4 * run.split.batch  # the policy lag, in batches
         if _has_minibatches(run):
@@ -160,8 +167,11 @@ class Division:
         suited = ("ppo", "appo", "impala") if run.waits else ("ppo",)
         if chosen or run.population > 1 or defaults_of(run.algorithm) not in suited:
             pass
-        elif run.waits or (run.cluster and self.light):
+        elif run.waits or (run.cluster and (self.light or run.device != "cpu")):
             split = replace(split, schedule="independent")
+        elif run.device != "cpu":
+            served = split.inference == "server" or "split.batch" in self.given
+            split = replace(split, schedule="independent" if served else "rounds")
         elif self.light and run.worker_count > 1 and run.backend == "process":
             split = replace(
                 split, schedule="rounds", queue=split.queue if "split.queue" in self.given else ROUNDS_QUEUE

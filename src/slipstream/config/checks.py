@@ -6,7 +6,7 @@ import dataclasses
 import re
 
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.machine import native_bfloat16, usable_cores
+from slipstream.config.machine import choose_device, native_bfloat16, usable_cores
 from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS, Replay, Rule, Split
 from slipstream.config.presets import preset_for, variant
 from slipstream.config.registry import (
@@ -314,8 +314,10 @@ def check_run(run: Run) -> Run:
         raise ConfigError(f"time_limit: {run.time_limit} is negative; 0 leaves episodes as they are")
     if not 0 <= run.normalize_epsilon < float("inf"):
         raise ConfigError(f"normalize_epsilon: {run.normalize_epsilon} is negative or NaN")
-    if not re.fullmatch(r"cpu|cuda(:\d+)?", run.device):
-        raise unknown("device", run.device, ["cpu", "cuda", "cuda:0"])
+    if not re.fullmatch(r"cpu|auto|mps|cuda(:(0|[1-9]\d*))?", run.device):
+        raise unknown("device", run.device, ["cpu", "cuda", "cuda:0", "mps", "auto"])
+    if run.device == "auto":
+        run = dataclasses.replace(run, device=choose_device())
     run.watch.check()
     for name, value in [*vars(run.limits).items(), *vars(run.watch).items()]:
         if not isinstance(value, str) and not value >= 0:
@@ -335,8 +337,11 @@ def check_run(run: Run) -> Run:
         raise ConfigError(f"workers: {workers} is too many; the maximum is 1024")
     algorithm = find_algorithm(run.algorithm)
     algorithm.check(run.algo)
-    if algorithm.critics is not None and run.device != "cpu":
-        raise ConfigError(f"device: {run.device!r} is not for {run.algorithm!r}, which learns on the CPU: use cpu")
+    if algorithm.critics is not None and run.device != "cpu" and not algorithm.takes_tensors:
+        raise ConfigError(
+            f"device: {run.device!r} is not for {run.algorithm!r}, whose loss takes NumPy arrays and so learns on the "
+            "CPU: use cpu, or write the loss with @tensor_loss as in sac.py"
+        )
     if run.autoreset == "same_step" and (algorithm.REPLAY or vars(run.algo).get("hindsight")):
         raise ConfigError("autoreset: same_step keeps no final observations, which a replay buffer and HER need")
     _check_rule(run, workers)
@@ -359,7 +364,7 @@ def check_run(run: Run) -> Run:
     run = dataclasses.replace(run, workers=workers, precision=precision)
     if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
         run = dataclasses.replace(run, algo=dataclasses.replace(run.algo, decoupled=False))
-    run = run.with_learners(1 if run.population > 1 else usable_cores())
+    run = run.with_learners(1 if run.population > 1 or run.device != "cpu" else usable_cores())
     one = run if workers != "auto" else dataclasses.replace(run, workers=1)
     _check_split(one)
     _check_replay(one)

@@ -148,6 +148,11 @@ class Algorithm(Contract):
             own()
 
     @property
+    def takes_tensors(self) -> bool:
+        """Whether the loss has the decorator `tensor_loss`; a function that wraps such a loss has not."""
+        return hasattr(type(self.loss), "TAKES_TENSORS")
+
+    @property
     def by_value(self) -> bool:
         """Whether the algorithm is value-based, with discrete actions."""
         return self.explore is not None and self.critics is None

@@ -195,3 +195,16 @@ def native_bfloat16() -> tuple[str, ...] | None:
         return None
     words = {w for line in text.splitlines() if line.lower().startswith(("flags", "features")) for w in line.split()}
     return tuple(f for f in BFLOAT16 if f in words) if words else None
+
+
+def list_devices() -> list[str]:
+    """List the devices that torch can use. This creates no CUDA context, so the process may still fork."""
+    import torch
+
+    gpus = [f"cuda:{index}" for index in range(torch.cuda.device_count())]
+    return ["cpu", *gpus, *["mps"] * torch.backends.mps.is_available()]
+
+
+def choose_device() -> str:
+    """Return what `device: auto` stands for: the first GPU, or else the CPU."""
+    return list_devices()[:2][-1].partition(":")[0]

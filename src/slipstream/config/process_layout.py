@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+DEVICE_GROUP_UPDATES = 32  # the most updates from a replay buffer that a device makes between published versions
+
 
 class Topology(StrEnum):
     """Which processes compute gradients, and from what."""

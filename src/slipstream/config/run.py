@@ -164,7 +164,8 @@ class Run:
     compile: bool = False
     """Compile the learner's network with torch.compile."""
     device: str = "cpu"
-    """Device for learning and the inference server: `cpu`, `cuda` or `cuda:N`."""
+    """Device for learning and the inference server: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU if there
+    is one."""
     net: Net = Net()  # noqa: RUF009
     """Network architecture."""
     algo: Any = None
@@ -238,6 +239,11 @@ class Run:
             return False
         layout = self.processes
         return layout.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not layout.joint_batch)
+
+    @property
+    def stays_on_device(self) -> bool:
+        """Whether one learner keeps the weights on a GPU. The imitation of a clone adjusts gradients on the host."""
+        return self.device != "cpu" and self.processes.hub_kinds.count("learner") == 1 and not self.teacher
 
     @property
     def has_slow_steps(self) -> bool:

@@ -23,6 +23,7 @@ class Role(IntEnum):
     OPPONENTS = 5
     NOISE = 6  # noise in a batch's loss; keyed by learner and version
     CLONING = 7
+    DEVICE = 8
 
 
 def seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:

@@ -14,6 +14,7 @@ from typing import Any, cast
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.rollout import Array, Rollout, Shapes, Source, aligned
@@ -131,18 +132,19 @@ class RolloutQueue:
         self.taken = tuple((a, n) for a, n in enumerate(self.seen) if n > self.rings[a].tally.tail[0])
         self.release()
         self.sources: tuple[Source, ...] = ()  # the same for the record
-        self.room = self._room(arrays, run.batch_rollouts)
+        stacks_itself = find_algorithm(run.algorithm).takes_tensors
+        self.room = self._room(arrays, run.batch_rollouts, stack if run.stays_on_device and stacks_itself else 1)
         self.rollout = self.room  # the batch
 
-    def _room(self, arrays: Shapes, rollouts: int) -> Rollout:
-        """Memory of a batch: columns of a rollout side by side with those of the others, frames stacked."""
+    def _room(self, arrays: Shapes, rollouts: int, stack: int) -> Rollout:
+        """Allocate a batch: the rollouts' columns side by side. With `stack` 1 it holds whole observations."""
         T, B = arrays["reward"][0]
-        whole = {**arrays, "obs": ((T + 1, B, *self.shape), arrays["obs"][1])}
+        whole = arrays if stack > 1 else {**arrays, "obs": ((T + 1, B, *self.shape), arrays["obs"][1])}
         made: dict[str, Array] = {}
         for name, (shape, dtype) in whole.items():
             axis = 0 if name == "state" else 1
             made[name] = aligned((*shape[:axis], shape[axis] * rollouts, *shape[axis + 1 :]), dtype)
-        return Rollout(**cast(Any, made))
+        return Rollout(**cast(Any, made), stack=stack)
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
         """The next batch; None if `stopped()`, or if all is learned from and no process will send more for now.
@@ -220,6 +222,17 @@ class RolloutQueue:
             self.rings[actor].tally.acknowledge(number)
         self.taken = ()
 
+    def defer_release(self) -> Callable[[], None]:
+        """Return the batch's `release`, for a learner that takes the next batch before it publishes this one."""
+        taken = self.taken
+
+        def release() -> None:
+            newer, self.taken = self.taken, taken
+            self.release()
+            self.taken = () if newer is taken else newer
+
+        return release
+
     def left(self) -> int:
         """Rollouts that have arrived and were not learned from."""
         self.poll()
@@ -235,14 +248,19 @@ def side_by_side(parts: list[Rollout], room: Rollout, sizes: tuple[int, ...]) ->
     made = {name: a[: ends[-1]] if name == "state" else a[:, : ends[-1]] for name, a in made.items()}
     moments = np.zeros_like(parts[0].moments)
     for part, begin, end in zip(parts, ends - columns, ends, strict=True):
-        part.observations(out=made["obs"][:, begin:end])
         for name, to in made.items():
             source = getattr(part, name)
             if name == "state":
                 to[begin:end] = source
-            elif name != "obs":
+            elif name == "obs" and room.stack == 1:
+                part.observations(out=to[:, begin:end])
+            else:
                 to[:, begin:end] = True if source is None else source  # no mask: all is allowed
         merge_each(moments, part.moments, sizes)
     return Rollout(
-        **made, version=min(p.version for p in parts), samples=sum(p.samples for p in parts), moments=moments
+        **made,
+        stack=room.stack,
+        version=min(p.version for p in parts),
+        samples=sum(p.samples for p in parts),
+        moments=moments,
     )

@@ -117,6 +117,6 @@ def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callabl
     """A forward function on a device, and a function that copies new weights there."""
     if name == "cpu":
         return forward_for(policy)[0], lambda: None
-    device.select(name)
-    twin = device.DeviceCopy(policy, device.there(name))
-    return torch_forward(twin.network)[0], twin.fill
+    device.select_device(name)
+    twin = device.DeviceCopy(policy, device.find_device(name))
+    return torch_forward(twin.network)[0], twin.upload_weights

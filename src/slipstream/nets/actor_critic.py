@@ -27,6 +27,8 @@ from slipstream.nets.torsos import MLP
 class ActorCritic(Policy):
     """A policy and an ensemble of Q-networks, which take one batched matrix multiplication per layer."""
 
+    noise: Tensor | None
+
     def __init__(
         self, shape: tuple[int, ...], head: Head, net: Net, critics: Critics, torso: Any = None,
         parts: Parts | None = None, explore: str = "none",
@@ -45,7 +47,7 @@ class ActorCritic(Policy):
         self.novelty = None  # placed after the critics, as actors do not need it
         del self.v  # the critics replace the value head
         self.critics = critics
-        self.noise = None if self.log_std is None else self.log_std.detach().clone()
+        self.register_buffer("noise", None if self.log_std is None else self.log_std.detach().clone(), persistent=False)
         plain = isinstance(self.torso, MLP)
         self.encoder = None if plain else make_torso(shape, net, torso, parts)
         features = math.prod(shape) if self.encoder is None else self.encoder.out_features
@@ -122,7 +124,7 @@ class ActorCritic(Policy):
     def logits(self, obs: Tensor, action: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
         """See `CategoricalCritics.logits`."""
         assert self.categorical is not None
-        with torch.autocast("cpu", torch.bfloat16, enabled=self.precision == "bfloat16"):
+        with torch.autocast(obs.device.type, torch.bfloat16) if self.precision == "bfloat16" else nullcontext():
             return self.categorical.logits(self._layers, self._inputs(obs, action, frozen=False), rows)
 
     def _inputs(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:

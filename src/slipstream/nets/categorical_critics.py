@@ -30,6 +30,8 @@ class CategoricalCritics(nn.Module):
     the batches' by `tracking_loss`, so that they are shared, stored and replayed as all weights are.
     """
 
+    atoms: Tensor
+
     def __init__(self, layers: Layers, support: float, activation: Callable[[Tensor], Tensor]) -> None:
         """It initializes the layers."""
         super().__init__()
@@ -38,7 +40,8 @@ class CategoricalCritics(nn.Module):
         self.gains = nn.ParameterList(torch.ones(shape) for shape in shapes)
         self.means = nn.ParameterList(torch.zeros(shape) for shape in shapes)
         self.log_deviations = nn.ParameterList(torch.zeros(shape) for shape in shapes)
-        self.atoms, self.activation = torch.linspace(-support, support, layers[-1][0].shape[-1]), activation
+        self.register_buffer("atoms", torch.linspace(-support, support, layers[-1][0].shape[-1]), persistent=False)
+        self.activation = activation
         with torch.no_grad():
             for w, b in layers:
                 for matrix in w:
@@ -49,7 +52,7 @@ class CategoricalCritics(nn.Module):
     def logits(self, layers: Layers, inputs: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
         """The logits `[critics, rows, atoms]` under the statistics of the whole batch, and those statistics."""
         statistics, (weights, biases) = (
-            [Statistics(*torch.zeros(2, *g.shape)) for g in self.gains],
+            [Statistics(*g.new_zeros(2, *g.shape)) for g in self.gains],
             zip(*layers, strict=True),
         )
         apart = [[p.unbind() for p in own] for own in zip(self.gains, (self.shift, *biases), weights, strict=False)]

@@ -17,6 +17,7 @@ from torch import Tensor, nn
 
 from slipstream.nets import compiled_lstm
 from slipstream.nets.kernels.definitions import edited
+from slipstream.nets.transfers import move, upload
 
 
 @functools.cache
@@ -65,7 +66,7 @@ class LSTM(nn.Module):
         outputs = []
         for begin, end in pairwise(cuts):
             # Select rather than multiply: a NaN in an old state must not survive an episode's start.
-            state = torch.where(starts[begin].to(x.device).unsqueeze(-1), torch.zeros(()), state)
+            state = torch.where(move(starts[begin], x.device).unsqueeze(-1), 0.0, state)
             out, state = self._run(x[begin:end], state)
             outputs.append(out)
         return outputs[0] if len(outputs) == 1 else torch.cat(outputs), state
@@ -105,12 +106,12 @@ class LSTM(nn.Module):
             read = rows < end[chosen]
             place[rows[read], np.broadcast_to(column[chosen], rows.shape)[read]] = at[read]
             index = np.minimum(rows, T - 1) * B + column[chosen]
-            restarted = torch.from_numpy(zero[chosen]).to(x.device).unsqueeze(-1)
-            opening = torch.where(restarted, torch.zeros(()), state[torch.from_numpy(column[chosen])])
-            out, _ = self._run(flat[torch.from_numpy(index.reshape(-1))].view(longest, wide, -1), opening)
+            restarted = upload(zero[chosen], x.device).unsqueeze(-1)
+            opening = torch.where(restarted, 0.0, state[upload(column[chosen], x.device)])
+            out, _ = self._run(flat[upload(index.reshape(-1), x.device)].view(longest, wide, -1), opening)
             outputs.append(out.reshape(longest * wide, -1))
             taken += longest * wide
-        return torch.cat(outputs)[torch.from_numpy(place.reshape(-1))].view(T, B, -1)
+        return torch.cat(outputs)[upload(place.reshape(-1), x.device)].view(T, B, -1)
 
 
 class Attention(nn.Module):
@@ -137,9 +138,9 @@ class Attention(nn.Module):
         n = self.lstm.state_size
         own, seen, held = state[:, :n], state[:, n:-1], state[:, -1:]
         h, own = self.lstm(x, own, starts, carry)
-        before, past = self._before(held[:, 0], starts.to(x.device)), seen.view(B, W - 1, self.size).transpose(0, 1)
+        before, past = self._before(held[:, 0], move(starts, x.device)), seen.view(B, W - 1, self.size).transpose(0, 1)
         known = torch.arange(W - 1, 0, -1, device=x.device).unsqueeze(-1) <= held[:, 0].nan_to_num()
-        past = torch.where(known.unsqueeze(-1), past, torch.zeros(()))
+        past = torch.where(known.unsqueeze(-1), past, 0.0)
         line = torch.cat([past, h])  # [W - 1 + T, B, size]
         q, k, v = self.qkv(self.norm(line)).chunk(3, -1)
         d = self.size // self.heads
@@ -154,15 +155,13 @@ class Attention(nn.Module):
             return y, state
         held = (before[-1] + 1).clamp(max=W - 1).unsqueeze(-1).float()
         mine = far[1:].unsqueeze(-1) <= before[-1]  # the rest is another episode's
-        kept = (
-            torch.where(mine.unsqueeze(-1), line[T:], torch.zeros(())).transpose(0, 1).reshape(B, (W - 1) * self.size)
-        )
+        kept = torch.where(mine.unsqueeze(-1), line[T:], 0.0).transpose(0, 1).reshape(B, (W - 1) * self.size)
         return y, torch.cat([own, kept, held], -1)
 
     def _before(self, held: Tensor, starts: Tensor) -> Tensor:
         """Steps of the same episode before each one that it may look back to, `[T, B]`, at most `window - 1`."""
         row = torch.arange(len(starts), device=starts.device).unsqueeze(-1)
-        last = torch.where(starts, row, torch.full((), -1))
+        last = torch.where(starts, row, -1)
         if len(starts) > 1:
             last = last.cummax(0).values
         count = torch.where(last >= 0, row - last, held.nan_to_num().long() + row)

@@ -1,79 +1,86 @@
-"""Computing on a GPU: a device copy of a network, with transfers of weights and gradients.
-
-The flat weight and gradient vectors stay on the CPU. Inputs and outputs are transferred at each call, so losses need
-not know the device.
-"""
+"""A network on a GPU: the choice of the device, and the network's copy there."""
 
 from __future__ import annotations
 
 from copy import deepcopy
-from typing import Any
 
 import torch
 from torch import Tensor, nn
 
+from slipstream.config.machine import list_devices
 from slipstream.errors import ConfigError
-from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import vectors
 
+Outputs = tuple[tuple[Tensor, Tensor], Tensor]
 
-def there(name: str) -> torch.device:
-    """The device called `name`: `cpu`, `cuda` or `cuda:N`.
+
+def find_device(name: str) -> torch.device:
+    """Return the device of this name.
 
     Raises:
-        ConfigError: there is none; says what there is.
+        ConfigError: the machine lacks it; the message lists those that it has.
     """
-    device = torch.device(name)
-    gpus = torch.cuda.device_count() if device.type == "cuda" else 0
-    if device.type == "cuda" and (device.index or 0) >= gpus:
-        why = "" if torch.version.cuda else f" (torch {torch.__version__} is built without CUDA)"
-        here = ", ".join(["cpu", *(f"cuda:{i}" for i in range(gpus))])
-        raise ConfigError(f"device: {name!r} is not here{why}; here is: {here}")
-    return device
+    if ("cuda:0" if name == "cuda" else name) not in (present := list_devices()):
+        unbuilt = name.startswith("cuda") and not torch.version.cuda
+        why = f" (torch {torch.__version__} is built without CUDA)" if unbuilt else ""
+        raise ConfigError(f"device: {name!r} is not here{why}; here is: {', '.join(present)}")
+    return torch.device(name)
 
 
-def select(name: str) -> bool:
-    """Make the device this thread's current one; returns whether memory that is copied to it should be pinned.
+def select_device(name: str) -> bool:
+    """Make the device this thread's current one, and return whether memory that is copied to it should be pinned.
 
     Pinning creates a CUDA context on the current device, which is otherwise GPU 0.
     """
-    device = there(name)
+    if name == "cpu":
+        return False
+    device = find_device(name)
     if device.type == "cuda" and device.index is not None:
         torch.cuda.set_device(device)
     return device.type == "cuda"
 
 
+def seed_device(name: str, seed: int) -> None:
+    """Seed the generator of the current device, from which dropout samples there."""
+    if name == "mps":
+        torch.mps.manual_seed(seed)
+    elif name != "cpu":
+        torch.cuda.manual_seed(seed)
+
+
 class DeviceCopy:
-    """A network's copy on another device, with the same interface: what goes in and comes out is in our memory."""
+    """A network's copy on a device. It returns its outputs on the CPU if it got its observations from there."""
 
     def __init__(self, home: Network, device: torch.device) -> None:
         """`home` has been flattened."""
-        first: Any = next(home.parameters())
+        first = next(home.parameters())
+        assert first.grad is not None
         self.home, self.home_gradient = (torch.empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
-        self.network, self.version = deepcopy(home), -1
+        self.network, self.version = deepcopy(home).to(device), -1
         self.weights, self.gradient = vectors(self.network, device)
+        self.device = self.weights.device  # with its index
+        self.called_from_host = False
+        self.network.register_forward_pre_hook(self._upload_inputs)
+        self.network.register_forward_hook(self._return_outputs)
 
-        def bring(module: nn.Module, provided: tuple[Any, ...]) -> tuple[Any, ...]:
-            obs, state, *more = provided  # where episodes start is looked at here
-            return obs.to(device, non_blocking=True), state.to(device, non_blocking=True), *more
+    def _upload_inputs(self, module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+        obs, state, *others = inputs  # `starts` stays on the CPU
+        self.called_from_host = obs.is_cpu
+        return obs.to(self.device), state.to(self.device), *others
 
-        for one in self.network.each if isinstance(self.network, MultiPolicy) else [self.network]:
-            one.register_forward_pre_hook(bring)
-            one.register_forward_hook(_fetch)
+    def _return_outputs(self, module: nn.Module, inputs: object, outputs: Outputs) -> Outputs:
+        (params, value), state = outputs
+        return ((params.cpu(), value.cpu()), state.cpu()) if self.called_from_host else outputs
 
-    def fill(self, version: int = -1) -> None:
-        """Copy the weights to the device and zero the gradient; nothing is done if it has this `version` already."""
+    def upload_weights(self, version: int = -1) -> None:
+        """Copy the host's weights to the device and zero the gradient, unless the device has this `version`."""
         if version == self.version != -1:
             return
         self.version = version
-        self.weights.copy_(self.home, non_blocking=True)  # whatever is computed with them waits for it
+        self.weights.copy_(self.home)
         self.gradient.zero_()
 
-    def fetch(self) -> None:
-        """Copy the gradient back."""
+    def download_gradient(self) -> None:
+        """Copy the gradient to the host's network."""
         self.home_gradient.copy_(self.gradient)
-
-
-def _fetch(module: nn.Module, provided: object, output: tuple[tuple[Tensor, Tensor], Tensor]) -> Any:
-    (params, value), state = output
-    return (params.cpu(), value.cpu()), state.cpu()

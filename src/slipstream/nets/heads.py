@@ -83,9 +83,11 @@ def quantile_loss(found: Tensor, target: Tensor, huber: bool = True) -> Tensor:
     loss, and gradients do not grow with N. Without `huber` 2/N times that of their eq. 8, where errors count linearly.
     """
     n = found.shape[-1]
-    level = ((torch.arange(n) + 0.5) / n).unsqueeze(-1)  # the middles of N equal parts: their lemma 2
+    level = ((torch.arange(n, device=found.device) + 0.5) / n).unsqueeze(
+        -1
+    )  # the middles of N equal parts: their lemma 2
     error = target.unsqueeze(-2) - found.unsqueeze(-1)
-    size = F.huber_loss(error, torch.zeros(()).expand_as(error), reduction="none") if huber else error.abs()
+    size = F.huber_loss(error, error.new_zeros(()).expand_as(error), reduction="none") if huber else error.abs()
     return 2 * ((level - (error < 0).float()).abs() * size).mean((-2, -1))
 
 

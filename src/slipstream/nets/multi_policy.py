@@ -14,6 +14,7 @@ from torch import Tensor, nn
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, pieces
+from slipstream.nets.transfers import upload
 from slipstream.rollout import Array, Batch
 
 
@@ -36,7 +37,7 @@ class MultiPolicy(nn.Module):
 
     def networks(self, obs: Any) -> list[Any]:
         """Columns of `obs [T, B, ...]` by the network they are for."""
-        number = np.asarray(obs[0, :, -1])
+        number = obs[0, :, -1].cpu().numpy() if isinstance(obs, Tensor) else obs[0, :, -1]
         return [np.flatnonzero(number == g) for g in range(len(self.each))]
 
     def seen(self, one: Policy, rows: Any) -> Any:
@@ -61,18 +62,18 @@ class MultiPolicy(nn.Module):
         for one, mine in zip(self.each, self.networks(obs), strict=True):
             if not len(mine):
                 continue
-            columns, n = torch.from_numpy(mine), one.state_size
+            columns, n = upload(mine, obs.device), one.state_size
             rows = self.seen(one, obs[:, columns])
-            (said, value), kept = one(rows, state[columns, :n], starts[:, columns], carry, whole)
+            (said, value), kept = one(rows, state[columns, :n], starts[:, mine], carry, whole)
             width = said.shape[-1]
             row = said.new_zeros(*said.shape[:-1], self.head.outputs * width // one.head.outputs)
-            row[..., torch.from_numpy(self.places(one, width))] = said
+            row[..., upload(self.places(one, width), obs.device)] = said
             params.append(row)
             values.append(value)
             order.append(mine)
             if carry:
                 after[columns, :n] = kept
-        back = torch.from_numpy(np.argsort(np.concatenate(order)))
+        back = upload(np.argsort(np.concatenate(order)), obs.device)
         return (torch.cat(params, 1)[:, back], torch.cat(values, 1)[:, back]), after
 
     def drawn(self, batch: Batch) -> list[tuple[Array, Batch]]:

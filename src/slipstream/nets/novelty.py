@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from slipstream.nets.transfers import download, upload
 from slipstream.rollout import Array
 
 OUTPUTS = 64  # the size of the target network's embedding
@@ -41,12 +42,12 @@ class Novelty(nn.Module):
     def predict(self, seen: Array) -> tuple[Array, Array]:
         """The same of arrays."""
         with torch.no_grad():
-            error, value = self(torch.from_numpy(seen).to(self.fixed.weight.device))
-        return error.cpu().numpy(), value.cpu().numpy()
+            error, value = download(self(upload(seen, self.fixed.weight.device)))
+        return error, value
 
     def learn(self, seen: Array, target: Array, weight: Array) -> float:
         """Add the gradient of the mean error, and of the values' distance from `target [N]`; returns the former."""
-        at, wanted, counts = (torch.from_numpy(a).to(self.fixed.weight.device) for a in (seen, target, weight))
+        at, wanted, counts = (upload(a, self.fixed.weight.device) for a in (seen, target, weight))
         error, value = self(at)
         loss = error.mean()
         (loss + 0.5 * ((value - wanted).square() * counts).mean()).backward()

@@ -17,6 +17,7 @@ from torch import Tensor, nn
 
 from slipstream.config.run import Net
 from slipstream.errors import ConfigError, nearest
+from slipstream.nets.buffers import freeze_buffers
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
 from slipstream.nets.images import Parts, image_like
@@ -65,11 +66,6 @@ class Policy(nn.Module):
         self.log_std = nn.Parameter(torch.full((head.deviations,), net.log_std)) if head.deviations else None
         self.ensemble = Members(features, head.outputs, self._another(parts)) if explore == "ucb" else None
         self.novelty = self._novelty(explore, parts)
-        if list(self.buffers()):
-            raise ConfigError(
-                f"net.torso: {net.torso} keeps buffers (running statistics, as in BatchNorm), which are not part "
-                "of the shared weights; use LayerNorm or none"
-            )
 
     def _another(self, parts: Parts | None, standardized: bool = False) -> Any:
         """A small torso for the same observations; `standardized`: they come as floats of mean 0, images too."""
@@ -231,6 +227,7 @@ def make_torso(
     torso = provided(shape)
     if not isinstance(torso, nn.Module) or not hasattr(torso, "out_features"):
         raise ConfigError(f"net.torso: {net.torso} must return an nn.Module with an attribute out_features")
+    freeze_buffers(torso, shape, net.torso)
     return torso
 
 

@@ -25,7 +25,7 @@ def configure(policy: Policy | MultiPolicy, precision: str, compile: bool) -> li
         return list(dict.fromkeys(said for one in policy.each for said in configure(one, precision, compile)))
     said = []
     policy.precision = precision
-    if precision == "bfloat16" and not (native := native_bfloat16()):
+    if precision == "bfloat16" and next(policy.parameters()).is_cpu and not (native := native_bfloat16()):
         why = "may not be native" if native is None else "is emulated"
         said.append(("warning", f"precision: bfloat16 {why} on this CPU, and may be slower than float32"))
     if compile:

@@ -22,6 +22,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.images import CONVOLUTIONS, LEAST, SMALLEST, Parts, checked_layout, image_like, small_layout, usual
 from slipstream.nets.relative_goals import RelativeGoals
+from slipstream.nets.transfers import move
 from slipstream.rollout import Array
 
 
@@ -150,7 +151,7 @@ class Small(nn.Module):
             x = x.permute(0, 2, 3, 1)
         if self.codes:
             # ONNX lacks bitwise operators in older opsets.
-            places = torch.tensor([2.0**bit for bit in range(self.BITS)], device=x.device)
+            places = move(torch.tensor([2.0**bit for bit in range(self.BITS)]), x.device)
             shifted = (x.to(torch.uint8).float().unsqueeze(-1) / places).floor()
             x = (shifted - 2 * (shifted / 2).floor()).flatten(-2)
         elif x.dtype == torch.uint8:

@@ -20,7 +20,7 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.checks import check_run
-from slipstream.config.machine import this_machine
+from slipstream.config.machine import list_devices, this_machine
 from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flat, nested
@@ -54,6 +54,14 @@ class Device(str):
     def type(self) -> str:
         """The name without an index."""
         return self.partition(":")[0]
+
+
+def _choose_device(name: str) -> Device:
+    """Return the device of a script. As in Stable-Baselines3, the CPU takes CUDA's place on a machine without it."""
+    if name.startswith("cuda") and "cuda:0" not in list_devices():
+        warnings.warn(f"device={name!r}: CUDA is not available, so the model uses the CPU", stacklevel=4)
+        return Device("cpu")
+    return Device("cpu" if name == "auto" else name)
 
 
 class Model:
@@ -114,7 +122,7 @@ class Model:
         if name == "policy":
             (value := PolicyView(policy_name(value))).model = self
         elif name == "device":
-            value = Device("cpu" if value == "auto" else value)
+            value = _choose_device(str(value))
         elif name == "env" and value is not None:
             value = vectorized(value)
             if "result" in vars(self) and value is not self.env:

@@ -10,6 +10,7 @@ import math
 
 import numpy as np
 import torch
+from torch import Tensor
 from torch.optim.rmsprop import rmsprop
 
 from slipstream.rollout import Array
@@ -38,18 +39,22 @@ class TorchArithmetic:
 
     def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
         """The optimizer's step number `count`; `after` are the weights, then the moments."""
-        g, weights, *state = ([torch.from_numpy(array)] for array in (gradient, *after))
         self.count[()] = count
+        self.step_tensors(torch.from_numpy(gradient), [torch.from_numpy(array) for array in after], self.counter, rate)
+
+    def step_tensors(self, gradient: Tensor, tensors: list[Tensor], counter: Tensor, rate: float) -> None:
+        """Make the step on any device; `tensors` are the weights, then the moments."""
+        g, weights, *state = ([tensor] for tensor in (gradient, *tensors))
         if self.kind == "rmsprop":
             rmsprop(
-                weights, g, state[0], [], [], [self.counter], foreach=False,
+                weights, g, state[0], [], [], [counter], foreach=False,
                 lr=rate, alpha=self.decay, eps=self.epsilon, weight_decay=0.0, momentum=0.0, centered=False,
             )  # fmt: skip
         elif self.kind == "adam":
             if self.flush:
                 torch.set_flush_denormal(True)
             torch._fused_adam_(
-                weights, g, state[0], state[1], [], [self.counter], amsgrad=False, maximize=False,
+                weights, g, state[0], state[1], [], [counter], amsgrad=False, maximize=False,
                 beta1=0.9, beta2=0.999, lr=rate, weight_decay=0.0, eps=self.epsilon,
             )  # fmt: skip
             if self.flush:

@@ -250,7 +250,11 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
         made["integers"] = True
     if net.deviations is not None:
         made["log_std"] = net.deviations.numpy()
-    made |= {k: v.numpy() for k, v in standalone.named_buffers() if k not in ("mean", "scale", "offset_0", "factor_0")}
+    made |= {
+        k: v.numpy()
+        for k, v in standalone.named_buffers(recurse=False)
+        if k not in ("mean", "scale", "offset_0", "factor_0")
+    }
     with path.open("wb") as file:
         np.savez(file, metadata=json.dumps(about), **made)
 

@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from slipstream.config.process_layout import DEVICE_GROUP_UPDATES
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role
 from slipstream.config.values import Json
@@ -60,6 +61,8 @@ class Limiter:
         self.memory, self.store, self.options, self.until = memory, memory.store, run.replay, until
         round_ = run.algo.rollout_steps * memory.columns * memory.actors
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
+        self.slack += 2 * DEVICE_GROUP_UPDATES * run.stays_on_device  # actors see only published updates
+        self.unpublished = 0  # updates that this learner has enqueued on its device
         self.start, self.uncounted = self.options.start, run.cloning_steps  # those steps are not in the buffer
         if run.chain is not None:  # not before one can be sampled
             self.start = max(self.start, reach(run) * memory.columns * memory.actors + round_)
@@ -81,7 +84,8 @@ class Limiter:
             return -1.0
         if not self.per_insert:
             return 1.0
-        return (min(steps, self.until) - self.uncounted - self.start) * self.per_insert / o.batch - slot.version
+        updates = slot.version + self.unpublished
+        return (min(steps, self.until) - self.uncounted - self.start) * self.per_insert / o.batch - updates
 
     def blocked(self) -> bool:
         """Whether actors are so far ahead that they wait for the learner."""
@@ -319,11 +323,26 @@ class ReplayBatches:
             self.td_errors.append((self.cells, self.actor, self.first, self.rollout.error))
             if self.used >= len(self.places[0]):
                 self._weigh()
+        self._wake_actors()
+        self.taken = ()
+
+    def defer_release(self) -> Callable[[], None]:
+        """Return the batch's `release`, for a learner that takes further batches before it publishes this one."""
+        if len(self.cells) and not self.sampler.blind:
+            self.td_errors.append((self.cells, self.actor, self.first, self.rollout.error))
+        return self._release_group
+
+    def _release_group(self) -> None:
+        self.limiter.unpublished = 0
+        if self.td_errors:
+            self._weigh()
+        self._wake_actors()
+
+    def _wake_actors(self) -> None:
         waiting = [actor for actor, phase in enumerate(self.phases) if phase == WAIT]
         if waiting and not self.limiter.blocked():  # a needless wake-up costs more than an update
             for actor in waiting:
                 self.store.bell.ring(actor)
-        self.taken = ()
 
     def _weigh(self) -> None:
         """Update the priorities from the TD errors of all batches that were sampled together."""

@@ -87,11 +87,13 @@ def _of_options(run: Run, objects: UserObjects) -> str:
         and net.critic not in ("auto", "separate"),
         "algo.quantiles with dqn": algorithm.by_value and bool(vars(run.algo).get("quantiles")),
         f"explore {run.explore}": run.explore in ("rnd", "ucb"),
-        f"device {run.device}": run.device != "cpu",
-        "precision bfloat16": run.precision == "bfloat16",
-        "compile": run.compile,
-        "several split.threads": run.split.threads > 1,
     }
+    if run.device == "cpu":  # otherwise these concern the learner alone, and the kernels only act
+        uncovered |= {
+            "precision bfloat16": run.precision == "bfloat16",
+            "compile": run.compile,
+            "several split.threads": run.split.threads > 1,
+        }
     return next((name for name, applies in uncovered.items() if applies), "")
 
 

@@ -59,15 +59,15 @@ def flat_network(run: Run, objects: UserObjects, source: Described, on_device: b
     """The run's network, to be filled with weights. `on_device`: they are copied to the run's device."""
     env = describe(source)
     path = compute_path.choose(run, objects, env)
-    if isinstance(path, Library):
+    if isinstance(path, Library) and not (on_device and run.device != "cpu"):
         network = compiled_network(path, run, env)
         return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
-    from slipstream.nets.device import select
+    from slipstream.nets.device import select_device
     from slipstream.nets.policy import flatten, pieces
     from slipstream.training.assembly.torch_network import make_network
 
     module = make_network(run, objects, env)
-    return FlatNetwork(module, *flatten(module, on_device and select(run.device)), pieces(module)[0], run)
+    return FlatNetwork(module, *flatten(module, on_device and select_device(run.device)), pieces(module)[0], run)
 
 
 def compiled_network(library: Library, run: Run, env: Description) -> Compiled:

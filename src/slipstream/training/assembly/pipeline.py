@@ -88,7 +88,8 @@ def make_source(
     rng = np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, index, incarnation)))
     sizes = moment_sizes(run, env)
     if run.has_replay:
-        memory = ReplayBuffer(store, *buffer_row(run, env, policy), planar=isinstance(policy, Compiled))
+        planar = isinstance(policy, Compiled) or run.device != "cpu"
+        memory = ReplayBuffer(store, *buffer_row(run, env, policy), planar=planar)
         sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
         transforms = tuple(_batch_transforms(context, env, memory))
         return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)

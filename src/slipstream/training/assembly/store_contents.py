@@ -62,7 +62,7 @@ def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tup
     if run.device != "cpu":
         from slipstream.nets import device
 
-        device.there(run.device)
+        device.find_device(run.device)
     with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
         return _layout(run, objects, env, directory)
 
@@ -128,7 +128,7 @@ def _layout(
         "moment_sizes": moment_sizes(run, env),
         "kernels": compute_path.kernels_of(run) is not None,
         "compiled": isinstance(path, Library),
-        "path": compute_path.described(path),
+        "path": compute_path.described(path) + f"; torch learns on {run.device}" * (run.device != "cpu"),
         "init": started,
         "said": [*scaled(run, described), *notes, *shortened(run)],
         "ignored": [*unused(run, traits.mlp, env.head.deviations > 0, traits.images, goals), *warnings],

@@ -30,7 +30,7 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
 
 def _seeded(run: Run, objects: UserObjects, env: Description) -> Network:
     seed, net = weights_seed(run), architecture(run, env)
-    torch.manual_seed(seed)
+    torch.default_generator.manual_seed(seed)  # `torch.manual_seed` would seed the devices too
     parts = env.groups
     quantiles = getattr(run.algo, "quantiles", 0) if by_value(run) else 0
     critics = critics_of(run)

@@ -12,7 +12,7 @@ from gymnasium.vector import VectorEnv
 from slipstream.config import arguments
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
-from slipstream.config.machine import free_memory, usable_cores
+from slipstream.config.machine import choose_device, free_memory, usable_cores
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve
@@ -136,6 +136,8 @@ def _prepare_options(options: Json, objects: UserObjects) -> Json:
     options = options | {name: str(store_data_frame(options[name])) for name in tables}
     if (init := options.get("init")) is not None and not (isinstance(init, str) and not init):
         options["init"] = _name_init(init, objects)
+    if options.get("device") == "auto":
+        options["device"] = choose_device()
     for name in KWARGS:
         if isinstance(options.get(name), dict):
             options[name] = arguments.separate(arguments.decode(options[name]), objects.arguments, name)

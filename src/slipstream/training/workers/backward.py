@@ -11,15 +11,18 @@ from typing import Any
 import numpy as np
 import torch
 
+from slipstream.algos._tensor_loss import TensorLoss
 from slipstream.config.contracts import Algorithm
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.nets import device
 from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.device import DeviceCopy, find_device
 from slipstream.nets.kernels.definitions import edited
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.precision import configure
+from slipstream.nets.tensors import SampledTensors, Tensors, Terms, convert_to_tensors
+from slipstream.nets.transfers import CPU, download, read_terms
 from slipstream.rollout import Array
 from slipstream.training.assembly.torch_network import GENERATOR
 
@@ -50,8 +53,10 @@ class Backward:
         self.policy = policy
         self.run, self.algorithm, self.log, self.batches = run, _algorithm_of(run), log, 0
         networks = [n for n in (policy, target) if n is not None]
-        self.twins = [] if run.device == "cpu" else [device.DeviceCopy(n, device.there(run.device)) for n in networks]
-        self.networks = [twin.network for twin in self.twins] or networks
+        self.twins: list[DeviceCopy] = []
+        self.networks = networks if run.device == "cpu" else [self.copy_to_device(network) for network in networks]
+        self.device = self.twins[0].device if self.twins else CPU
+        self.takes_tensors, self.stays_on_device = self.algorithm.takes_tensors, run.stays_on_device
         self.target_version = target_version
         for level, text in configure(self.networks[0], run.precision, run.compile):
             log(level, text)
@@ -76,6 +81,11 @@ class Backward:
             from slipstream.compat import by_hand
 
             self.derivatives = [by_hand.derivatives(run, own, log) for own in self.each]
+
+    def copy_to_device(self, network: Network) -> Network:
+        """Return a network's copy on the run's device."""
+        self.twins.append(DeviceCopy(network, find_device(self.run.device)))
+        return self.twins[-1].network
 
     def _verify(self, g: int, batch: object, steps: int) -> None:
         """Change to autograd if the user's `differentiate` is not the gradient of their `loss`."""
@@ -103,8 +113,9 @@ class Backward:
 
     def network(self) -> Network:
         """The network that learns, with the weights as they are now."""
-        for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
-            twin.fill(version)
+        if self.twins and not self.stays_on_device:
+            for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
+                twin.upload_weights(version)
         return self.networks[0]
 
     def gradient(
@@ -130,15 +141,20 @@ class Backward:
         `steps` are those of the run so far; `auxiliary()` adds the gradient of another loss and returns its terms.
         """
         self.network()
-        self.batches += 1
-        terms = self._learn(0, batch, steps) if self.team is None else self._learn_each(self.team, batch, steps)
-        terms |= auxiliary()
+        terms = read_terms(self.accumulate_gradient(batch, steps)) | auxiliary()
         for twin in self.twins[:1]:
-            twin.fetch()
+            twin.download_gradient()
         return terms
 
-    def _learn(self, g: int, batch: object, steps: int) -> dict[str, float]:
-        """The same for one of the networks that learn by themselves."""
+    def accumulate_gradient(self, batch: object, steps: int) -> Terms:
+        """Add the gradient of the loss to that of the learning network; the terms may be tensors on its device."""
+        self.batches += 1
+        if self.team is None:
+            return self._learn(0, batch, steps)
+        return self._learn_each(self.team, batch.host if isinstance(batch, Tensors) else batch, steps)
+
+    def _learn(self, g: int, batch: object, steps: int) -> Terms:
+        """Accumulate the gradient of one of the networks that learn by themselves."""
         run, algorithm = self.run, self.algorithm
         # Batches 1, 2, 4, ...: a clipped objective shows nothing of its clipping on the first.
         if self.derivatives[g] and run.autograd and self.batches.bit_count() == 1:
@@ -147,17 +163,22 @@ class Backward:
             net, *target = self.derivatives[g]
             return dict(algorithm.differentiate(run.algo, net, batch, steps, run.total_steps, *target))
         net, *target = self.each[g]
-        loss, terms = algorithm.loss(run.algo, net, batch, steps, run.total_steps, *target)
+        compute_loss, experience = algorithm.loss, batch
+        if isinstance(compute_loss, TensorLoss):
+            compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
+        loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
         loss.backward()
+        if experience is not batch and isinstance(experience, SampledTensors) and experience.td_errors is not None:
+            experience.host.set_errors(download([experience.td_errors])[0])
         return dict(terms)
 
-    def _learn_each(self, team: MultiPolicy, batch: Any, steps: int) -> dict[str, float]:
+    def _learn_each(self, team: MultiPolicy, batch: Any, steps: int) -> Terms:
         """Each network learns from its own transitions; the terms are the means over all of these."""
-        terms: dict[str, float] = {}
+        terms: Terms = {}
         for g, (mine, own) in enumerate(team.drawn(batch)):
             if not len(mine):
                 continue
-            for name, value in self._learn(g, own, steps).items():
+            for name, value in read_terms(self._learn(g, own, steps)).items():
                 terms[name] = terms.get(name, 0.0) + value * len(mine) / batch.samples
             batch.error[mine] = own.error
         return terms

@@ -71,7 +71,12 @@ def learner(job: Job) -> None:
     from slipstream.training.workers.learner import Learner, learn
     from slipstream.training.workers.lifecycle import Life, live
 
-    live(Life(Learner, learn), job)
+    if job.run.stays_on_device:
+        from slipstream.training.workers.device.learner import DeviceLearner, learn_on_device
+
+        live(Life(DeviceLearner, learn_on_device), job)
+    else:
+        live(Life(Learner, learn), job)
 
 
 def infer(job: Job) -> None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 
 from slipstream.config.registry import find_algorithm
+from slipstream.config.run import Run
+from slipstream.config.seeding import Role, seeds
 from slipstream.config.values import Json
 from slipstream.envs.description import describe
 from slipstream.rollout import Array, Drawn, Rollout, Saved
@@ -25,23 +27,31 @@ from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
 from slipstream.training.workers.compiled_backward import CompiledBackward
 
 if TYPE_CHECKING:
+    from slipstream.nets.multi_policy import Network
     from slipstream.training.workers.backward import Backward
     from slipstream.training.workers.imitation import Imitation
+
+
+def _standardizes_before_loss(run: Run) -> bool:
+    """Tell whether advantages are standardized outside the loss: across workers, or on the host of a device."""
+    return (run.processes.joint_batch or run.stays_on_device) and find_algorithm(run.algorithm).standardize is not None
 
 
 def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackward | Backward:
     """The backward pass for a policy's kind of network."""
     run = context.run
-    if (
-        run.processes.joint_batch and find_algorithm(run.algorithm).standardize is not None
-    ):  # that comes before the loss
+    if _standardizes_before_loss(run):
         run = replace(run, algo=replace(run.algo, normalize_advantages=False))
     if isinstance(policy.network, Compiled):
         return CompiledBackward(run, policy.network, policy.target)
-    from slipstream.training.workers.backward import Backward  # imports torch
+    from slipstream.nets.device import seed_device  # imports torch
+    from slipstream.training.workers.backward import Backward
 
     assert not isinstance(policy.target, Compiled)
     made = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
+    seed_device(run.device, int(seeds(run, Role.DEVICE, context.index, context.incarnation).generate_state(1)[0]))
+    if run.stays_on_device and policy.magnets:
+        policy.magnets = (made.copy_to_device(cast("Network", policy.magnets[0])),)
     policy.exploration.attach(made.networks[0], made.autograd)
     return made
 
@@ -75,6 +85,7 @@ class Gradients:
         self.steps = 0  # environment steps that are counted when it is done with
         self.loss = self.norm = 0.0  # fingerprints of the last gradient, for the record
         self.joint = run.processes.joint_batch
+        self.standardizes = _standardizes_before_loss(run)
         self.shares_kl = self.joint and bool(vars(run.algo).get("target_kl"))
         self.sums: Array | None = None  # of its advantages, until those of all workers have been applied
         self.kl: Array | None = None  # likewise the samples of the last minibatch, and their summed KL divergence
@@ -99,7 +110,7 @@ class Gradients:
             network = self.learning.network()
             self._divide(algorithm.prepare(self.context.run.algo, network, experience, rng, *policy.magnets))
             self.left = len(self.data["order"])
-            if self.joint and algorithm.advantage_sums is not None:
+            if self.standardizes and algorithm.advantage_sums is not None:
                 self.sums = algorithm.advantage_sums(self.context.run.algo, network, self.data)
 
     def _divide(self, data: dict[str, Any]) -> None:
@@ -202,8 +213,8 @@ class Gradients:
             return self.experience
         return minibatch(self.data, len(self.data["order"]) - self.left)
 
-    def _auxiliary_loss(self) -> dict[str, float]:
-        """Of the next minibatch's part of the data; each sample is used once over all minibatches."""
+    def add_auxiliary_gradient(self) -> dict[str, float]:
+        """Add the gradient of the exploration method's loss, which uses each sample once over all minibatches."""
         if not self.auxiliary:
             return {}
         parts = len(self.data["order"]) if self.left else 1
@@ -213,13 +224,13 @@ class Gradients:
     def _learn(self, rows: int) -> bool:
         """Fill the gradient, clipped to the global norm; False if it is not finite."""
         context, gradient = self.context, self.policy.gradient
-        hyper, row, algorithm = context.run.algo, context.row, self.learning.algorithm
+        hyper, algorithm = context.run.algo, self.learning.algorithm
         gradient.view(np.uint8).fill(0)  # bytes are filled by memset, which is faster
         if not rows:
             return True  # nothing but resets: a gradient of 0
         snapshot = self.policy.snapshot
         terms = self.learning.gradient(
-            self.batch, snapshot.steps, self._auxiliary_loss, (context.index, snapshot.version)
+            self.batch, snapshot.steps, self.add_auxiliary_gradient, (context.index, snapshot.version)
         )
         if self.imitation is not None and self.imitation.active:
             terms |= self.imitation.adjust()
@@ -233,12 +244,7 @@ class Gradients:
             return False
         if not self.joint:  # else the optimizer clips the mean
             self._clip(norm)
-        row[Counter.LEARNED] += 1
-        row[Counter.LOSS] += terms["loss"]
-        row[Counter.NONFINITE_IN_A_ROW] = 0
-        for name, value in terms.items():  # every term of the loss is a metric
-            if name != "loss" and math.isfinite(value):
-                context.numbers.add(name, value)
+        self.record_terms(terms)
         if self.reports_kl and "approx_kl" in terms:
             self.last_kl = np.array([rows, rows * terms["approx_kl"]])
         if self.shares_kl and "approx_kl" in terms:
@@ -246,6 +252,16 @@ class Gradients:
         elif self.left and algorithm.too_far is not None and algorithm.too_far(hyper, terms):
             self.left = 1  # the rest of this rollout is left
         return True
+
+    def record_terms(self, terms: dict[str, float]) -> None:
+        """Count one update, and add the terms of its loss to the metrics."""
+        context, row = self.context, self.context.row
+        row[Counter.LEARNED] += 1
+        row[Counter.LOSS] += terms["loss"]
+        row[Counter.NONFINITE_IN_A_ROW] = 0
+        for name, value in terms.items():  # every term of the loss is a metric
+            if name != "loss" and math.isfinite(value):
+                context.numbers.add(name, value)
 
     def _clip(self, norm: float) -> None:
         row, most, clipped = self.context.row, self.context.run.algo.max_gradient_norm, norm

@@ -33,9 +33,9 @@ def _pinned(array: Array, device: str) -> Array:
         return array
     import torch
 
-    from slipstream.nets.device import select
+    from slipstream.nets.device import select_device
 
-    return torch.from_numpy(array).pin_memory().numpy() if select(device) else array
+    return torch.from_numpy(array).pin_memory().numpy() if select_device(device) else array
 
 
 class Desk:

@@ -18,7 +18,7 @@ from slipstream.envs.core.snapshot import generator_from, generator_state
 from slipstream.experience.normalizer import normalize_rollout
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.experience.rollout_queue import RolloutQueue
-from slipstream.rollout import Array, Environment, Rollout, Saved
+from slipstream.rollout import Array, Drawn, Environment, Rollout, Saved
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
@@ -49,24 +49,31 @@ class Learner:
         self.gradients = Gradients(context, self.policy, self.env)
         self.late = normalizes_late(run)
 
+    def take_batch(self, stopped: Callable[[], bool]) -> Rollout | Drawn | None:
+        """Wait for the next batch and normalize it; return None if `stopped()`, or if the actors have paused."""
+        context, snapshot, source = self.context, self.policy.snapshot, self.source
+        self.policy.use_statistics()
+        context.row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
+        if isinstance(source, ReplayBatches):
+            source.progress = snapshot.steps
+        fresh = source.collect(snapshot.version, stopped)
+        if fresh is None:
+            return None
+        if isinstance(source, ReplayBatches) and len(snapshot.moments):
+            source.normalize(self.policy.normalizer, self.policy.exploration)
+        if self.late and isinstance(fresh, Rollout):
+            normalize_rollout(self.policy.normalizer, fresh, fresh.moments, context.run.reward_scale)
+        context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
+        return fresh
+
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:
         """The next gradient, with the rollouts that are done with and those to be recorded; None if stopped."""
         context, snapshot, source, fresh, mark = self.context, self.policy.snapshot, self.source, None, 0
         context.row[Counter.PULLED] = snapshot.version
         begins = not self.gradients.left
         if begins:
-            self.policy.use_statistics()
-            context.row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
-            if isinstance(source, ReplayBatches):
-                source.progress = snapshot.steps
-            fresh = source.collect(snapshot.version, stopped)
-            if fresh is None:
+            if (fresh := self.take_batch(stopped)) is None:
                 return None
-            if isinstance(source, ReplayBatches) and len(snapshot.moments):
-                source.normalize(self.policy.normalizer, self.policy.exploration)
-            if self.late and isinstance(fresh, Rollout):
-                normalize_rollout(self.policy.normalizer, fresh, fresh.moments, context.run.reward_scale)
-            context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
             mark = context.count(fresh, snapshot.tick, isinstance(source, RolloutQueue))
             self.gradients.begin(fresh, True, source.rng)
         contribution = self.gradients.next(fresh, mark=mark)

@@ -1,0 +1,98 @@
+"""An actor and a learner that take turns in one thread, so that two devices learn from the same experience."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from slipstream.config.checks import check_run
+from slipstream.config.run import Run
+from slipstream.store import parameters
+from slipstream.store.counters import Counter
+from slipstream.store.named_numbers import NamedNumbers
+from slipstream.training.assembly import store_contents
+from slipstream.training.assembly.pipeline import make_sink
+from slipstream.training.assembly.updates import make_rule
+from slipstream.training.assembly.worker_context import WorkerContext
+from slipstream.training.session.planning import make_plan, make_request
+from slipstream.training.workers.actor import Actor
+from slipstream.training.workers.device.learner import DeviceLearner
+from slipstream.training.workers.learner import Learner
+
+
+class Lockstep:
+    """The parts of a run with one actor, which keeps its initial weights."""
+
+    def __init__(self, env: str, options: Mapping[str, object], run: Run | None = None) -> None:
+        """`run` takes the place of the plan."""
+        request, objects = make_request(env, None, {"workers": 1, "backend": "thread", "record": False, **options})
+        self.run = run = run or check_run(make_plan(request, objects).run)
+        self.directory = tempfile.TemporaryDirectory()
+        room = Path(self.directory.name)
+        layout, weights, _ = store_contents.layout(run, objects)
+        (self.segment,) = parameters.create(layout, weights, room, "")
+        self.stores = [parameters.Store(self.segment.path, seat) for seat in (0, 1)]
+        acting, learning = (
+            WorkerContext(run, objects, seat, 0, row=store.row, directory=room, numbers=NamedNumbers(store, print))
+            for seat, store in enumerate(self.stores)
+        )
+        self.actor, self.store = Actor(acting), self.stores[1]
+        self.stores[0].read(self.actor.policy.snapshot)
+        self.sink = make_sink(run, self.stores[0], self.actor.env, self.actor.policy.network, 0)
+        self.learner = (DeviceLearner if run.stays_on_device else Learner)(learning, self.store)
+        self.rule = make_rule(run, self.store, self.learner.env)
+
+    def collect(self) -> None:
+        """Send one rollout to the learner."""
+        self.actor.collect([rollout := self.sink.free()], lambda: False)
+        self.actor.context.count(rollout, 0)
+        self.sink.send(rollout)
+
+    def learn_batch(self) -> None:
+        """Make and publish the updates of one batch."""
+        if isinstance(learner := self.learner, DeviceLearner):
+            learner.advance()
+            learner.publish_group()
+            return
+        while True:
+            self.rule.pull(learner.policy.snapshot)
+            self.rule.push(learner.compute())
+            if not learner.gradients.left:
+                break
+        learner.source.release()
+
+    def learn(self, updates: int) -> None:
+        """Collect and learn in turn until the run has made at least this many updates."""
+        while self.store.current.version < updates:
+            self.collect()
+            self.learn_batch()
+
+    def close(self) -> None:
+        """Release the environments and the store."""
+        for part in (self.actor, self.learner, *self.stores, self.segment):
+            part.close()
+        self.directory.cleanup()
+
+
+def compare_updates(env: str, options: Mapping[str, object], device: str, updates: int = 8) -> dict[str, float]:
+    """Return the relative errors of a device's first updates against the CPU's: of the state and of the metrics."""
+    sides, run = [], None
+    for _ in range(2):
+        with closing(Lockstep(env, {**options, "device": device}, run)) as side:
+            initial = side.store.current.weights.copy()
+            side.learn(updates)
+            slot, row = side.store.current, side.store.row
+            state = {"weights": slot.weights, **slot.optimizer}
+            values = {name: array - (initial if name in ("weights", "target") else 0) for name, array in state.items()}
+            values |= {counter.name: row[counter] for counter in (Counter.LOSS, Counter.GRADIENT_NORM, Counter.UPDATES)}
+            sides.append(values | {"moments": slot.moments.copy(), "steps": slot.steps})
+            run = replace(side.run, device="cpu")
+    return {
+        name: float(np.linalg.norm(sides[0][name] - value) / (np.linalg.norm(value) + 1e-12))
+        for name, value in sides[1].items()
+    }

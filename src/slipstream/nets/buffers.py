@@ -1,0 +1,47 @@
+"""The buffers of a user's torso: constants are kept with the weights, and running statistics are refused."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from copy import deepcopy
+
+import torch
+from torch import nn
+
+from slipstream.errors import ConfigError
+
+TRIAL_BATCH = 4
+
+
+def freeze_buffers(torso: nn.Module, shape: tuple[int, ...], name: str) -> None:
+    """Turn finite float32 buffers into parameters without a gradient, so that checkpoints and policy files hold them.
+
+    Raises:
+        ConfigError: a buffer changes in training, which the other workers would not see.
+    """
+    if next(torso.buffers(), None) is None:
+        return
+    if changing := _find_changing_buffer(torso, shape):
+        raise ConfigError(
+            f"net.torso: {name} changes its buffer {changing} (running statistics, as in BatchNorm), which workers "
+            "do not share; use LayerNorm or none"
+        )
+    for module in torso.modules():
+        for key, buffer in list(module.named_buffers(recurse=False)):
+            if buffer.dtype == torch.float32 and buffer.isfinite().all() and key in module.state_dict():
+                setattr(module, key, nn.Parameter(buffer, requires_grad=False))
+
+
+def _find_changing_buffer(torso: nn.Module, shape: tuple[int, ...]) -> str:
+    """Return the name of a buffer that a forward pass in training mode changes, or an empty text."""
+    for name, module in torso.named_modules():
+        if vars(module).get("track_running_stats"):
+            return f"{name}.running_mean"
+    trial = deepcopy(torso).train()
+    with torch.random.fork_rng(devices=[]), torch.no_grad():
+        for dtype in (torch.float32, torch.uint8):
+            with suppress(Exception):  # the torso may take only one of the two
+                trial((2 * torch.rand(TRIAL_BATCH, *shape)).to(dtype))
+    before = dict(torso.named_buffers())
+    changed = (name for name, after in trial.named_buffers() if name not in before or not after.equal(before[name]))
+    return next(changed, "")
