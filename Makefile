@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 EXTRAS := box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' sh .ci/environment.sh
 
-.PHONY: demo test test-quick kernels test-lowest test-jax evidence docs lint browser bench clean new-environment
+.PHONY: demo test test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -95,9 +95,12 @@ test-jax: $(VENV)/.core
 	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env
 	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py
 
+test-windows: $(VENV)/.core  # under Wine
+	sh .ci/wine.sh
+
 bench: $(VENV)/.dev
 	@$(ENVIRONMENT) install -e '.[bench]'
 	$(BIN)/python -m benchmarks.versus.cartpole
 
 clean:
-	rm -rf $(VENV) $(LOWEST) $(JAX) build *.egg-info src/*.egg-info
+	rm -rf $(VENV) $(LOWEST) $(JAX) .venv-windows build *.egg-info src/*.egg-info

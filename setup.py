@@ -1,13 +1,42 @@
 """The compiled kernels; all else is in pyproject.toml. Where they cannot be built, Slipstream goes without them."""
 
+import os
+import shutil
+import subprocess
+import sys
 from glob import glob
 
 from setuptools import Extension, setup
+from setuptools.command.build_ext import build_ext
 
 SOURCE = "src/slipstream/nets/kernels/c"
 # No option changes a result: contraction would fuse other operations on other CPUs, and the last two only let loops
 # with square roots and comparisons be vectorized.
 FLAGS = ["-O3", "-g0", "-ffp-contract=off", "-fno-math-errno", "-fno-trapping-math"]
+# The folder of the python.exe to build for. The variable lets MinGW build a wheel on Linux.
+WINDOWS_PYTHON = sys.base_prefix if sys.platform == "win32" else os.environ.get("SLIPSTREAM_WINDOWS_PYTHON")
+
+
+class BuildForWindows(build_ext):
+    """Builds with MinGW's GCC or Clang, because MSVC lacks the vector types of the kernels."""
+
+    def get_ext_filename(self, fullname: str) -> str:
+        return os.path.join(*fullname.split(".")) + ".pyd"
+
+    def run(self) -> None:
+        compiler = os.environ.get("CC") or shutil.which("gcc") or "clang"
+        # GCC does not align the stack for AVX on Windows (its bug 54412).
+        flags = FLAGS if "clang" in compiler else [*FLAGS, "-Wa,-muse-unaligned-vector-move"]
+        python = [f"-I{WINDOWS_PYTHON}/include", "-DMS_WIN64", f"{WINDOWS_PYTHON}/libs/python3.lib"]
+        target = self.get_ext_fullpath(kernels.name)
+        os.makedirs(os.path.dirname(target), exist_ok=True)
+        try:
+            subprocess.run(
+                [compiler, "-shared", "-static", *flags, *kernels.sources, *python, "-o", target], check=True
+            )
+        except (OSError, subprocess.CalledProcessError) as error:
+            self.warn(f"the kernels are not built: {error}")
+
 
 kernels = Extension(
     "slipstream.nets.kernels._native",
@@ -18,4 +47,8 @@ kernels = Extension(
     optional=True,
     py_limited_api=True,
 )
-setup(ext_modules=[kernels], options={"bdist_wheel": {"py_limited_api": "cp311"}})
+setup(
+    ext_modules=[kernels],
+    cmdclass={"build_ext": BuildForWindows} if WINDOWS_PYTHON else {},
+    options={"bdist_wheel": {"py_limited_api": "cp311"}},
+)

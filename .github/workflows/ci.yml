@@ -39,7 +39,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
+        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, windows-2025]  # the last has MinGW's gcc on its PATH
     runs-on: ${{ matrix.os }}
     timeout-minutes: 40
     steps:

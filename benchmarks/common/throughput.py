@@ -19,9 +19,9 @@ from typing import Any
 from benchmarks.common.watching import logged_span, watched
 from slipstream.config.checks import check_run
 from slipstream.config.seeding import Role, seeds
+from slipstream.system.allocator import keep_freed_memory
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.processes.allocator import keep_freed_memory
 
 GAME = "PongNoFrameskip-v4"
 TIMEOUT = 900.0

@@ -290,14 +290,14 @@ def main() -> None:
     counts: dict[str, Counter[str]] = {name: Counter() for name in a.only}
     with tempfile.TemporaryDirectory(dir="/dev/shm" if os.path.isdir("/dev/shm") else None) as room:
         cases = {name: READERS[name](Path(room)) for name in a.only}
-        end = time.monotonic() + 60 * a.minutes
+        end = time.process_time() + 60 * a.minutes
         for seed in itertools.count(a.seed):
             for name, case in cases.items():
                 if (result := measured(case(Random(seed)))) not in ("read", "refused"):
                     print(f"{name}, seed {seed}: {result}", flush=True)
                     result = "findings"
                 counts[name][result] += 1
-            if time.monotonic() > end:
+            if time.process_time() > end:
                 break
     print(f"{time.process_time() / 60:.0f} minutes of CPU time")
     for name, count in counts.items():

@@ -38,7 +38,16 @@ class Lockstep:
         (self.segment,) = parameters.create(layout, weights, room, "")
         self.stores = [parameters.Store(self.segment.path, seat) for seat in (0, 1)]
         acting, learning = (
-            WorkerContext(run, objects, seat, 0, row=store.row, directory=room, numbers=NamedNumbers(store, print))
+            WorkerContext(
+                run,
+                objects,
+                seat,
+                0,
+                row=store.row,
+                log=lambda *_, **__: None,
+                directory=room,
+                numbers=NamedNumbers(store, print),
+            )
             for seat, store in enumerate(self.stores)
         )
         self.actor, self.store = Actor(acting), self.stores[1]
@@ -81,9 +90,9 @@ class Lockstep:
 
 def compare_updates(env: str, options: Mapping[str, object], device: str, updates: int = 8) -> dict[str, float]:
     """Return the relative errors of a device's first updates against the CPU's: of the state and of the metrics."""
-    sides, run = [], None
+    sides, run = [], None  # both without kernels, whose noise is other than torch's
     for _ in range(2):
-        with closing(Lockstep(env, {**options, "device": device}, run)) as side:
+        with closing(Lockstep(env, {**options, "device": device, "kernels": False}, run)) as side:
             initial = side.store.current.weights.copy()
             side.learn(updates)
             slot, row = side.store.current, side.store.row

@@ -96,12 +96,7 @@ def __getattr__(name: str) -> Any:
     if name not in _PLACES:
         raise AttributeError(f"module 'slipstream' has no attribute {name!r}")
     import importlib
-    import sys
 
-    if sys.platform == "win32" and _PLACES[name] != "errors":
-        from slipstream.errors import WINDOWS, ConfigError
-
-        raise ConfigError(WINDOWS)
     value = getattr(importlib.import_module(f"slipstream.{_PLACES[name]}"), name)
     globals()[name] = value
     return value

@@ -23,11 +23,6 @@ def _interrupt(number: int, frame: object) -> None:
 
 def main() -> None:
     """Run the command line."""
-    if sys.platform == "win32":
-        from slipstream.errors import WINDOWS
-
-        print(f"slipstream: {WINDOWS}", file=sys.stderr)
-        sys.exit(2)
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, _leave)
     gc.set_threshold(50_000, 20, 100)  # garbage collection during the imports would take 0.3 s
@@ -47,9 +42,10 @@ def main() -> None:
         os.environ.update(SINGLE_THREADED)
     elif arguments[:1] in (["train"], ["resume"]) and not {"-h", "--help"} & set(arguments):
         from slipstream.errors import SlipstreamError
+        from slipstream.system.processes import CAN_FORK
         from slipstream.training.processes.launcher import Launcher
 
-        if sys.platform == "linux":
+        if CAN_FORK:
             try:
                 launcher = Launcher()  # imports torch while options are read here
             except SlipstreamError as e:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import difflib
 import errno
 import reprlib
-import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+
+from slipstream.system.desktop import join_command
 
 LONGEST_LINE = 1_500  # characters of a line of a ConfigError
 
@@ -60,7 +61,6 @@ class Interrupted(SlipstreamError):
         return error
 
 
-WINDOWS = "Windows is not supported; use WSL2 (https://learn.microsoft.com/windows/wsl/install)"
 LIMITS = {
     errno.EMFILE: "more files than a process may have open here (`ulimit -n`)",
     errno.ENFILE: "more files than the whole system may have open (fs.file-max)",
@@ -113,7 +113,7 @@ def reading(problem: str) -> Iterator[None]:
 
 def shell_word(text: object) -> str:
     """A path or other text as one word of a command that is to be copied into a shell."""
-    return shlex.quote(str(text))
+    return join_command([str(text)])
 
 
 def nearest(name: str, valid: Iterable[str], count: int = 3, cutoff: float = 0.5) -> list[str]:

@@ -53,7 +53,7 @@ def test_a_module_that_is_edited_after_its_import_is_named(tmp_path: Path, monke
 @pytest.mark.parametrize("has_locks", [True, False])
 def test_a_run_on_another_node_is_not_cleared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_locks: bool) -> None:
     if not has_locks:
-        monkeypatch.setattr(run_lock.fcntl, "flock", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
+        monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
     (config := tmp_path / "config.yaml").touch()
     with run_lock.hold_directory(tmp_path):
         (tmp_path / ".lock").write_text("99999999\n")

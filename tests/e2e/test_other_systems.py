@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -16,7 +17,8 @@ from harness import HERE, finish, until
 import slipstream as ss
 from slipstream.commands.report import control
 from slipstream.store import run_lock
-from slipstream.store.shared_memory import allocate
+from slipstream.system import locks, signals
+from slipstream.system.shared_memory import allocate
 
 
 def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:
@@ -38,7 +40,9 @@ def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(t
         workers = psutil.Process(process.pid).children()
     finally:
         process.send_signal(signal.SIGKILL)
-    assert [worker.pid for worker in workers if "solo" in worker.cmdline()][1:], "one interpreter for each worker"
+    assert [worker.pid for worker in workers if worker.cmdline()[2].endswith("solo")][1:], (
+        "one interpreter for each worker"
+    )
     finish(process)
     until(lambda: not any(worker.is_running() and worker.status() != psutil.STATUS_ZOMBIE for worker in workers))
     (left,) = tmp_path.glob("tmp/slipstream-*.segment")
@@ -72,7 +76,8 @@ def test_storage_is_allocated_where_the_file_system_cannot_preallocate(
 def test_without_proc_a_program_that_trains_in_a_thread_gets_no_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(run_lock, "Path", lambda path: Path(path.replace("/proc", "/no-proc")))
+    for module in (locks, signals):
+        monkeypatch.setattr(module, "Path", lambda path: Path(path.replace("/proc", "/no-proc")))
     monkeypatch.setattr(control.signal, "SIGTERM", 0)  # harmless, should the test fail
     live = ss.start("CartPole-v1", run=tmp_path, workers=1, total_steps=10**9, target_return=None, backend="thread")
     try:
@@ -84,10 +89,8 @@ def test_without_proc_a_program_that_trains_in_a_thread_gets_no_sigterm(
         live.wait()
 
 
-@pytest.mark.parametrize("use", ["import slipstream.__main__ as m; m.main()", "import slipstream; slipstream.train"])
-def test_windows_is_told_to_use_wsl2(use: str) -> None:
-    code = f"import sys, shlex, difflib; sys.platform = 'win32'; sys.modules['fcntl'] = None; {use}"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert "use WSL2" in done.stderr.splitlines()[-1]
-    if "main" in use:
-        assert (done.returncode, done.stderr.count("\n")) == (2, 1)
+def test_only_one_package_tests_the_platform() -> None:
+    package = Path(ss.__file__).parent
+    specific = re.compile(r"sys\.platform|os\.(name|pwrite|replace|O_CLOEXEC)\b|import (fcntl|resource|msvcrt)|SIGKILL")
+    files = [file for file in package.rglob("*.py") if specific.search(file.read_text(encoding="utf-8"))]
+    assert {file.parent.name for file in files} == {"system"}, files

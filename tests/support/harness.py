@@ -25,8 +25,9 @@ from slipstream.config.machine import usable_cores
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import STORE_MAGIC, Word
 from slipstream.store.parameters import Store
-from slipstream.training.processes import standby
-from slipstream.training.processes.launcher import PR_SET_PDEATHSIG, acquire
+from slipstream.system import standby
+from slipstream.system.processes import PR_SET_PDEATHSIG
+from slipstream.training.processes.launcher import acquire
 
 HERE = Path(__file__).parent
 COMMAND = [sys.executable, f"{Path(sys.executable).parent}/slipstream"]
@@ -160,7 +161,7 @@ def slack() -> float:
 # -- processes -------------------------------------------------------------------------------------
 
 
-ALONE = 6  # words of the command of a launcher that does not stand by
+ALONE = 5  # words of the command of a launcher that does not stand by
 
 
 def _words(pid: int | str) -> list[str]:

@@ -20,7 +20,16 @@ from torch.overrides import TorchFunctionMode
 SITE = Path(__file__).with_name("with_gpu")
 # Their result, or its shape, depends on the data.
 BLOCKING = {"item", "tolist", "__bool__", "__float__", "__int__", "__index__", "nonzero", "equal", "unique"}
-UNCHECKED = {"__set__", "_parse_to", "_has_compatible_shallow_copy_type", "backward", "grad", "device", "set_"}
+UNCHECKED = {
+    "__set__",
+    "untyped_storage",
+    "_parse_to",
+    "_has_compatible_shallow_copy_type",
+    "backward",
+    "grad",
+    "device",
+    "set_",
+}
 
 
 def tags(tensor):
@@ -74,6 +83,8 @@ class SimulatedGpu(TorchFunctionMode):
             patch(torch.cuda, "Stream", lambda device: Stream(self))
             patch(torch.cuda, "current_stream", lambda device=None: self.local.streams[-1])
             patch(torch.cuda, "stream", self.use_stream)
+            patch(Tensor, "record_stream", lambda tensor, stream: tags(tensor)["missing"].discard("record_stream"))
+            patch(torch.backends.cudnn, "is_acceptable", lambda tensor: False)
 
     def enter(self):
         if not vars(self.local):
@@ -143,8 +154,6 @@ class SimulatedGpu(TorchFunctionMode):
             return self.convert(*arguments, *["cpu"] * (name == "cpu"), **options)
         if name == "pin_memory":
             return self.tag(arguments[0].clone(), "pinned")
-        if name == "record_stream":
-            return tags(arguments[0])["missing"].discard(name)
         if options.pop("pin_memory", False):
             return self.tag(function(*arguments, **options), "pinned")
         if str(options.get("device")).startswith(self.device.type):

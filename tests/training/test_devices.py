@@ -20,6 +20,7 @@ from slipstream.algos import ppo
 from slipstream.config.facts import Facts
 from slipstream.config.machine import choose_device
 from slipstream.config.resolver import resolve_again
+from slipstream.nets import transfers
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.transfers import download, upload
 from slipstream.store.counters import Counter
@@ -36,8 +37,10 @@ def simulated(request, monkeypatch):
     gpu.install(monkeypatch.setattr)
     monkeypatch.setenv("SIMULATED_GPU", gpu.device.type)
     monkeypatch.syspath_prepend(SITE)  # workers get sys.path as their PYTHONPATH
+    transfers._get_upload_stream.cache_clear()
     yield gpu
     gpu.leave()
+    transfers._get_upload_stream.cache_clear()
 
 
 @pytest.fixture
@@ -239,7 +242,7 @@ def test_constant_buffers_follow_the_weights_and_others_are_refused(device, tmp_
     first = ss.train("CartPole-v1", torso=Projected, device=device, run=tmp_path / "a", **options)
     second = ss.train("CartPole-v1", torso=Projected, init=tmp_path / "a", seed=1, run=tmp_path / "b", **options)
     observations = np.random.default_rng(0).normal(size=(30, 4))
-    assert [first.policy(obs) for obs in observations] == [second.policy(obs) for obs in observations]
+    assert list(map(ss.load(first).act, observations)) == list(map(ss.load(second).act, observations))
     with pytest.raises(ss.ConfigError, match="changes its buffer order"):
         ss.train("CartPole-v1", torso=Counting, run=tmp_path / "c", **options)
 

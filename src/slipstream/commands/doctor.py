@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import platform
+import shutil
 import sys
 from importlib.metadata import PackageNotFoundError, version
-from pathlib import Path
 
 from slipstream.config.machine import installed, usable_cores
 from slipstream.config.values import Json
-from slipstream.store.shared_memory import usual_places
+from slipstream.system.shared_memory import usual_places
 
 
 def examine() -> list[Json]:
@@ -106,12 +106,9 @@ def _gpu() -> Json:
 
 
 def _memory() -> Json:
-    place = Path("/dev/shm")
-    if not place.is_dir():
-        return {"name": "shared memory", "ok": True, "text": "no /dev/shm; a file is used", "needed": True}
-    stat = os.statvfs(place)
-    free = stat.f_bavail * stat.f_frsize / 2**20
-    text = f"/dev/shm has {free:,.0f} MiB free"
+    place = [*usual_places(), "."][0]
+    free = shutil.disk_usage(place).free / 2**20
+    text = f"{place} has {free:,.0f} MiB free"
     if free < 64:
         text += "; small: large networks fall back to a file (docker: --shm-size=1g)"
     return {"name": "shared memory", "ok": True, "text": text, "needed": True}

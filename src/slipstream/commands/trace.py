@@ -7,7 +7,6 @@ The timeline is in the Trace Event Format: one track a worker, spans `ph: X` in 
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +21,7 @@ from slipstream.commands.json_output import put
 from slipstream.config.files import load_config
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
+from slipstream.system.files import replace_path
 from slipstream.watch.budget import WHAT, budget, seats, traced
 
 NAMES = {
@@ -102,7 +102,7 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     part.write_text(
         json.dumps({"displayTimeUnit": "ms", "traceEvents": events}, separators=(",", ":")), encoding="utf-8"
     )
-    os.replace(part, out)
+    replace_path(part, out)
     return {
         "file": str(out), "spans": sum(e["ph"] == "X" for e in events), "seconds": end - begin,
         "lost": sum(lost for incarnations in by_worker.values() for _, lost in incarnations.values()),

@@ -19,6 +19,7 @@ from slipstream.config.values import KWARGS, Json, UnknownOption, coerce, flat, 
 from slipstream.config.yaml_files import read_yaml, to_yaml
 from slipstream.errors import ConfigError, brief
 from slipstream.schedule import sampled
+from slipstream.system.files import replace_path
 
 SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_schedule", "entropy": "entropy_schedule"}
 FORMAT = 4
@@ -97,16 +98,13 @@ def write_file(path: Path, data: bytes, durable: bool = True) -> None:
     """
     temporary = path.with_name(f".{path.name}.{os.getpid()}.tmp")
     try:
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
-        try:
+        with temporary.open("wb", buffering=0) as file:
             view = memoryview(data)
             while view:
-                view = view[os.write(fd, view) :]
+                view = view[os.write(file.fileno(), view) :]
             if durable:
-                os.fsync(fd)
-        finally:
-            os.close(fd)
-        os.replace(temporary, path)
+                os.fsync(file.fileno())
+        replace_path(temporary, path)
     except OSError:
         with suppress(OSError):
             temporary.unlink()

@@ -13,6 +13,8 @@ from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
+from slipstream.system.resources import list_allowed_cores
+
 # The environment variables of every worker: parallelism comes from processes, not threads.
 SINGLE_THREADED = {
     **dict.fromkeys(
@@ -119,9 +121,7 @@ def _slurm_memory() -> int:
 
 def usable_cores() -> int:
     """Cores this process may use: the least of its affinity, its cgroups' quotas and SLURM's grant, at least 1."""
-    cores = os.cpu_count() or 1
-    if sys.platform == "linux":
-        cores = len(os.sched_getaffinity(0))
+    cores = len(list_allowed_cores())
     granted = os.environ.get("SLURM_CPUS_PER_TASK") or os.environ.get("SLURM_CPUS_ON_NODE", "")
     cores = min(cores, int(granted)) if granted.isdecimal() else cores
     return max(1, min([cores, *(math.floor(q) for q in _group_quotas())]))

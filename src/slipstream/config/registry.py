@@ -118,8 +118,9 @@ def parse_compression(spec: str) -> Callable[..., Any]:
         ConfigError: names the option `compress`, the value, what is allowed and the nearest valid name.
     """
     head, *options = [part.strip() for part in spec.split(",")]
-    name, _, argument = head.partition(":")
-    made: Callable[..., Any] = find_compression(name).parse(argument, options)
+    drive, rest = os.path.splitdrive(head)
+    name, _, argument = rest.partition(":")
+    made: Callable[..., Any] = find_compression(drive + name).parse(argument, options)
     return made
 
 

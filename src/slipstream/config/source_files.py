@@ -12,7 +12,7 @@ from typing import Any
 from slipstream.config.values import KWARGS, Json, flat
 
 FILE = "sources.json"  # each absolute path that the run has named, and the way to it from the run's directory
-ABSOLUTE = re.compile(r"^/.*\.py(?=:|$)")
+ABSOLUTE = re.compile(r"^(?:[A-Za-z]:)?[/\\].*\.py(?=:|$)")
 
 
 def _read_sources(directory: Path) -> dict[str, str]:
@@ -26,7 +26,11 @@ def list_sources(options: Json, directory: Path) -> dict[str, str]:
     named = (
         ABSOLUTE.match(v) for name, v in flat(options).items() if isinstance(v, str) and not name.startswith(KWARGS)
     )
-    return _read_sources(directory) | {m[0]: os.path.relpath(m[0], directory.resolve()) for m in named if m}
+    sources = _read_sources(directory)
+    for match in filter(None, named):
+        with suppress(ValueError):  # no way leads to another drive
+            sources[match[0]] = Path(os.path.relpath(match[0], directory.resolve())).as_posix()
+    return sources
 
 
 def relocate_sources(stored: Json, directory: Path) -> Json:
@@ -42,12 +46,18 @@ def relocate_sources(stored: Json, directory: Path) -> Json:
     return relocate(stored) if moved else stored
 
 
+def drop_folder(name: str) -> str:
+    """Remove the folder from an absolute path of any system."""
+    return re.sub(r"^(?:[A-Za-z]:)?[/\\](?:.*[/\\])?", "", name)
+
+
 def hide_folder(name: str) -> str:
     """Name a file from the working directory, or else without its folder, for what is shared with others."""
 
     def shorten(match: re.Match[str]) -> str:
         path = Path(match[0])
-        return f"./{path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path.name}"
+        is_inside = path.is_relative_to(Path.cwd())
+        return f"./{path.relative_to(Path.cwd()).as_posix() if is_inside else drop_folder(match[0])}"
 
     return ABSOLUTE.sub(shorten, name)
 
@@ -55,5 +65,7 @@ def hide_folder(name: str) -> str:
 def hide_folders(text: str) -> str:
     """Apply `hide_folder` to each Python file in a message."""
     return re.sub(
-        r"""(?<![^\s"'(])/(?:[^\s/:"'][^\n/:"']*(?<! )/)+[^\s/:"']+\.py\b""", lambda m: hide_folder(m[0]), text
+        r"""(?<![^\s"'(])(?:/|[A-Za-z]:[/\\])(?:[^\s/\\:"'][^\n/\\:"']*(?<! )[/\\])+[^\s/\\:"']+\.py\b""",
+        lambda m: hide_folder(m[0]),
+        text,
     )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import pickle
-import select
 import subprocess
 import sys
 import time
@@ -13,10 +12,11 @@ from contextlib import suppress
 from typing import Generic, Protocol, TypeVar, cast
 
 import cloudpickle
-import psutil
 
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.system.files import wait_for_pipe
+from slipstream.system.resources import is_asleep
 
 STARTING_SECONDS, CLOSING_SECONDS = 60.0, 20.0
 
@@ -71,11 +71,11 @@ class Remote(Generic[Held]):
             cloudpickle.dump(function, self.process.stdin)
             self.process.stdin.flush()
             end = time.monotonic() + patience
-            while time.monotonic() < end and not select.select([self.process.stdout], [], [], 0.1)[0]:
-                if psutil.Process(self.process.pid).status() != psutil.STATUS_SLEEPING:
+            while time.monotonic() < end and not wait_for_pipe(self.process.stdout.fileno(), 0.1):
+                if not is_asleep(self.process.pid):
                     HEARTBEAT.get()()
             answer = pickle.load(self.process.stdout)
-        except (OSError, EOFError, psutil.Error):
+        except (OSError, EOFError):
             answer = RunFailed("the environment's process has ended")
         if isinstance(answer, SlipstreamError):
             self.close()

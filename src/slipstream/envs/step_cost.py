@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import resource
-import sys
 import time
 from dataclasses import dataclass, field
 
 from slipstream.config.facts import EXPENSIVE_SECONDS
 from slipstream.rollout import Array, Environment, Step
+from slipstream.system.resources import CPU_CLOCK_TICK, count_voluntary_switches
 
 MIN_TIMED_STEPS = 12
 MIN_WAIT_SECONDS = 2e-4  # of an average step, from which a process for each environment pays
@@ -27,12 +26,12 @@ class StepCost:
 
     def time_step(self, env: Environment, action: Array) -> Step:
         """Make one step and record its cost."""
-        switches, cpu, wall = _count_voluntary_switches(), time.process_time(), time.perf_counter()
+        switches, cpu, wall = count_voluntary_switches(), time.process_time(), time.perf_counter()
         step = env.step(action)
         wall = time.perf_counter() - wall
-        cpu = min(wall, time.process_time() - cpu)
+        cpu = min(wall + CPU_CLOCK_TICK, time.process_time() - cpu)  # a coarse clock is right only in the sum
         # On a busy machine every step loses the CPU at times, so only a voluntary context switch makes a wait.
-        blocked = switches is None or _count_voluntary_switches() != switches
+        blocked = switches is None or count_voluntary_switches() != switches
         self.samples.append((cpu, wall - cpu if blocked else 0.0))
         return step
 
@@ -58,11 +57,4 @@ class StepCost:
         if len(self.samples) < self.min_steps:
             return None
         computed, waited = zip(*self._select_settled(), strict=True)
-        return bool(sum(waited) > max(2 * sum(computed), MIN_WAIT_SECONDS * len(waited)))
-
-
-def _count_voluntary_switches() -> int | None:
-    """Return how often this thread has blocked. Only Linux counts a sleep as such a switch."""
-    if sys.platform == "linux" and "RUSAGE_THREAD" in vars(resource):
-        return resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw
-    return None
+        return bool(sum(waited) > max(2 * (sum(computed) + CPU_CLOCK_TICK), MIN_WAIT_SECONDS * len(waited)))

@@ -14,7 +14,7 @@ from slipstream.store.contribution import Contribution, count
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import MESSAGE_HEAD, Snapshot, Word, as_memoryview
 from slipstream.store.parameters import Store
-from slipstream.store.wakeup import Spinner
+from slipstream.system.wakeup import Spinner
 
 if TYPE_CHECKING:
     from slipstream.store.optimizer import SharedOptimizer

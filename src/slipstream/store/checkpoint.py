@@ -27,6 +27,7 @@ from slipstream.rollout import Array
 from slipstream.store import step_size
 from slipstream.store.layout import Header, Slot, Word, checksum
 from slipstream.store.parameters import Store
+from slipstream.system.files import replace_path, sync_directory
 
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
@@ -95,7 +96,7 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
         write_file(temporary / "state.json", json.dumps(whole, indent=1).encode())
         sync_directory(temporary)
         final = room / name
-        os.replace(temporary, final)
+        replace_path(temporary, final)
         sync_directory(room)
     except OSError:
         shutil.rmtree(temporary, ignore_errors=True)
@@ -113,15 +114,6 @@ def begun_from(directory: Path) -> set[str]:
     """Checkpoints without which a resumed run could not be replayed."""
     file = directory / "parts.json"
     return {p.get("checkpoint", "") for p in json.loads(file.read_text(encoding="utf-8"))} if file.exists() else set()
-
-
-def sync_directory(path: Path) -> None:
-    """Make names in a directory durable."""
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 def sweep(directory: Path) -> None:

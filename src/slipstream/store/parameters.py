@@ -13,14 +13,12 @@ This file knows nothing of torch, so that the supervising process need not load 
 from __future__ import annotations
 
 import errno
-import fcntl
 import json
 import mmap
 import os
 import threading
-import weakref
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -51,66 +49,14 @@ from slipstream.store.layout import (
     layout_from,
 )
 from slipstream.store.recording import PACKED, Recorder, packed, piecewise
-from slipstream.store.shared_memory import Segment as Segment
-from slipstream.store.shared_memory import mapped, usual_places
-from slipstream.store.shared_memory import sweep as sweep
 from slipstream.store.timing import Spans
-from slipstream.store.wakeup import Bell
-
-ORDERED = os.uname().machine in ("x86_64", "amd64", "i386", "i686")  # stores and loads are seen in order
-
-
-class Lock:
-    """A lock the kernel releases when its holder dies: `flock` on a descriptor of this handle alone.
-
-    A `flock` belongs to the open file description: a descriptor inherited over fork would exclude no one. So each
-    handle opens its own, rejects to be used by another process, and is closed in forked children. Threads that share
-    one handle are kept apart by a mutex besides.
-    """
-
-    def __init__(self, path: str) -> None:
-        self.fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-        self.pid = os.getpid()
-        self.mutex = threading.Lock()
-        _locks.add(self)
-
-    def acquire(self) -> None:
-        """Block until the lock is ours.
-
-        Raises:
-            RuntimeError: this handle was opened by another process.
-        """
-        if os.getpid() != self.pid:
-            raise RuntimeError(f"store opened by process {self.pid}, used in {os.getpid()}: open it there too")
-        self.mutex.acquire()
-        try:
-            fcntl.flock(self.fd, fcntl.LOCK_EX)
-        except BaseException:  # a signal handler that raises
-            self.mutex.release()
-            raise
-
-    def release(self) -> None:
-        """Give the lock back."""
-        fcntl.flock(self.fd, fcntl.LOCK_UN)
-        self.mutex.release()
-
-    def close(self) -> None:
-        """Close the descriptor, which also releases the lock."""
-        if self.fd >= 0:
-            os.close(self.fd)
-            self.fd = -1
-
-
-_locks: weakref.WeakSet[Lock] = weakref.WeakSet()
-
-
-def _drop_inherited_locks() -> None:
-    for lock in list(_locks):
-        with suppress(OSError):
-            lock.close()
-
-
-os.register_at_fork(after_in_child=_drop_inherited_locks)
+from slipstream.system.files import open_descriptor
+from slipstream.system.locks import Lock as Lock
+from slipstream.system.resources import HAS_ORDERED_MEMORY
+from slipstream.system.shared_memory import Segment as Segment
+from slipstream.system.shared_memory import mapped, usual_places
+from slipstream.system.shared_memory import sweep as sweep
+from slipstream.system.wakeup import Bell
 
 
 def create(
@@ -149,7 +95,7 @@ def initialize(
     """Write the layout and version 0 into a fresh segment; the optimizer's state begins at 0, and moments not given."""
     at, size = layout.regions()
     encoded = layout.encoded()
-    with open(path, "r+b") as file:
+    with open(open_descriptor(path, create=False), "r+b") as file:
         os.ftruncate(file.fileno(), size)
         with mmap.mmap(file.fileno(), size) as memory:
             slot = Slot(memory, at["slots"], layout)
@@ -216,7 +162,7 @@ class Store:
         self._words = as_memoryview(self.control)
         # then a read is two copies
         more = layout.moments or layout.sums or layout.checksums or "target" in dict(layout.optimizer)
-        plain = ORDERED and not more
+        plain = HAS_ORDERED_MEMORY and not more
         self._reading = self.row, self._words, self.slots, layout.slots, plain
         if worker is not None and worker < layout.replicas:
             self.follow(worker)
@@ -409,7 +355,7 @@ class Store:
         What comes before may sink into the first pair and what comes after may rise into the second, but
         the second acquires what the first released.
         """
-        if not ORDERED:
+        if not HAS_ORDERED_MEMORY:
             for _ in range(2):
                 self._fence.acquire()
                 self._fence.release()

@@ -22,6 +22,7 @@ from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
 from slipstream.rollout import Source
+from slipstream.system.files import open_descriptor, write_at
 
 ENTRY = np.dtype(
     [
@@ -83,11 +84,10 @@ class Recorder:
     """
 
     def __init__(self, path: str | Path) -> None:
-        flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
-        self.fd = os.open(path, flags, 0o644)
-        self.pieces = os.open(Path(path).with_name(PIECES), flags, 0o644)
+        self.fd = open_descriptor(path)
+        self.pieces = open_descriptor(Path(path).with_name(PIECES))
         if os.fstat(self.fd).st_size < HEADER:
-            os.pwrite(self.fd, MAGIC.ljust(HEADER, b"\0"), 0)
+            write_at(self.fd, MAGIC.ljust(HEADER, b"\0"), 0)
 
     def write(self, index: int, entries: bytes) -> None:
         """Put packed entries at positions `index`, `index + 1`, …
@@ -95,7 +95,7 @@ class Recorder:
         Raises:
             OSError: not all could be written; may be tried again.
         """
-        _write(self.fd, entries, HEADER + index * ENTRY.itemsize)
+        write_at(self.fd, entries, HEADER + index * ENTRY.itemsize)
 
     def write_pieces(self, index: int, checksums: bytes) -> None:
         """Put the checksums of all parameters at position `index`.
@@ -103,7 +103,7 @@ class Recorder:
         Raises:
             OSError: not all could be written; may be tried again.
         """
-        _write(self.pieces, checksums, index * len(checksums))
+        write_at(self.pieces, checksums, index * len(checksums))
 
     def truncate(self, count: int) -> None:
         """Forget everything after the first `count` entries (a resume from an older checkpoint)."""
@@ -113,13 +113,6 @@ class Recorder:
         """Close the files."""
         os.close(self.fd)
         os.close(self.pieces)
-
-
-def _write(fd: int, data: bytes, at: int) -> None:
-    rest = memoryview(data)
-    while rest:  # a nearly full disk takes a part without complaint
-        done = os.pwrite(fd, rest, at)
-        rest, at = rest[done:], at + done
 
 
 def read_pieces(path: str | Path, index: int, count: int) -> NDArray[np.uint32] | None:

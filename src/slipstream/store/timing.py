@@ -17,7 +17,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.store.counters import Counter
-from slipstream.store.shared_memory import allocate
+from slipstream.system.files import open_descriptor
+from slipstream.system.shared_memory import allocate
 
 SPAN = np.dtype(
     [
@@ -50,8 +51,9 @@ class Ring:
             OSError: there is no room for all of it (a mapped file must not run out of room later).
         """
         size = HEADER + KEPT * SPAN.itemsize
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
+        fd = open_descriptor(path)
         try:
+            os.ftruncate(fd, 0)
             allocate(fd, size)
             self.memory = mmap.mmap(fd, size)
         except OSError:

@@ -29,6 +29,7 @@ from slipstream.config.values import flat, nested
 from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
+from slipstream.system.files import replace_path
 from slipstream.training.assembly.environment import indices
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.callbacks import Callbacks
@@ -236,7 +237,7 @@ class Population:
         again = [n for at, n in there if at == steps]
         temporary = room / ".best.tmp"
         shutil.copytree(newest, temporary)
-        temporary.rename(room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
+        replace_path(temporary, room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
         for old in checkpoint.found(self.directory)[: -max(1, self.base.watch.keep_checkpoints)]:
             shutil.rmtree(old, ignore_errors=True)
         if (file := self.place(best) / "metrics.jsonl").exists():

@@ -6,12 +6,14 @@ import errno
 import os
 from pathlib import Path
 
+from slipstream.system.files import open_descriptor
+
 
 class Appender:
     """Adds records to a file; each is there at once or not at all."""
 
     def __init__(self, path: Path) -> None:
-        self.fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        self.path, self.fd = path, open_descriptor(path, append=True)
 
     def add(self, record: bytes) -> None:
         """Append a record.
@@ -24,7 +26,7 @@ class Appender:
             written = os.write(self.fd, record)
         finally:
             if written < len(record):
-                os.ftruncate(self.fd, size)
+                os.truncate(self.path, size)
         if written < len(record):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.values import Json
+from slipstream.system.files import open_descriptor
 
 
 class Log:
@@ -20,7 +21,7 @@ class Log:
 
     def __init__(self, directory: Path, worker: int | None = None) -> None:
         self.path, self.worker = directory / "log.jsonl", worker
-        self.fd = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        self.fd = open_descriptor(self.path, append=True)
 
     def __call__(self, level: str, message: str, **fields: object) -> None:
         """Write one line. `level`: info, warning or error."""

@@ -10,8 +10,6 @@ import json
 import os
 import re
 import secrets
-import select
-import signal
 import subprocess
 import sys
 import time
@@ -26,6 +24,8 @@ from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.options import Watch
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flat
+from slipstream.system.files import replace_path, wait_for_pipe
+from slipstream.system.processes import OWN_GROUP_FLAGS, exit_when, kill_session
 from slipstream.watch.log import Log
 from slipstream.watch.tensorboard import points
 
@@ -54,6 +54,7 @@ class Trackers:
                         [sys.executable, "-m", "slipstream.watch.trackers", name, str(directory)],
                         stdin=subprocess.PIPE, stdout=said, stderr=said, env={**os.environ, "PYTHONPATH": path},
                         start_new_session=True,  # Ctrl-C is for the run, which tells them to finish
+                        creationflags=OWN_GROUP_FLAGS,
                     )  # fmt: skip
 
     def close(self, patience: float, outcome: Outcome = "finished") -> None:
@@ -69,8 +70,7 @@ class Trackers:
                     self.log("warning", f"{name}: its process ended with code {code}; see trackers/{name}.txt")
             except subprocess.TimeoutExpired:
                 self.log("warning", f"{name} had not taken everything {patience:g} s after the end; a resume sends it")
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # and what it may have started
+            kill_session(process)
             process.wait()
         self.processes.clear()
 
@@ -194,16 +194,17 @@ class Sender:
         self.known["id"] = self.tracker.key if self.tracker is not None else None
         temporary = self.file.with_suffix(".part")
         temporary.write_text(json.dumps(self.known), encoding="utf-8")
-        os.replace(temporary, self.file)
+        replace_path(temporary, self.file)
 
 
 def main(name: str, directory: str) -> None:
     """The process: look every second until standard input closes, then send the rest."""
     telemetry.opt_out()
     sender = Sender(name, Path(directory))
-    while not select.select([sys.stdin], [], [], 1.0)[0]:
+    while not wait_for_pipe(sys.stdin.fileno(), 1.0):
         sender.poll()
-    signal.alarm(ORPHAN)
+    deadline = time.monotonic() + ORPHAN
+    exit_when(lambda: time.monotonic() > deadline)
     sender.poll(cast(Outcome, sys.stdin.read() or "stopped"))
 
 

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import os
-import sys
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import psutil
 
 from slipstream.config.values import Json
+from slipstream.system.resources import measure_pss_mib, measure_work
 
 MIB = 2**20
 Pids = Mapping[int, int | None]  # processes of a run: whose seat each has; None: a launcher
@@ -20,21 +19,7 @@ Pids = Mapping[int, int | None]  # processes of a run: whose seat each has; None
 
 def pss_mib(pids: Iterable[int]) -> float | None:
     """Proportional set size of processes in MiB (shared pages counted once), or None where unknown."""
-    return _pss(pids)[0] or _rss_mib(pids)
-
-
-def _pss(pids: Iterable[int]) -> tuple[float, float]:
-    """The same, 0 where unknown; and what of it is in mapped files, which other programs may share."""
-    sizes = {"Pss:": 0, "Pss_File:": 0}
-    for pid in pids:
-        try:
-            for line in Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="utf-8").splitlines():
-                name, *rest = line.split()
-                if name in sizes:
-                    sizes[name] += int(rest[0]) * 1024
-        except (OSError, ValueError):
-            continue  # it has just ended
-    return sizes["Pss:"] / MIB, sizes["Pss_File:"] / MIB
+    return measure_pss_mib(pids)[0] or _rss_mib(pids)
 
 
 def _rss_mib(pids: Iterable[int]) -> float | None:
@@ -64,7 +49,7 @@ class Usage:
         for pid, seat in pids.items():
             name = "parent" if seat is None else self.hubs.get(seat, "workers")
             groups.setdefault(name, []).append(pid)
-        measured = {name: _pss(members) for name, members in groups.items()}
+        measured = {name: measure_pss_mib(members) for name, members in groups.items()}
         sizes = {name: mib or _rss_mib(groups[name]) for name, (mib, _) in measured.items()}
         self.groups = {name: mib for name, mib in sizes.items() if mib is not None}
         self.files = sum(files for _, files in measured.values())
@@ -77,7 +62,7 @@ class Usage:
         out: Json = {"memory_mib": sum(self.groups.values()) if self.groups else float("nan")}
         out |= {f"memory_{name}_mib": mib for name, mib in self.groups.items()}
         out["mapped_files_mib"] = self.files
-        now, spent = time.monotonic(), {pid: _spent(pid) for pid in [os.getpid(), *pids]}
+        now, spent = time.monotonic(), {pid: measure_work(pid) for pid in [os.getpid(), *pids]}
         before, self.last = self.last, (now, spent)
         if before is not None and now > before[0]:
             seconds = now - before[0]
@@ -94,19 +79,6 @@ class Usage:
                 name = f"{self.hubs[seat]}_cores"  # of all learners together
                 out[name] = out.get(name, 0.0) + of_seats[seat]
         return out | self.gpus.poll()
-
-
-def _spent(pid: int) -> tuple[float, int, int]:
-    """CPU seconds of a process, and bytes it has read from disk and written there."""
-    cpu, read, written = 0.0, 0, 0
-    with suppress(psutil.Error):
-        process = psutil.Process(pid)
-        times = process.cpu_times()
-        cpu = times.user + times.system
-        if sys.platform == "linux" and hasattr(process, "io_counters"):  # a kernel may be built without them
-            disk = process.io_counters()
-            read, written = disk.read_bytes, disk.write_bytes
-    return cpu, read, written
 
 
 class Gpus:

@@ -8,7 +8,6 @@ one. report.py presents the results.
 from __future__ import annotations
 
 import dataclasses
-import fcntl
 import hashlib
 import json
 import os
@@ -37,7 +36,9 @@ from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, unknown
 from slipstream.store.checkpoint import write_file
-from slipstream.store.run_lock import lock_file
+from slipstream.system.desktop import join_command
+from slipstream.system.files import open_descriptor
+from slipstream.system.locks import lock_file
 from slipstream.training.trials.runner import TrialRunner
 
 SYNCHRONOUS = ("a2c", "ppo")
@@ -321,7 +322,7 @@ def command(options: Options) -> str:
         value = getattr(options, f.name)
         if f.name not in ("env", "train", "json") and value != f.default:
             words += [f"--{f.name.replace('_', '-')}", str(value)]
-    return shlex.join([*words, *(["--", *_split(options.train)] if options.train else [])])
+    return join_command([*words, *(["--", *_split(options.train)] if options.train else [])])
 
 
 @contextmanager
@@ -331,12 +332,12 @@ def claim(directory: Path, patience: float = 0.0) -> Iterator[None]:
     Raises:
         ConfigError: another process holds it.
     """
-    fd = os.open(directory / ".lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    fd = open_descriptor(directory / ".lock")
     try:
         deadline = time.monotonic() + patience
         while True:
             try:
-                lock_file(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock_file(fd, wait=False)
                 break
             except BlockingIOError:
                 if time.monotonic() >= deadline:

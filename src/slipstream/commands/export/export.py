@@ -20,6 +20,7 @@ from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
 from slipstream.store.policy_file import SUFFIX
+from slipstream.system.files import replace_path
 from slipstream.version import __version__
 
 if TYPE_CHECKING:
@@ -178,7 +179,7 @@ def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float,
                 f"tolerance of {tolerance:g}; no file was written"
             )
         for own, (temporary, *_) in made.items():
-            os.replace(temporary, own)
+            replace_path(temporary, own)
     finally:
         for temporary, *_ in made.values():
             temporary.unlink(missing_ok=True)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from slipstream.config import telemetry
 from slipstream.errors import ConfigError
+from slipstream.system.desktop import check_extra
 
 telemetry.opt_out()
+check_extra("federated")
 try:
     import ray  # noqa: F401  (Flower simulates by it)
     from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, MessageType, MetricRecord, RecordDict

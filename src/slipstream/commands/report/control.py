@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import signal
-import sys
 from pathlib import Path
 
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import ask
 from slipstream.store.run_lock import handles_sigterm, trainer
+from slipstream.system.signals import send_signal
 
 
 def _required(directory: Path) -> int:
@@ -29,16 +28,7 @@ def stop(directory: Path) -> int:
     if not handles_sigterm(directory, pid):
         raise ConfigError(f"{directory}: process {pid} is a program that SIGTERM would end at once; stop the run there")
     try:
-        if sys.platform != "linux" or not hasattr(os, "pidfd_open"):
-            os.kill(pid, signal.SIGTERM)
-            return pid
-        handle = os.pidfd_open(pid)  # a pidfd cannot refer to a later process with the same pid
-        try:
-            if trainer(directory) != pid:
-                raise ConfigError(f"{directory}: the run has just ended")
-            signal.pidfd_send_signal(handle, signal.SIGTERM)
-        finally:
-            os.close(handle)
+        send_signal(pid, signal.SIGTERM, is_same=lambda: trainer(directory) == pid)
     except ProcessLookupError:
         raise ConfigError(f"{directory}: the run has just ended") from None
     except PermissionError:

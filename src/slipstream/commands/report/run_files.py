@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 import os
-import shlex
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +21,7 @@ from slipstream.config.values import KWARGS, Json, flat, nested
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import trainer
+from slipstream.system.desktop import join_command
 
 LOG_END = 2**18  # bytes of the log that are read
 PLAIN = ("env", "algorithm", "update")  # their values say what they are
@@ -199,12 +199,12 @@ def commands(left: RunFiles) -> list[tuple[str, str]]:
         preset = left.standard[0] and has_preset(left.option("env"), left.option("algorithm"))
         if preset and not left.options.get("unit_invariant"):
             again.append(("Train the same again", train_command(left)))  # a derived one depends on the machine
-        again.append(("The same from its file", shlex.join(["slipstream", "train", "--config", f"{d}/config.yaml"])))
+        again.append(("The same from its file", join_command(["slipstream", "train", "--config", f"{d}/config.yaml"])))
     if (left.directory / "schedule.bin").exists():
-        again.append(("Execute this run again, bit for bit", shlex.join(["slipstream", "replay", d])))
+        again.append(("Execute this run again, bit for bit", join_command(["slipstream", "replay", d])))
     if left.checkpoints:
-        again.append(("Measure its policy", shlex.join(["slipstream", "eval", d])))
-        again.append(("Go on with it", shlex.join(["slipstream", "resume", d, "--total-steps", str(_further(left))])))
+        again.append(("Measure its policy", join_command(["slipstream", "eval", d])))
+        again.append(("Go on with it", join_command(["slipstream", "resume", d, "--total-steps", str(_further(left))])))
     return again
 
 
@@ -224,7 +224,7 @@ def train_command(left: RunFiles) -> str:
             continue
         words.append(f"--{name.replace('_', '-')}")
         words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _many(value) else [value])
-    return shlex.join(words)
+    return join_command(words)
 
 
 def _many(value: object) -> bool:

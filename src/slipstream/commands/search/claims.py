@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
 from slipstream.errors import ConfigError
-from slipstream.store.run_lock import lock_file
+from slipstream.system.locks import lock_file
 
 
 class Claims:
@@ -23,21 +22,21 @@ class Claims:
     def exclusive(self) -> Iterator[None]:
         """While no other process starts a trial."""
         with (self.folder / "search").open("ab") as file:
-            if not lock_file(file.fileno(), fcntl.LOCK_EX):
+            if not lock_file(file.fileno()):
                 raise ConfigError(f"out: the file system of {self.folder.parent} has no locks; choose another --out")
             yield
 
     def claim(self, trial: int) -> IO[bytes]:
         """Mark a trial as running until the returned file is closed."""
         file = (self.folder / str(trial)).open("ab")
-        fcntl.flock(file, fcntl.LOCK_EX)
+        lock_file(file.fileno())
         return file
 
     def running(self, trial: int) -> bool:
         """Whether a living process has claimed a trial."""
         with (self.folder / str(trial)).open("ab") as file:
             try:
-                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                lock_file(file.fileno(), shared=True, wait=False)
             except BlockingIOError:
                 return True
         return False

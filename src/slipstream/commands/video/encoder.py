@@ -18,6 +18,8 @@ import numpy as np
 
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array
+from slipstream.system.files import replace_path
+from slipstream.system.processes import OWN_GROUP_FLAGS
 
 FASTEST_GIF = 50.0  # frames a second: browsers show shorter delays than 0.02 s as 0.1 s
 
@@ -56,7 +58,7 @@ def written(out: Path, fps: float) -> Iterator[Film]:
         yield film
         if film.frames:
             film.finish()
-            os.replace(temporary, out)
+            replace_path(temporary, out)
     finally:
         film.close()
         temporary.unlink(missing_ok=True)
@@ -99,6 +101,7 @@ class Film:
              "-r", f"{self.fps:.10g}", "-i", "-", *KINDS[self.path.suffix], str(self.path.resolve())],
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=self.said,
             start_new_session=True,  # Ctrl-C must reach this process only
+            creationflags=OWN_GROUP_FLAGS,
         )  # fmt: skip
 
     def _failed(self) -> RunFailed:

@@ -23,6 +23,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.rollout import Array
+from slipstream.system.desktop import has_display
 from slipstream.training.session.stop_signals import stop_signals
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy, beside
@@ -126,7 +127,7 @@ def record_video(
 
 
 def _check_window(live: bool, out: object, fps: object) -> None:
-    display = sys.platform != "linux" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
+    display = has_display()
     if not live and not display:
         os.environ.setdefault("SDL_VIDEODRIVER", "dummy")  # pygame would look for a display, and complain
         os.environ.setdefault("MUJOCO_GL", "egl")  # MuJoCo would, too

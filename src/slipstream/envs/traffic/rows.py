@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
-import sys
 from collections.abc import Callable
 from typing import Protocol
 
@@ -13,6 +11,7 @@ from slipstream.envs.multi_agent.rows import UNKNOWN, Agents, Episode, Seen
 from slipstream.envs.traffic.simulation import Simulation
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved
+from slipstream.system.allocator import return_freed_memory
 
 NAMED = 32  # signals whose returns are metrics of their own
 TIDY = 64  # steps after which freed memory goes back to the system
@@ -59,7 +58,6 @@ class Traffic(Agents):
         self.baselines = kind.baselines
         self.tuned: dict[str, Callable[[int], None]] = {}
         self.figures: dict[str, float] = {}
-        self.trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
         kind.join(self)
 
     def _open(self, c: int) -> None:
@@ -93,8 +91,8 @@ class Traffic(Agents):
         Batches of varying size fragment the heap by up to a gigabyte per worker, so freed memory is trimmed here too.
         """
         self.stepped += 1
-        if self.trim is not None and self.stepped % TIDY == 0:
-            self.trim(0)
+        if self.stepped % TIDY == 0:
+            return_freed_memory()
         if len(self.histories[c]) <= AGAIN:
             self.histories[c].append(raw.copy())
 

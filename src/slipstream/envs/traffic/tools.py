@@ -11,6 +11,7 @@ import tempfile
 from pathlib import Path
 
 from slipstream.errors import ConfigError
+from slipstream.system.desktop import get_user_id
 
 INSTALL = "Install it with: pip install 'slipstream-rl[sumo]'"
 PATIENCE = 300.0  # seconds for one of SUMO's programs
@@ -41,7 +42,7 @@ def cache() -> Path:
     try:
         place.mkdir(parents=True, exist_ok=True)
     except OSError:  # no home that can be written to
-        place = Path(tempfile.gettempdir()) / f"slipstream-traffic-{os.getuid() if hasattr(os, 'getuid') else 0}"
+        place = Path(tempfile.gettempdir()) / f"slipstream-traffic-{get_user_id()}"
         place.mkdir(parents=True, exist_ok=True)
     return place
 

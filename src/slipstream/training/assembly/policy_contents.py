@@ -12,6 +12,7 @@ from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.registry import find_algorithm, names, short_name
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
 from slipstream.envs import factories, registry
 from slipstream.envs.core import registrations
@@ -43,7 +44,7 @@ def contents(run: Run, objects: UserObjects, pieces: list[Piece], weights: Array
         options,
         weights={piece.name: piece.of(weights).copy() for piece in pieces},
         moments=moments.copy(),
-        env=run.env.rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
+        env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
         env_kwargs=config["env_kwargs"] if stored else None,
         custom_torso=custom,
     )

@@ -13,6 +13,7 @@ from slipstream.config import telemetry
 from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
+from slipstream.system.desktop import check_extra
 
 TIMEOUT = 5  # seconds for an address to answer
 
@@ -32,6 +33,7 @@ def connect(address: str, gpus: int = 0) -> int:
     Raises:
         ConfigError: Ray is not installed, or there is no cluster that this machine can join.
     """
+    check_extra("cluster")
     telemetry.opt_out()
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     try:

@@ -20,7 +20,7 @@ from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Store
-from slipstream.store.wakeup import Bell
+from slipstream.system.wakeup import Bell
 from slipstream.training.cluster.mirror import Copy, Down, Up
 from slipstream.training.cluster.replicas import Changes
 from slipstream.training.processes.process_pool import Ended, ProcessPool

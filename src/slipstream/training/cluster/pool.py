@@ -17,7 +17,8 @@ from slipstream.store.parameters import Store
 from slipstream.training.cluster.connection import cores
 from slipstream.training.cluster.mirror import Source
 from slipstream.training.cluster.node import Node, Reply, versions
-from slipstream.training.processes.launcher import Launcher, leave_error
+from slipstream.training.processes.jobs import leave_error
+from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import Ended, ProcessPool
 from slipstream.training.workers.job import Job
 

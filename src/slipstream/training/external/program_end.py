@@ -7,7 +7,9 @@ import signal
 import threading
 from collections.abc import Callable
 
-SIGNALS = (signal.SIGTERM, signal.SIGHUP)
+from slipstream.system.signals import HANGUP
+
+SIGNALS = (signal.SIGTERM, *HANGUP)
 _closers: set[Callable[[], object]] = set()
 
 
@@ -33,6 +35,6 @@ def _replace_handlers(old: object, new: Callable[[int, object], None] | signal.H
 
 
 def _exit(number: int, frame: object) -> None:
-    if number == signal.SIGHUP:  # both the shell and the kernel send it
+    if number in HANGUP:  # both the shell and the kernel send it
         signal.signal(number, signal.SIG_IGN)
     raise SystemExit(128 + number)

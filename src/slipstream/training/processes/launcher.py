@@ -3,8 +3,8 @@
 The launcher imports the workers' code while the parent still reads its options. Importing torch takes seconds and
 150 MB, so the launcher does that only when one of its workers does. It never runs a tensor operation, so it has a
 single thread and forking it is safe (forking after torch's threads have started is not). It ignores Ctrl-C and SIGTERM,
-dies with the parent, and its workers die with it. It is run as a module with the arguments `FD fork|solo PARENT`;
-`solo` runs one job in the process itself, for systems where forking is not safe. `acquire` gives a thread the launcher
+dies with the parent, and its workers die with it. It is run as a module with the arguments `FD PARENT`.
+It needs Linux; `solo.py` takes its place on other systems. `acquire` gives a thread the launcher
 of its last run again, so that the next run of a script or notebook need not wait for imports; `standby` does so for one
 command after another.
 
@@ -14,11 +14,8 @@ This file imports the standard library alone: the parent starts a launcher befor
 from __future__ import annotations
 
 import atexit
-import ctypes
-import faulthandler
 import gc
 import importlib
-import io
 import json
 import os
 import pickle
@@ -29,20 +26,18 @@ import subprocess
 import sys
 import threading
 import time
-import traceback
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from slipstream.config.machine import PATIENT, SINGLE_THREADED, single_threaded
-from slipstream.training.processes import orphans, standby
-from slipstream.training.processes.allocator import keep_freed_memory
-from slipstream.training.processes.launcher_channel import LENGTH, framed, receive, say
-from slipstream.training.processes.pidfd import open_pidfd
+from slipstream.system import orphans, signals, standby
+from slipstream.system.launcher_channel import LENGTH, framed, receive, say
+from slipstream.system.pidfd import open_pidfd
+from slipstream.system.processes import call_after_fork, die_with_parent, hold_stop_signals, kill_process
+from slipstream.system.resources import list_allowed_cores, list_limits
+from slipstream.training.processes.jobs import execute_job, leave_error
 
-PR_SET_PDEATHSIG = 1
-STOPPING = {signal.SIGINT, signal.SIGTERM}
-NEEDS_TORCH = signal.SIGURG
+NEEDS_TORCH = signals.INTERRUPT
 JOB_MODULES = ("slipstream.training.evaluation.survey",)  # of higher layers, whose jobs must start quickly
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
@@ -50,15 +45,15 @@ IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 class Launcher:
     """A launcher process and the channel to it; see the module."""
 
-    def __init__(self, solo: bool = False) -> None:
+    def __init__(self) -> None:
         self.inherited, self.thread = inherited(), threading.current_thread()
-        self.key = standby.key_of(self.inherited) if not solo and standby.seconds() else ""
+        self.key = standby.key_of(self.inherited) if standby.seconds() else ""
         self.channel: socket.socket
         self.process: subprocess.Popen[bytes] | standby.Adopted
         adopted = standby.adopt(self.key, self.inherited) if self.key else None
-        self.channel, self.process = adopted or self._begin(solo)
+        self.channel, self.process = adopted or self._begin()
         self.channel.setblocking(False)
-        self.solo, self.data, self.unsent = solo, bytearray(), bytearray()
+        self.data, self.unsent = bytearray(), bytearray()
         self.started: dict[int, int] = {}  # job -> pid
         self.open: set[int] = set()  # jobs sent of which it has not said that they ended
         self.idle_since = time.monotonic()
@@ -66,26 +61,20 @@ class Launcher:
         self.whole = False  # it has imported everything
         self.closed = False
 
-    def _begin(self, solo: bool) -> tuple[socket.socket, subprocess.Popen[bytes]]:
+    def _begin(self) -> tuple[socket.socket, subprocess.Popen[bytes]]:
         ours, theirs = socket.socketpair()
         os.set_inheritable(theirs.fileno(), True)
         command = [sys.executable, "-m", "slipstream.training.processes.launcher", str(theirs.fileno())]
-        command += [
-            "solo" if solo else "fork",
-            *([self.key, str(standby.seconds())] if self.key else []),
-            str(os.getpid()),
-        ]
-        before = signal.pthread_sigmask(signal.SIG_BLOCK, STOPPING)  # until the child can ignore them
+        command += [*([self.key, str(standby.seconds())] if self.key else []), str(os.getpid())]
         try:
-            process = subprocess.Popen(
-                command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, env=self.inherited["environ"],
-            )  # fmt: skip
+            with hold_stop_signals():
+                process = subprocess.Popen(
+                    command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, env=self.inherited["environ"]
+                )
         except OSError as e:
             from slipstream.errors import RunFailed, limit_of
 
             raise (RunFailed(limit) if (limit := limit_of(e)) else e) from None
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, before)
         theirs.close()
         return ours, process
 
@@ -93,8 +82,6 @@ class Launcher:
         """Ask for a job; it starts as soon as the launcher has imported everything."""
         self.open.add(job["id"])
         self._write(job)
-        if self.solo:
-            self.started[job["id"]] = self.process.pid
 
     def _write(self, message: dict[str, Any]) -> None:
         self.unsent += framed(pickle.dumps(message))
@@ -134,11 +121,10 @@ class Launcher:
     def keep(self) -> None:
         """End its workers and keep it for the next run of this thread."""
         deadline = time.monotonic() + 5
-        while self.whole and not self.solo and time.monotonic() < deadline and self.process.poll() is None:
+        while self.whole and time.monotonic() < deadline and self.process.poll() is None:
             self.messages()
             for pid in [self.started[j] for j in self.open if j in self.started]:
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+                kill_process(pid)
             if not self.open:  # the next run numbers its jobs from 0 again
                 self.started.clear()
                 if self.key and threading.current_thread() is not threading.main_thread():
@@ -197,8 +183,7 @@ def forget() -> None:
 
 
 atexit.register(forget)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_kept.clear)  # they are the parent's
+call_after_fork(_kept.clear)  # they are the parent's
 
 
 def inherited() -> dict[str, Any]:
@@ -210,52 +195,17 @@ def inherited() -> dict[str, Any]:
     }
     with suppress(OSError):  # a directory that is gone
         context["directory"] = os.getcwd()
-    if sys.platform == "linux":
-        import resource
-
-        context["cores"] = os.sched_getaffinity(0)
-        limits = (n for n in dir(resource) if n.startswith("RLIMIT_"))
-        context["limits"] = {n: resource.getrlimit(getattr(resource, n)) for n in limits}
-    return context
-
-
-def die_with_parent(parent: int) -> None:
-    """Have the kernel kill this process when its parent ends (Linux)."""
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != parent:
-        os._exit(1)
-
-
-def ignore_signals() -> None:
-    """Leave stopping to the parent: a terminal's Ctrl-C and a scheduler's SIGTERM reach every process.
-
-    Not SIG_IGN, which programs that an environment starts would inherit: they could not be terminated.
-    """
-    for number in STOPPING:
-        signal.signal(number, lambda *_: None)
-        signal.siginterrupt(number, False)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)
-
-
-def _ignore_batch_signals() -> None:
-    """A batch system or a closing terminal may send these to every process, and the parent writes a checkpoint."""
-    for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
-        if signal.getsignal(number) is signal.SIG_DFL:
-            signal.signal(number, lambda *_: None)
-            signal.siginterrupt(number, False)
+    return context | {"cores": list_allowed_cores(), "limits": list_limits()}
 
 
 def main() -> None:
     """Import, say ready, then start what is asked for and report what ended."""
-    fd, mode, parent = int(sys.argv[1]), sys.argv[2], int(sys.argv[-1])
-    stays = sys.argv[3:-1]  # for whom and how long
+    fd, parent = int(sys.argv[1]), int(sys.argv[-1])
+    stays = sys.argv[2:-1]  # for whom and how long
     if not stays:
         die_with_parent(parent)
-    ignore_signals()
+    signals.leave_signals_to_parent(*signals.STOP)
     channel = socket.socket(fileno=fd)
-    if mode == "solo":
-        threading.Thread(target=_watch, args=(parent,), daemon=True).start()
 
     broken: BaseException | None = None
     gc.disable()  # nothing of what is imported is garbage
@@ -279,21 +229,16 @@ def main() -> None:
         broken = e
     gc.enable()
     served: list[int] = []
-    if mode != "solo":
-        gc.collect()
-        gc.freeze()  # keep the shared pages shared
-        if stays and broken is None:
-            channel, command = standby.serve(channel, parent, stays[0], float(stays[1]))
-            ignore_signals()
-            try:
-                served = [open_pidfd(command)]
-            except ProcessLookupError:  # it has not waited
-                os._exit(0)
+    gc.collect()
+    gc.freeze()  # keep the shared pages shared
+    if stays and broken is None:
+        channel, command = standby.serve(channel, parent, stays[0], float(stays[1]))
+        signals.leave_signals_to_parent(*signals.STOP)
+        try:
+            served = [open_pidfd(command)]
+        except ProcessLookupError:  # it has not waited
+            os._exit(0)
     say(channel, {"ready": os.getpid(), "threads": threads(), "broken": broken is not None})
-    if mode == "solo":
-        _ignore_batch_signals()
-        _run(pickle.loads(receive(channel)))
-        return
     _serve(channel, broken, served)
     os._exit(0)  # at once, and its workers with it
 
@@ -327,7 +272,7 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
     signal.set_wakeup_fd(wake_write)
     for number in (signal.SIGCHLD, NEEDS_TORCH):
         signal.signal(number, lambda *_: None)
-    _ignore_batch_signals()
+    signals.leave_signals_to_parent(*signals.HANGUP, *signals.SAVE)
     orphans.inherit()
     jobs: dict[int, int] = {}
     used = False
@@ -372,55 +317,9 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
                 os.close(wake_write)
                 channel.close()
                 die_with_parent(launcher)
-                _run(job)
+                execute_job(job)
             jobs[pid], used = job["id"], True
             say(channel, {"started": job["id"], "pid": pid})
-
-
-def _run(job: dict[str, Any]) -> None:
-    """Do one job in this process and end it; an error is left in a file for the parent."""
-    code = 1
-    try:
-        out = os.open(job["output"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
-        os.dup2(out, 1)
-        os.dup2(out, 2)
-        os.close(out)
-        if isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(line_buffering=True)
-        faulthandler.enable()
-        faulthandler.register(signal.SIGUSR1, all_threads=True)
-        sys.path[:] = job["path"]
-        os.environ[orphans.OWNER] = str(os.getpid())
-        keep_freed_memory()
-        import cloudpickle
-
-        function, args = cloudpickle.loads(job["call"])
-        function(*args)
-        code = 0
-    except BaseException as e:
-        leave_error(job["error"], e)
-    finally:
-        with suppress(Exception):
-            sys.stdout.flush()
-            sys.stderr.flush()
-        os._exit(code)  # no clean-up of what the launcher had opened
-
-
-def leave_error(file: str, e: BaseException) -> None:
-    """Write an exception where `supervise` finds it."""
-    from slipstream.errors import ConfigError, RunFailed, limit_of
-
-    kind = "config" if isinstance(e, ConfigError) else "failed" if isinstance(e, RunFailed) else "raised"
-    text, message = "".join(traceback.format_exception(e)), str(e)
-    modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(e.__traceback__)]
-    if modules[-1:] in (["bdb"], ["pdb"]):  # it quits by BdbQuit, and from Python 3.14 by SystemExit
-        from slipstream.envs.core.failures import DEBUGGER
-
-        kind, message = "config", DEBUGGER
-    if limit := limit_of(e):  # to try again would change nothing
-        kind, message = "failed", limit
-    with suppress(OSError):
-        Path(file).write_text(json.dumps({"kind": kind, "message": message, "traceback": text}), encoding="utf-8")
 
 
 def threads() -> int:
@@ -428,13 +327,6 @@ def threads() -> int:
     with suppress(OSError):
         return len(os.listdir("/proc/self/task"))
     return threading.active_count()
-
-
-def _watch(parent: int) -> None:
-    """End with the parent on systems whose kernel does not do it."""
-    while os.getppid() == parent:
-        time.sleep(1)
-    os._exit(1)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 import threading
 import traceback
@@ -13,8 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from slipstream.errors import RunFailed
-from slipstream.training.processes import orphans
-from slipstream.training.processes.launcher import Launcher, acquire, leave_error
+from slipstream.system import orphans, signals
+from slipstream.system.processes import CAN_FORK, KILLED, kill_process
+from slipstream.training.processes.jobs import leave_error
+from slipstream.training.processes.launcher import Launcher, acquire
+from slipstream.training.processes.solo import SoloProcess
 
 
 @dataclass
@@ -28,29 +30,28 @@ class Ended:
 class ProcessPool:
     """Jobs as processes, forked by a launcher (or one interpreter each where forking is not safe)."""
 
-    def __init__(self, directory: Path, launcher: Launcher | None, solo: bool = sys.platform != "linux") -> None:
+    def __init__(self, directory: Path, launcher: Launcher | None, solo: bool = not CAN_FORK) -> None:
         self.room, self.solo = directory.absolute() / "workers", solo
         self.room.mkdir(exist_ok=True)
-        self.launchers = [] if solo else [launcher or acquire()]
-        self.jobs: dict[int, tuple[int, Launcher]] = {}  # job -> (worker index, launcher)
+        self.launchers: list[Launcher | SoloProcess] = [] if solo else [launcher or acquire()]
+        self.jobs: dict[int, tuple[int, Launcher | SoloProcess]] = {}  # job -> (worker index, launcher)
         self.next = 0
 
     def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """Start `function(*args)` as worker `index`."""
         import cloudpickle
 
-        launcher = Launcher(solo=True) if self.solo else self.launchers[-1]
-        if self.solo:
-            self.launchers.append(launcher)
-        elif launcher.process.poll() is not None:
-            launcher = Launcher()
-            self.launchers.append(launcher)
         self.error(index).unlink(missing_ok=True)
         job = {
             "id": self.next, "call": cloudpickle.dumps((function, args)), "path": sys.path,
             "output": str(self.room / f"{index}.txt"), "error": str(self.error(index)),
         }  # fmt: skip
-        launcher.send(job)
+        if self.solo:
+            self.launchers.append(SoloProcess(job))
+        elif self.launchers[-1].process.poll() is not None:
+            self.launchers.append(Launcher())
+        if isinstance(launcher := self.launchers[-1], Launcher):
+            launcher.send(job)
         self.jobs[self.next] = (index, launcher)
         self.next += 1
 
@@ -71,7 +72,7 @@ class ProcessPool:
                 for job, (index, owner) in list(self.jobs.items()):
                     if owner is launcher:
                         del self.jobs[job]
-                        jobs.append(Ended(index, code if self.solo else -signal.SIGKILL))
+                        jobs.append(Ended(index, code if self.solo else KILLED))
                 if self.solo or len(self.launchers) > 1:
                     self.launchers.remove(launcher)
                     launcher.close()
@@ -81,7 +82,6 @@ class ProcessPool:
         """Process of worker `index`, once it has one."""
         for job, (i, launcher) in self.jobs.items():
             if i == index:
-                launcher.messages() if job not in launcher.started and self.solo else None
                 return launcher.started.get(job)
         return None
 
@@ -107,7 +107,7 @@ class ProcessPool:
         pid = self.pid(index)
         if pid is not None:
             with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGUSR1)
+                signals.send_signal(pid, signals.DUMP)
 
     def in_debugger(self, index: int) -> bool:
         """A worker process has no terminal for one."""
@@ -117,7 +117,7 @@ class ProcessPool:
         """Have a worker leave the step that it is in, and close its environments."""
         if (pid := self.pid(index)) is not None:
             with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGURG)
+                signals.send_signal(pid, signals.INTERRUPT)
 
     def kill(self, index: int) -> None:
         """Kill a worker at once, with what it has started."""
@@ -125,13 +125,12 @@ class ProcessPool:
         if pid is not None:
             if self.solo:  # else its launcher inherits and ends them
                 orphans.kill_tree(pid)
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+            kill_process(pid)
 
     def close(self, keep: bool = False) -> None:
         """End every process of the pool; with `keep` the launcher stays for the next run."""
         for launcher in self.launchers:
-            launcher.keep() if keep and not self.solo else launcher.close()
+            launcher.keep() if keep and isinstance(launcher, Launcher) else launcher.close()
 
 
 class ThreadPool:
@@ -185,7 +184,7 @@ class ThreadPool:
         """Write all stacks to the worker's output."""
         import faulthandler
 
-        with open(self.room / f"{index}.txt", "a") as out:
+        with open(self.room / f"{index}.txt", "ab") as out:
             faulthandler.dump_traceback(out, all_threads=True)
 
     def in_debugger(self, index: int) -> bool:

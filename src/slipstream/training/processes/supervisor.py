@@ -163,9 +163,11 @@ class Supervisor:
         with suppress(OSError, ValueError, KeyError):
             error = json.loads(self.pool.error(ended.index).read_text(encoding="utf-8"))
             return error["kind"], error["message"] or error["traceback"].splitlines()[-1], error["traceback"]
+        why = self.seats[ended.index].killed if ended.index < len(self.seats) else ""
+        if why and ended.code > 0:  # Windows has only exit codes
+            return "died", f"killed because it {why}", self._tail(ended.index)
         if ended.code < 0:
             name = signal.Signals(-ended.code).name if -ended.code in list(signal.Signals) else str(-ended.code)
-            why = self.seats[ended.index].killed if ended.index < len(self.seats) else ""
             return "died", f"killed by {name}" + (f" because it {why}" if why else ""), self._tail(ended.index)
         return "died", f"exit code {ended.code} without an exception", self._tail(ended.index)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -16,6 +15,7 @@ from slipstream.envs import description
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
+from slipstream.system.processes import lower_priority
 from slipstream.training.assembly.environment import indices, seed_worker
 from slipstream.training.evaluation.evaluate import against_training, measure
 from slipstream.training.evaluation.result import Evaluation
@@ -31,8 +31,7 @@ NICENESS = 10  # beside busy workers an evaluation gets a tenth of a core
 def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
     """In a process of its own, at low priority: evaluate a policy and write the result."""
     if run.backend == "process":
-        with suppress(OSError):
-            os.nice(NICENESS)
+        lower_priority(NICENESS)
     objects = replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
     options = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
     seed_worker(run, objects, seeds(run, Role.EVALUATION, 1))

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 import time
 from contextlib import suppress
 
 from slipstream.store.checkpoint import VIDEO_POLICY
-from slipstream.training.processes.launcher import die_with_parent, inherited
+from slipstream.system.processes import PythonChild, lower_priority
+from slipstream.training.processes.launcher import inherited
 from slipstream.training.session.context import Context, Service
 
 PATIENCE = 120.0  # seconds that the end of a run waits for the last video
@@ -23,7 +21,7 @@ class PeriodicVideo(Service):
         self.context, self.last = context, context.steps
         self.policy_file = context.directory / "checkpoints" / VIDEO_POLICY
         self.output = context.directory / "workers" / "video.txt"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: PythonChild | None = None
 
     def needs_turn(self) -> bool:
         """Whether a video is due."""
@@ -57,22 +55,16 @@ class PeriodicVideo(Service):
             if self.process.returncode:
                 lines = self.output.read_text(encoding="utf-8", errors="replace").strip().splitlines()
                 self.context.warn(f"no video: {lines[-1] if lines else f'exit code {self.process.returncode}'}")
+            self.process.close()
             self.process = None
 
     def _record_if_due(self) -> None:
         if self.process is not None or not self.needs_turn():
             return
-        self.last, parent = self.context.steps, os.getpid()
-
-        def prepare() -> None:
-            os.nice(10)
-            die_with_parent(parent)
-
+        self.last = self.context.steps
         with suppress(OSError), self.output.open("wb") as output:  # a full disk
             self.policy_file.parent.mkdir(exist_ok=True)
             self.context.current_policy().write(self.policy_file)
-            self.process = subprocess.Popen(
-                [sys.executable, "-m", "slipstream", "watch", str(self.policy_file), "--episodes", "1"],
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=inherited()["environ"],
-                preexec_fn=prepare if sys.platform == "linux" else None,
-            )  # fmt: skip
+            arguments = ["-m", "slipstream", "watch", str(self.policy_file), "--episodes", "1"]
+            self.process = PythonChild(arguments, inherited()["environ"], stdout=output, stderr=output)
+            lower_priority(10, self.process.pid)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.machine import free_memory
@@ -13,6 +12,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.store import checkpoint
+from slipstream.system.resources import is_asleep
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.cloning.teachers import clone_teacher
 from slipstream.training.processes.job_errors import read_job_error, read_job_output
@@ -90,13 +90,7 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
 
 
 def _is_asleep(pool: ProcessPool | ThreadPool) -> bool:
-    import psutil
-
-    with suppress(psutil.Error):
-        return any(
-            psutil.Process(pid).status() == psutil.STATUS_SLEEPING for pid, job in pool.pids().items() if job == 0
-        )
-    return False
+    return any(is_asleep(pid) for pid, job in pool.pids().items() if job == 0)
 
 
 def _show_output(pool: ProcessPool | ThreadPool, shown: int) -> int:

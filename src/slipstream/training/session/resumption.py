@@ -16,6 +16,7 @@ from slipstream.experience.replay_buffer.buffer import refill
 from slipstream.store import checkpoint, recording
 from slipstream.store.checkpoint import Loaded
 from slipstream.store.layout import Header
+from slipstream.system.files import replace_path
 from slipstream.training.assembly.user_objects import places
 from slipstream.training.session.context import Context
 
@@ -104,7 +105,7 @@ def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
     for path, why in loaded.passed_over:
         context.warn(f"skipped a damaged checkpoint: {why}")
         with suppress(OSError):
-            path.rename(path.with_name(f"damaged-{path.name}"))  # else it would count as the newest again
+            replace_path(path, path.with_name(f"damaged-{path.name}"))  # else it would count as the newest again
     state, episodes = loaded.state, context.meter.episodes
     episodes.count = state["episodes"]
     if context.environment_changed:
@@ -112,7 +113,7 @@ def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
         kept = best.with_name(f"{checkpoint.BEST}-until-{state['steps']}")
         text = "the environment has changed: mean return, targets and the best evaluation start again"
         if best.exists() and not kept.exists():
-            best.rename(kept)
+            replace_path(best, kept)
             text += f"; the best policy so far is {kept}"
         context.say(text)
     else:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from slipstream.config.registry import short_name
 from slipstream.config.run import Run
+from slipstream.config.source_files import drop_folder
 from slipstream.errors import ConfigError, shell_word
 
 OURS = (
@@ -37,7 +38,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
     Raises:
         ConfigError: the directory named is in use or cannot be made.
     """
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", re.sub(r"^/.*/", "", run.env.split(":")[-1]))  # a file without its folder
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", drop_folder(run.env.split(":")[-1]))  # a file without its folder
     base = (
         Path(wanted)
         if wanted

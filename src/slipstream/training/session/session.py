@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import os
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -19,6 +18,7 @@ from slipstream.store import parameters
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word, layout_from
 from slipstream.store.run_lock import claim, note_sigterm_handler, release
+from slipstream.system.shared_memory import usual_places
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.processes.launcher import Launcher
@@ -124,8 +124,8 @@ class Session:
         segments = parameters.create(layout, arrays["weights"], context.directory, run.replay.place, arrays["moments"])
         for segment in segments:
             cleanup.callback(segment.close)
-        if segments[0].place != "/dev/shm" and os.path.isdir("/dev/shm"):
-            context.log("warning", f"/dev/shm is too small; the parameter store is a file in {segments[0].place}")
+        if (places := usual_places()) and segments[0].place != places[0]:
+            context.log("warning", f"{places[0]} is too small; the parameter store is a file in {segments[0].place}")
         context.store = parameters.Store(segments[0].path)
         cleanup.callback(context.store.close)
         states = {}

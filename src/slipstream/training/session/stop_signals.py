@@ -8,6 +8,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from slipstream.system import signals
+
 
 @contextmanager
 def stop_signals(
@@ -27,10 +29,10 @@ def stop_signals(
     terminals = [fd for fd in (1, 2) if os.isatty(fd)]
 
     def handler(number: int, frame: object) -> None:
-        if number in (signal.SIGUSR1, signal.SIGUSR2):
+        if number in signals.SAVE:
             save()
             return
-        if number == signal.SIGHUP:
+        if number in signals.HANGUP:
             for fd in (fd for fd in terminals if not os.isatty(fd)):  # writing to a closed terminal would raise
                 os.dup2(os.open(os.devnull, os.O_WRONLY), fd)
             if came:  # both the shell and the kernel send it
@@ -39,9 +41,10 @@ def stop_signals(
         if again is not None and len(came) > 1:
             again(came)
 
-    optional = signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2
+    optional = *signals.HANGUP, *signals.SAVE
     unclaimed = [s for s in optional if signal.getsignal(s) is signal.SIG_DFL]  # not by nohup
     before = {s: signal.signal(s, handler) for s in (signal.SIGINT, signal.SIGTERM, *unclaimed)}
+    signals.accept_signal(signal.SIGTERM)
     try:
         yield came
     finally:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import shutil
 from contextlib import suppress
 from dataclasses import replace
@@ -20,6 +19,8 @@ from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json, nested
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
+from slipstream.system.desktop import join_command
+from slipstream.system.files import replace_path
 
 # TensorBoard shows the attempts themselves.
 NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
@@ -32,8 +33,8 @@ def deliver(attempt: Path, directory: Path) -> None:
     shutil.copytree(attempt, staging, ignore=shutil.ignore_patterns(".*", *NOT_COPIED), copy_function=_copy_file)
     for path in sorted(staging.iterdir()):
         if (old := directory / path.name).is_dir():
-            old.rename(staging / f".old-{path.name}")
-        os.replace(path, old)
+            replace_path(old, staging / f".old-{path.name}")
+        replace_path(path, old)
     shutil.rmtree(staging, ignore_errors=True)
 
 
@@ -75,4 +76,4 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
     for name, value in options.items():
         value = json.dumps(arguments.stored_form(value)) if isinstance(value, dict) else value
         words += [f"--{name.replace('_', '-')}", *map(str, value if isinstance(value, list | tuple) else [value])]
-    return shlex.join(words)
+    return join_command(words)

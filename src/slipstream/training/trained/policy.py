@@ -14,6 +14,7 @@ import numpy as np
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
+from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.envs.core import infos
@@ -246,7 +247,7 @@ def exists_once(run: Run, objects: UserObjects) -> bool:
 
 def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
     """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", re.sub(r"^/.*/", "", policy.run.env.split(":")[-1]))
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", drop_folder(policy.run.env.split(":")[-1]))
     return (run.parent if policy.file else checkpoint.home(run)) / room / f"{name}-step{policy.steps}{suffix}"
 
 

@@ -5,20 +5,18 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 import numpy as np
 import psutil
 
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted
-from slipstream.training.processes.launcher import die_with_parent
-from slipstream.training.processes.standby import VARIABLE
+from slipstream.system.processes import PythonChild
+from slipstream.system.standby import VARIABLE
 from slipstream.watch.usage import pss_mib
 
 SAMPLE_EVERY = 0.5  # seconds between samples of a run's processes
@@ -62,25 +60,18 @@ def execute(arguments: list[str], should_stop: Callable[[], bool]) -> Json:
         start to end; cpu_seconds: user and system time of the whole tree; peak_memory_mib: PSS of the tree (RSS where
         the kernel does not tell); gpu: mean use of the busiest GPU, or none.
     """
-    parent, begun = os.getpid(), time.monotonic()
+    begun = time.monotonic()
     with tempfile.TemporaryFile() as errors:
-        process = subprocess.Popen(
-            [sys.executable, "-m", "slipstream", *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=errors,
-            preexec_fn=lambda: die_with_parent(parent),
-            env={**os.environ, VARIABLE: "0"},  # no standby launcher, so that all resource use is the run's own
-        )
+        environ = {**os.environ, VARIABLE: "0"}  # no standby launcher, so that all resource use is the run's own
+        process = PythonChild(["-m", "slipstream", *arguments], environ, stdout=subprocess.DEVNULL, stderr=errors)
         try:
-            used, tree = _watch(process, should_stop)
-        except BaseException:
+            tree = _watch(process, should_stop)
+        finally:
             _end(process)
-            raise
         wall = time.monotonic() - begun
         errors.seek(0)
         said = errors.read().decode(errors="replace")[-4000:].strip()
-    reaped = used.ru_utime + used.ru_stime  # rusage omits unreaped descendants; the samples omit the last moment
+    reaped = process.cpu_seconds  # this omits unreaped descendants; the samples omit the last moment
     return {
         "code": process.returncode,
         "error": said if process.returncode else None,
@@ -91,23 +82,20 @@ def execute(arguments: list[str], should_stop: Callable[[], bool]) -> Json:
     }
 
 
-def _watch(process: subprocess.Popen[bytes], should_stop: Callable[[], bool]) -> tuple[Any, Tree]:
-    """Wait for a child; returns its resource usage (and its descendants') and what was sampled."""
+def _watch(process: PythonChild, should_stop: Callable[[], bool]) -> Tree:
+    """Wait for a child; return what was sampled."""
     tree, due = Tree(process.pid), 0.0
-    while True:
-        ended, status, used = os.wait4(process.pid, os.WNOHANG)
-        if ended:
-            process.returncode = os.waitstatus_to_exitcode(status)
-            return used, tree
+    while not process.has_ended():
         if should_stop():
             raise Interrupted("the trial was stopped")
         if time.monotonic() >= due:
             tree.poll()
             due = time.monotonic() + SAMPLE_EVERY
         time.sleep(0.02)
+    return tree
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _end(process: PythonChild) -> None:
     """Stop a child, gracefully if possible."""
     try:
         process.terminate()
@@ -115,6 +103,4 @@ def _end(process: subprocess.Popen[bytes]) -> None:
     except subprocess.TimeoutExpired:
         pass
     finally:
-        if process.returncode is None:
-            process.kill()
-            process.wait()
+        process.close()

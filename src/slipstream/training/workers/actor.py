@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from pathlib import Path
 from threading import current_thread, main_thread
@@ -25,6 +24,7 @@ from slipstream.store import episode_ring
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
+from slipstream.system.processes import lower_priority
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.assembly.exploration import epsilons
 from slipstream.training.assembly.pipeline import inference_shapes, make_collector, make_sink
@@ -177,7 +177,7 @@ def begin(context: WorkerContext, store: Store) -> Actor:
     """An actor that lets the learner go first."""
     # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
     if current_thread() is main_thread() and not context.run.waits and context.run.replay.throttle:
-        os.nice(YIELD)  # before the environment starts threads of its own, which take it over
+        lower_priority(YIELD)  # before the environment starts threads of its own, which take it over
     return Actor(context)
 
 

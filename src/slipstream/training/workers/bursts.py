@@ -31,6 +31,7 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import STALENESS_BINS, Counter, Phase
 from slipstream.store.layout import Header, Stage, Word
 from slipstream.store.parameters import CHECKSUM_EVERY, Store
+from slipstream.system.files import get_native_handle
 from slipstream.training.assembly.network import target_update
 from slipstream.training.assembly.updates import rate_factor, weight_decay
 from slipstream.training.workers.gradients import Gradients
@@ -168,8 +169,15 @@ class Bursts:
         rate = self.gradients.learning.algorithm.learning_rate(hyper, steps, horizon=self.run.total_steps)
         rate *= rate_factor(self.run, store)  # it changes only together with the steps, which ends the burst
         gradient, step = self.gradients.policy.gradient, (until, hyper.max_gradient_norm, rate, hyper.epsilon)
-        record = store.recorder.fd if store.recorder else -1, recording.HEADER
-        last: tuple[object, ...] = store.all_slots, tick, holder, context.index, store.lock.fd, *record
+        record = get_native_handle(store.recorder.fd) if store.recorder else -1, recording.HEADER
+        last: tuple[object, ...] = (
+            store.all_slots,
+            tick,
+            holder,
+            context.index,
+            get_native_handle(store.lock.fd),
+            *record,
+        )
         if self.rounds is None:
             entries = np.zeros(len(order), recording.ENTRY)
             entries["rollout"], entries["fingerprint"], entries["kind"] = rollouts, marks, recording.Kind.APPLIED

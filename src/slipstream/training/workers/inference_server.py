@@ -17,7 +17,7 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.store.timing import file_of
-from slipstream.store.wakeup import LONGEST
+from slipstream.system.wakeup import LONGEST
 from slipstream.training.assembly.environment import description_of
 from slipstream.training.assembly.network import Compiled, FlatNetwork, flat_network
 from slipstream.training.assembly.pipeline import inference_shapes

@@ -20,6 +20,7 @@ from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
 from slipstream.store.timing import file_of
+from slipstream.system import signals
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
@@ -94,7 +95,7 @@ def live(life: Life, job: Job) -> None:
 
 
 def _watch_environments(store: Store) -> None:
-    """Give a heartbeat between calls to environments, and leave there when the run stops, or on SIGURG within one."""
+    """Give a heartbeat between calls to environments, and leave there when the run stops, or on a signal in one."""
     row, control, beat, stop = store.row, store.control, int(Counter.BEAT), int(Word.STOP)
 
     def heartbeat() -> None:
@@ -108,7 +109,8 @@ def _watch_environments(store: Store) -> None:
 
     HEARTBEAT.set(heartbeat)
     if threading.current_thread() is threading.main_thread():
-        signal.signal(signal.SIGURG, interrupt)
+        signal.signal(signals.INTERRUPT, interrupt)
+        signals.accept_signal(signals.INTERRUPT)
 
 
 def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path | None) -> Member:

@@ -164,7 +164,7 @@ KERNEL(gather_maps, const float *inputs OF(I, C); const int32_t *rows OF(N, P); 
         FOR(p, a.P) memcpy(room + p * a.C, a.inputs + a.rows[n * a.P + p] * a.C, a.C * sizeof(float));
         pack(transposed(row_major(room, a.P, a.C)), a.P, a.maps + n * a.C * a.P);
     }
-    free(room);
+    deallocate(room);
     return DONE;
 }
 
@@ -178,6 +178,6 @@ KERNEL(scatter_maps, float *inputs OF(I, C); const int32_t *rows OF(N, P); const
         pack(transposed(row_major(a.maps + n * a.C * a.P, a.C, a.P)), a.C, room);
         FOR(p, a.P) FOR(c, a.C) a.inputs[a.rows[n * a.P + p] * a.C + c] += room[p * a.C + c];
     }
-    free(room);
+    deallocate(room);
     return DONE;
 }

@@ -50,7 +50,7 @@ KERNEL(sample, const int64_t *sizes OF(D); const float *params OF(N, P); OPTIONA
         }
         FOR(g, G) action[a.D + g] = fmaf(exponential(params[G + g]), action[a.D + g], params[g]);
     }
-    free(log_p);
+    deallocate(log_p);
     return DONE;
 }
 
@@ -122,7 +122,7 @@ KERNEL(squash, const float *params OF(N, P); Key key; OPTIONAL const int64_t *co
         a.log_prob[i] = 0;
         FOR(j, a.A) a.log_prob[i] += terms[i * a.A + j];
     }
-    free(terms);
+    deallocate(terms);
     return DONE;
 }
 

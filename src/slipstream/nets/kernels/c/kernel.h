@@ -7,15 +7,13 @@
  */
 #pragma once
 #include <math.h>
-#include <sched.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/file.h>
-#include <time.h>
-#include <unistd.h>
+
+#include "system.h"
 
 typedef int64_t Index, Size;
 typedef uint64_t Key; /* selects a stream of random numbers */

@@ -106,7 +106,7 @@ KERNEL(layers_forward, const int64_t *plan OF(L, F); const float *weights OF(W);
     bool done = memory;
     for (Index i = 0; done && i < a.N; i += rows)
         done = forward(plan, a.L, a.weights, block(a.x, i, rows, 0, a.I), memory, block(a.out, i, rows, 0, a.O));
-    if (!a.memory) free(memory);
+    if (!a.memory) deallocate(memory);
     return done ? DONE : NO_MEMORY;
 }
 
@@ -190,7 +190,7 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
         }
         g = next;
     }
-    free(room);
+    deallocate(room);
     return done ? DONE : NO_MEMORY;
 }
 

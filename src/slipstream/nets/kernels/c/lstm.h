@@ -26,7 +26,7 @@ KERNEL(lstm_forward, const float *recurrent OF(G, H); const bool *starts OF(T, B
             memcpy(a.outputs + (t * a.B + b) * H, hidden, H * sizeof(float));
         }
     }
-    free(room);
+    deallocate(room);
     return done ? DONE : NO_MEMORY;
 }
 

@@ -40,7 +40,7 @@ static const Kernel *kernels_of(const char *set) {
 /* Fill an array's slots and its Sizes; returns what is wrong with it, or NULL. */
 static const char *take_array(const Parameter *p, const Py_buffer *view, Slot *slot, Slot *slots) {
     const bool matrix = p->type == 'm';
-    const char format = view->format[0] == 'l' && view->itemsize == 8 ? 'q' : view->format[0];
+    const char format = view->format[0] != 'l' ? view->format[0] : view->itemsize == 8 ? 'q' : 'i';
     if (format != (matrix ? 'f' : p->type) || view->format[1]) return "has another dtype";
     if ((uintptr_t)view->buf % view->itemsize) return "is not aligned";
     const int extra = view->ndim - p->axes;

@@ -143,7 +143,7 @@ static bool multiply(Matrix a, Matrix b, Matrix start, Matrix out, bool skip_zer
         multiply_dense(a, block(b, 0, b.rows, sparse, width), block(start, 0, out.rows, sparse, width),
                        block(out, 0, out.rows, sparse, width));
     if (aside) copy(block(out, 0, out.rows, 0, result.columns), result);
-    free(aside);
+    deallocate(aside);
     return true;
 }
 

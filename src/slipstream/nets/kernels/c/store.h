@@ -26,12 +26,6 @@ enum { COLLECT, LEARN }; /* `Stage` of store/layout.py */
  * mean, then the terms of the loss. */
 enum { BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, APPLIED, NORM, LOGGED_TERMS };
 
-static double seconds(void) {
-    struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return now.tv_sec + 1e-9 * now.tv_nsec;
-}
-
 INLINE Header *slot_of(const uint8_t *slots, Index count, Index bytes, uint64_t tick) {
     return (Header *)(slots + tick % count * bytes);
 }
@@ -53,7 +47,7 @@ KERNEL(pull, const uint8_t *slots OF(S, Z); const int64_t *tick OF(O); const int
         if (__atomic_load_n(a.control + a.watched[2 * i], __ATOMIC_RELAXED) != a.watched[2 * i + 1]) return STOP;
     }
     double *log = a.log + *a.done * a.L;
-    log[BEGUN] = seconds();
+    log[BEGUN] = read_clock();
     const int64_t tick = __atomic_load_n(a.tick, __ATOMIC_ACQUIRE);
     const Header *slot = slot_of(a.slots, a.S, a.Z, tick);
     memcpy(a.weights, slot + 1, a.N * sizeof(float));
@@ -64,7 +58,7 @@ KERNEL(pull, const uint8_t *slots OF(S, Z); const int64_t *tick OF(O); const int
     const bool lapped = __atomic_load_n(a.tick, __ATOMIC_RELAXED) - tick >= a.S - 1 || seen->tick != tick;
     if (lapped || seen->steps != a.steps || (a.moments && seen->moments != a.moments)) return STOP;
     memcpy(a.rows, a.order + *a.done * a.R, a.R * sizeof(int64_t));
-    log[PULLED] = seconds();
+    log[PULLED] = read_clock();
     return DONE;
 }
 
@@ -110,10 +104,10 @@ KERNEL(commit, uint8_t *slots OF(S, Z); int64_t *tick, *holder OF(O); Index work
     clip(a.gradient, a.N, norm, a.max_norm);
 
     double *log = a.log + *a.done * a.L;
-    log[COMPUTED] = seconds();
-    if (flock(a.lock, LOCK_EX)) return STOP;
+    log[COMPUTED] = read_clock();
+    if (!lock_file(a.lock)) return STOP;
     *a.holder = a.worker + 1;
-    log[LOCKED] = seconds();
+    log[LOCKED] = read_clock();
     const Header *pulled = (const Header *)a.header, now = *slot_of(a.slots, a.S, a.Z, *a.tick);
     Entry entry;
     memcpy(&entry, a.entries + *a.done * a.E, sizeof entry);
@@ -121,7 +115,7 @@ KERNEL(commit, uint8_t *slots OF(S, Z); int64_t *tick, *holder OF(O); Index work
     entry.loss = a.terms[0], entry.norm = norm;
     bool ordinary = now.steps == pulled->steps && now.version < a.until && now.moments > 0;
     if (ordinary && a.record >= 0)
-        ordinary = pwrite(a.record, &entry, sizeof entry, a.record_start + now.entries * a.E) == sizeof entry;
+        ordinary = write_at(a.record, &entry, sizeof entry, a.record_start + now.entries * a.E);
     if (ordinary) {
         Header *next = slot_of(a.slots, a.S, a.Z, entry.tick);
         next_version(slot_of(a.slots, a.S, a.Z, now.tick), next, a.Z, a.gradient, a.N, a.rate, a.epsilon, a.tau,
@@ -130,9 +124,9 @@ KERNEL(commit, uint8_t *slots OF(S, Z); int64_t *tick, *holder OF(O); Index work
         __atomic_store_n(a.tick, entry.tick, __ATOMIC_RELEASE);
     }
     *a.holder = 0;
-    flock(a.lock, LOCK_UN);
+    unlock_file(a.lock);
     if (!ordinary) return STOP;
-    log[PUBLISHED] = seconds(), log[STALENESS] = now.version - pulled->version, log[APPLIED] = 1, log[NORM] = norm;
+    log[PUBLISHED] = read_clock(), log[STALENESS] = now.version - pulled->version, log[APPLIED] = 1, log[NORM] = norm;
     memcpy(log + LOGGED_TERMS, a.terms, a.T * sizeof(double));
     memcpy(a.entries + (*a.done)++ * a.E, &entry, sizeof entry);
     return DONE;
@@ -217,24 +211,24 @@ KERNEL(meet, uint8_t *slots OF(S, Z); int64_t *tick, *holder OF(O); Index worker
     memcpy(a.gradients + a.worker * a.N, a.gradient, a.N * sizeof(float));
     __atomic_store(a.counters + a.worker * a.C + a.offered, &mark, __ATOMIC_SEQ_CST);
     double *log = a.log + (*a.done)++ * a.L;
-    log[COMPUTED] = log[LOCKED] = seconds(), log[STALENESS] = log[APPLIED] = log[NORM] = 0;
+    log[COMPUTED] = log[LOCKED] = read_clock(), log[STALENESS] = log[APPLIED] = log[NORM] = 0;
     memcpy(log + LOGGED_TERMS, a.terms, a.T * sizeof(double));
 
     while (__atomic_load_n(a.tick, __ATOMIC_ACQUIRE) == pulled->tick) {
         const Index applier = applier_of(round, pulled->tick);
-        log[LOCKED] = seconds();
+        log[LOCKED] = read_clock();
         if (applier == NOT_IN_BURSTS || log[LOCKED] - log[COMPUTED] > a.patience) break;
         if (applier != a.worker) {
-            sched_yield(); /* the worker that is awaited may need this core */
+            yield_core(); /* the worker that is awaited may need this core */
             continue;
         }
-        if (flock(a.lock, LOCK_EX)) break;
+        if (!lock_file(a.lock)) break;
         *a.holder = a.worker + 1;
         if (*a.tick == pulled->tick && applier_of(round, pulled->tick) == a.worker) {
             const Header *now = slot_of(a.slots, a.S, a.Z, pulled->tick);
             Entry entries[a.W];
             const Index count = average(round, now, a.gradient, entries), bytes = count * sizeof(Entry);
-            if (a.record < 0 || pwrite(a.record, entries, bytes, a.record_start + now->entries * sizeof(Entry)) == bytes) {
+            if (a.record < 0 || write_at(a.record, entries, bytes, a.record_start + now->entries * sizeof(Entry))) {
                 Header *next = slot_of(a.slots, a.S, a.Z, now->tick + 1);
                 log[APPLIED] = count, log[NORM] = sqrt(dot_product(a.gradient, a.gradient, a.N));
                 clip(a.gradient, a.N, log[NORM], a.max_norm);
@@ -244,10 +238,10 @@ KERNEL(meet, uint8_t *slots OF(S, Z); int64_t *tick, *holder OF(O); Index worker
             }
         }
         *a.holder = 0;
-        flock(a.lock, LOCK_UN);
+        unlock_file(a.lock);
         break;
     }
     __atomic_store_n(&mine->in_burst, 0, __ATOMIC_RELEASE);
-    log[PUBLISHED] = seconds();
+    log[PUBLISHED] = read_clock();
     return __atomic_load_n(a.tick, __ATOMIC_ACQUIRE) == pulled->tick ? STOP : DONE;
 }

@@ -36,8 +36,8 @@ INLINE uint64_t nonzero_bits(Vector x) {
 #endif
 }
 
-/* Uninitialized floats on a cache line, for `free`; NULL without memory. */
-static float *allocate(Index count) { return aligned_alloc(64, round_up(count + 1, 16) * sizeof(float)); }
+/* Uninitialized floats on a cache line, for `deallocate`; NULL without memory. */
+static float *allocate(Index count) { return allocate_aligned(round_up(count + 1, 16) * sizeof(float)); }
 
 enum { PARTIAL_SUMS = 32 };
 

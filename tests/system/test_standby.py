@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from harness import environment, finish, running, start, until
 
-from slipstream.training.processes import standby
+from slipstream.system import standby
 from slipstream.training.processes.launcher import inherited
 
 TRAIN = [f"{Path(sys.executable).parent}/slipstream", "train", "CartPole-v1", "--workers", "1", "--show", "none"]
@@ -86,7 +86,7 @@ def test_a_command_that_has_not_waited_for_its_launcher_hears_nothing_of_it(room
     impatient = f"""
 import os, signal
 from slipstream.training.processes import launcher
-from slipstream.training.processes import standby
+from slipstream.system import standby
 standby.PATIENCE = 0.2
 assert standby.adopt({place.name.partition("-")[0]!r}, launcher.inherited()) is None
 os.kill({kept}, signal.SIGCONT)

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from slipstream.store import wakeup
+from slipstream.system import wakeup
 
 LOOKS = 10  # that there is time for
 

@@ -11,7 +11,7 @@ import pytest
 
 UPDATES = """
 import resource
-from slipstream.training.processes.allocator import keep_freed_memory
+from slipstream.system.allocator import keep_freed_memory
 
 def update():
     tensors = [bytearray(b"x") * 2**20 for _ in range(16)]

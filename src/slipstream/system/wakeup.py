@@ -1,7 +1,7 @@
 """Wake-ups between processes, which are faster than polling with `sleep`.
 
 A wake-up is a hint and may be lost, so the waiter rechecks its condition. On Linux it is an empty datagram to an
-abstract socket, which leaves nothing behind after a kill. Elsewhere the waiter sleeps.
+abstract socket, which leaves nothing behind after a kill. On Windows it is a named event. On macOS the waiter sleeps.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Spinner:
         self.left, self.pause = self.pause, min(2 * self.pause + 1, SELDOM)
 
 
-class Bell:
+class SocketBell:
     """One process's (or thread's) bell, and the means to ring those of the others at the same store."""
 
     def __init__(self, fd: int, mine: int) -> None:
@@ -93,3 +93,38 @@ class Bell:
         if self.socket is not None:
             self.socket.close()
             self.socket = None
+
+
+if sys.platform == "win32":
+    from slipstream.system import windows
+
+    class Bell:
+        """The same interface over named events."""
+
+        def __init__(self, fd: int, mine: int) -> None:
+            status = os.fstat(fd)
+            self.name, self.mine = f"slipstream-{status.st_dev}-{status.st_ino}-", mine
+            self.events: dict[int, int] = {}
+
+        def _get_event(self, seat: int) -> int:
+            if seat not in self.events:
+                self.events[seat] = windows.create_event(f"{self.name}{seat}")
+            return self.events[seat]
+
+        def wait(self, longest: float | None = None) -> None:
+            """See `SocketBell.wait`. Only `sleep` keeps a time below the system's tick."""
+            if longest is None or longest >= LONGEST:
+                windows.wait_for_event(self._get_event(self.mine), longest or LONGEST)
+            else:
+                sleep(min(longest, 4 * NAP))
+
+        def ring(self, seat: int) -> None:
+            """Wake the process at this seat."""
+            windows.set_event(self._get_event(seat))
+
+        def close(self) -> None:
+            """Close the events."""
+            while self.events:
+                windows.close_handle(self.events.popitem()[1])
+else:
+    Bell = SocketBell

@@ -6,12 +6,17 @@ import errno
 import mmap
 import os
 import re
+import shutil
 import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 from slipstream.errors import ConfigError
+from slipstream.system.files import open_descriptor, write_at
+
+if sys.platform == "win32":
+    from slipstream.system import windows
 
 NAME = re.compile(r"slipstream-(\d{1,9})-\w{8}\.segment")  # with the id of the process that made it
 ZEROS = 2**22  # bytes written at a time
@@ -30,13 +35,18 @@ def allocate(fd: int, size: int) -> None:
         except OSError as e:
             if e.errno not in (errno.EOPNOTSUPP, errno.EINVAL):  # a file system without it, such as ZFS
                 raise
-    zeros, written = memoryview(bytes(min(size, ZEROS))), 0
-    while written < size:
-        written += os.pwrite(fd, zeros[: size - written], written)
+    if sys.platform == "win32":  # NTFS has no holes unless it is asked for them
+        os.ftruncate(fd, size)
+        return
+    zeros = memoryview(bytes(min(size, ZEROS)))
+    for position in range(0, size, ZEROS):
+        write_at(fd, zeros[: size - position], position)
 
 
 def usual_places() -> list[str]:
     """The directories for segments that this system has, the fastest first."""
+    if sys.platform == "win32":
+        return [tempfile.gettempdir()]
     return [place for place in ("/dev/shm", os.environ.get("TMPDIR") or "/tmp") if os.path.isdir(place)]
 
 
@@ -44,7 +54,8 @@ class Segment:
     """Memory for a store, or for replay: a file in /dev/shm, or elsewhere where that is too small.
 
     On Linux it has no name after `create`: workers open it as `/proc/<pid>/fd/<n>` of the process that
-    made it, so no crash leaves anything behind. Elsewhere the next run removes what a killed one left (`sweep`).
+    made it, so no crash leaves anything behind. Windows deletes it with its last handle. On macOS the next run
+    removes what a killed one left (`sweep`).
     """
 
     def __init__(self, fd: int, path: str, place: str, name: str | None) -> None:
@@ -57,16 +68,21 @@ class Segment:
         Raises:
             OSError: there is no room, or no such place.
         """
-        free = os.statvfs(place).f_bavail * os.statvfs(place).f_frsize
+        free = shutil.disk_usage(place).free
         if free < size:
             raise OSError(f"{free / 2**20:.0f} MiB free")
         fd, name = tempfile.mkstemp(".segment", f"slipstream-{os.getpid()}-", place)
         try:
+            if sys.platform == "win32":
+                windows.set_attributes(name, windows.ATTRIBUTE_TEMPORARY)  # it stays in the cache while there is RAM
             allocate(fd, size)
         except BaseException:  # interrupted, too: a large file takes time where the system has to write it
             os.close(fd)
             os.unlink(name)
             raise
+        if sys.platform == "win32":
+            os.close(fd)
+            return cls(os.open(name, os.O_RDWR | os.O_TEMPORARY), name, place, None)
         if os.path.isdir("/proc/self/fd") if nameless is None else nameless:
             os.unlink(name)
             return cls(fd, f"/proc/{os.getpid()}/fd/{fd}", place, None)
@@ -100,28 +116,20 @@ class Segment:
 
 def sweep(*places: str) -> list[str]:
     """Remove the segments in these directories whose process is gone; returns their paths."""
+    import psutil
+
     gone = []
     for file in (file for place in places for file in Path(place).glob("slipstream-*.segment")):
-        if (name := NAME.fullmatch(file.name)) and not _alive(int(name[1])):
+        if (name := NAME.fullmatch(file.name)) and not psutil.pid_exists(int(name[1])):
             with suppress(OSError):
                 file.unlink()
                 gone.append(str(file))
     return gone
 
 
-def _alive(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except PermissionError:
-        return True
-    return True
-
-
 def mapped(path: str, scattered: bool = False) -> mmap.mmap:
     """The whole of a file as memory; `scattered`: it is read here and there, and what lies around is not wanted."""
-    with open(path, "r+b") as file:
+    with open(open_descriptor(path, create=False), "r+b") as file:
         memory = mmap.mmap(file.fileno(), 0)
     if scattered and hasattr(mmap, "MADV_RANDOM"):
         memory.madvise(mmap.MADV_RANDOM)

@@ -26,8 +26,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from slipstream.training.processes import pidfd
-from slipstream.training.processes.launcher_channel import LENGTH, exactly, framed
+from slipstream.system import pidfd
+from slipstream.system.launcher_channel import LENGTH, exactly, framed
 
 VARIABLE = "SLIPSTREAM_STANDBY"
 SHELLS_OWN = {"_", "PWD", "OLDPWD", "SHLVL", "COLUMNS", "LINES"}  # differ from command to command
@@ -69,7 +69,7 @@ def key_of(inherited: dict[str, Any]) -> str:
     path = [place for place in environ["PYTHONPATH"].split(os.pathsep) if _serves(place)]
     try:
         system = (
-            Path("/proc/self/cgroup").read_text(),
+            Path("/proc/self/cgroup").read_text(encoding="utf-8"),
             *(os.readlink(f"/proc/self/ns/{n}") for n in ("mnt", "pid", "net")),
         )
     except OSError:
@@ -146,7 +146,7 @@ def _peer(channel: socket.socket) -> tuple[int, int]:
 
 def _mask() -> int:
     """This process's umask; to ask the system for it is to change it."""
-    for line in Path("/proc/self/status").read_text().splitlines():
+    for line in Path("/proc/self/status").read_text(encoding="utf-8").splitlines():
         if line.startswith("Umask:"):
             return int(line.split()[1], 8)
     return 0o022

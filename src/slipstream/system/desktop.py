@@ -1,0 +1,46 @@
+"""What the user's system offers: its shell's quoting, a display, and the extras that exist for it."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from collections.abc import Iterable
+
+NOT_ON_WINDOWS = ("cluster", "federated")  # both need Ray's clusters
+
+
+def join_command(words: Iterable[str]) -> str:
+    """Write a command to be copied into the system's shell. On Windows that is cmd.exe or PowerShell."""
+    if sys.platform != "win32":
+        return shlex.join(words)
+
+    def quote(word: str) -> str:
+        if re.fullmatch(r"[\w+=:./\\-]+", word):
+            return word
+        if re.search(r'[$`%"]', word):  # only PowerShell's single quotes keep these as text
+            return "'" + word.replace("'", "''") + "'"
+        return '"' + re.sub(r"(\\+)$", r"\1\1", word) + '"'
+
+    return " ".join(map(quote, words))
+
+
+def has_display() -> bool:
+    """Tell whether a window can be opened."""
+    return sys.platform != "linux" or bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
+
+
+def check_extra(extra: str) -> None:
+    """Raise ConfigError if an extra cannot work on this system."""
+    if sys.platform == "win32" and extra in NOT_ON_WINDOWS:
+        from slipstream.errors import ConfigError
+
+        raise ConfigError(f"the extra {extra} is not supported on Windows; use it in WSL2")
+
+
+def get_user_id() -> int:
+    """Return a number that keeps users apart in the temporary directory; on Windows each has a directory."""
+    if sys.platform == "win32":
+        return 0
+    return os.getuid()

@@ -1,0 +1,64 @@
+"""A job in a worker process: its output, its execution, and the error that it leaves for the parent."""
+
+from __future__ import annotations
+
+import faulthandler
+import io
+import json
+import os
+import sys
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from slipstream.system import orphans, signals
+from slipstream.system.allocator import keep_freed_memory
+from slipstream.system.files import open_descriptor
+
+
+def execute_job(job: dict[str, Any]) -> None:
+    """Do one job in this process and end it; an error is left in a file for the parent."""
+    code = 1
+    try:
+        out = open_descriptor(job["output"], append=True)
+        os.dup2(out, 1)
+        os.dup2(out, 2)
+        os.close(out)
+        for stream in (sys.stdout, sys.stderr):
+            if isinstance(stream, io.TextIOWrapper):
+                stream.reconfigure(encoding="utf-8", errors="backslashreplace", line_buffering=True)
+        faulthandler.enable()
+        signals.accept_signal(signals.DUMP)
+        sys.path[:] = job["path"]
+        os.environ[orphans.OWNER] = str(os.getpid())
+        keep_freed_memory()
+        import cloudpickle
+
+        function, args = cloudpickle.loads(job["call"])
+        function(*args)
+        code = 0
+    except BaseException as e:
+        leave_error(job["error"], e)
+    finally:
+        with suppress(Exception):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        os._exit(code)  # no clean-up of what the launcher had opened
+
+
+def leave_error(file: str, e: BaseException) -> None:
+    """Write an exception where `supervise` finds it."""
+    from slipstream.errors import ConfigError, RunFailed, limit_of
+
+    kind = "config" if isinstance(e, ConfigError) else "failed" if isinstance(e, RunFailed) else "raised"
+    text, message = "".join(traceback.format_exception(e)), str(e)
+    modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(e.__traceback__)]
+    if modules[-1:] in (["bdb"], ["pdb"]):  # it quits by BdbQuit, and from Python 3.14 by SystemExit
+        from slipstream.envs.core.failures import DEBUGGER
+
+        kind, message = "config", DEBUGGER
+    if limit := limit_of(e):  # to try again would change nothing
+        kind, message = "failed", limit
+    with suppress(OSError):
+        Path(file).write_text(json.dumps({"kind": kind, "message": message, "traceback": text}), encoding="utf-8")
