@@ -34,6 +34,7 @@ nav:
       - guides/comparing.md
       - guides/distributed-training.md
       - guides/update-rules.md
+      - guides/gpus.md
       - guides/ray-cluster.md
       - guides/federated-learning.md
       - guides/replay-buffer.md

@@ -12,7 +12,9 @@ export WINEDLLOVERRIDES="mscoree,mshtml=;ucrtbase,msvcp140,vcruntime140,vcruntim
 
 if [ ! -d "$WINEPREFIX" ]; then
   micromamba create -y -q -p "$room/python" -c conda-forge --platform win-64 python=3.12
-  rm -f "$room/python/DLLs/_wmi.pyd"  # Wine 8 lacks a function that it calls
+  # Wine 8 lacks a function that _wmi calls, and CopyFile2; Python works without both.
+  rm -f "$room/python/DLLs/_wmi.pyd"
+  echo 'import _winapi; vars(_winapi).pop("CopyFile2", None)' >"$room/python/Lib/site-packages/wine.pth"
   wine winecfg -v win10
 fi
 

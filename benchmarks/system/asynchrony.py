@@ -5,6 +5,7 @@
 cores: steps/s on two cores against one, in turns (Linux), beside the rule sync.
 simulators: the whole call on simulators that wait off the CPU, as a fraction of the speed that they have if none is
 ever idle, beside Stable-Baselines3's PPO with SubprocVecEnv (extra bench).
+off_policy: the same under XQC. Both parts leave out the verdict, whose episodes are not counted as steps.
 workers: scores with 1, 2, 8 and 32 workers; 0 is random play and 1 the environment's reference rule.
 waits: the same on simulators that wait, with 20,000 steps.
 objectives: the decoupled objective beside the default one.
@@ -123,7 +124,7 @@ def cores(seeds: int, only: list[str]) -> None:
         )
 
 
-def ours(row: Simulators, seed: int) -> tuple[float, float, Curve]:
+def ours(row: Simulators, seed: int, **options: Any) -> tuple[float, float, Curve]:
     """The fraction of the open simulators' own speed over the whole call, the score, and the learning curve."""
     curve: Curve = []
     with tempfile.TemporaryDirectory() as place:
@@ -131,13 +132,12 @@ def ours(row: Simulators, seed: int) -> tuple[float, float, Curve]:
         run = ss.train(
             Waiting,
             env_kwargs={"kind": workaday.Thermostat, **row.kind},
-            algorithm="ppo",
             total_steps=row.steps,
             seed=seed,
             run=f"{place}/run",
             show="none",
             on_episode=lambda _, episode: curve.append((time.perf_counter() - begun, episode.total_reward)),
-            **({"workers": row.count} if row.count else {}),
+            **{"algorithm": "ppo", "verdict": False, **({"workers": row.count} if row.count else {}), **options},
         )
         seconds, alone = time.perf_counter() - begun, run.steps * MEAN + run.episodes * RESET
         config = load_config(run.directory / "config.yaml")
@@ -186,6 +186,16 @@ def simulators(seeds: int, only: list[str]) -> None:
         fractions, scores, _ = zip(*(ours(row, seed) for seed in range(seeds)), strict=True)
         each = " · ".join(f"{value:.2f}" for value in scores)
         print(f"| {row} | {median_and_range(fractions, '.0%')} | {each} | {theirs(row, 0, 30)[0]:.0%} |", flush=True)
+
+
+def off_policy(seeds: int, only: list[str]) -> None:
+    """The speed of the default algorithm for 12,000 steps, in simulators that are never idle."""
+    print("\n| options | simulators | as fast as | score of each seed |\n" + "| --- " * 4 + "|")
+    for count, options in ((8, {}), (16, {"workers": 2, "copies": 8})):
+        runs = (ours(Simulators(0, 12_000), seed, algorithm=None, **options) for seed in range(seeds))
+        fractions, scores, _ = zip(*runs, strict=True)
+        speed, each = [count * fraction for fraction in fractions], " · ".join(f"{value:.2f}" for value in scores)
+        print(f"| {options or 'none'} | {count} | {median_and_range(speed, '.1f')} | {each} |", flush=True)
 
 
 def _table(kinds: list[type], seeds: int, train: Any, together: int = 1) -> None:
@@ -274,7 +284,7 @@ def race(seeds: int, only: list[str]) -> None:
     figure.savefig(PICTURE, dpi=110)
 
 
-PARTS = {part.__name__: part for part in (cores, simulators, workers, waits, objectives, race)}
+PARTS = {part.__name__: part for part in (cores, simulators, off_policy, workers, waits, objectives, race)}
 
 
 def main() -> None:

@@ -1,13 +1,10 @@
-"""Actors that compute their own network against actors that ask the inference server; the learner on a GPU or not.
+"""Checks a GPU: whether it learns what the CPU learns, how fast, and how busy it is. It takes about five minutes.
 
-    python -m benchmarks.system.gpu  # ALE/Pong-v5 by impala, on a GPU if torch finds one: 2 minutes
-    python -m benchmarks.system.gpu --device cpu --workers 8  # the processor alone
-    python -m benchmarks.system.gpu --env CartPole-v1 --json  # one JSON object
+    python -m benchmarks.system.gpu [--device cuda:1] [--parts results speed] [--env ALE/Pong-v5] [--algorithm dqn]
 
-Every turn trains each way for the same time, so a slow minute of the machine hits all of them. Figures are medians
-over the turns (least to greatest): environment steps a second; processor time of all processes for each, which other
-work on the machine changes less; how much of the time the learner was not waiting for rollouts; and of an inference
-server how many observations met in a forward pass, and how busy it was. The lines above say on what it was measured.
+results: the largest relative error of each algorithm's first updates, against the CPU's from the same experience.
+speed: the same time for each configuration, in turns; medians with their ranges. `GPU busy` needs the extra gpu.
+The exit code is 1 if a result differs by more than rounding.
 """
 
 from __future__ import annotations
@@ -17,89 +14,92 @@ import json
 import statistics
 import tempfile
 from itertools import pairwise
-from pathlib import Path
-from typing import Any
-
-import torch
 
 import slipstream as ss
-from benchmarks.common.figures import about
+from benchmarks.common.figures import about, median_and_range
+from benchmarks.system.lockstep import compare_updates
+from slipstream.config.machine import choose_device
+from slipstream.nets.device import find_device
 
-COLUMNS = {
-    "steps_per_second": "steps/s",
-    "core_ms": "core-ms a step",
-    "learner_busy": "learner busy",
-    "inference_batch_mean": "observations a pass",
-    "inference_busy_share": "inference server busy",
-}
+MAX_ERROR = 0.05  # a GPU's convolutions round to TF32, and Adam magnifies the rounding of tiny gradients
+COLUMNS = {"steps/s": ",.0f", "host CPU ms/step": ".3g", "learner busy": ".0%", "GPU busy": ".0%"}
 
 
-def ways(device: str) -> dict[str, dict[str, Any]]:
-    """What is compared: settings by their name."""
-    asking = {"split.inference": "server", "device": device}
-    found: dict[str, dict[str, Any]] = {"actors compute, learner on the CPU": {}}
-    if device != "cpu":
-        found[f"actors compute, learner on {device}"] = {"device": device}
-    return found | {f"inference server and learner on {device}": asking}
+def check_results(device: str, env: str) -> bool:
+    """Print the error of each algorithm that has a learner, and tell whether all are small."""
+    early = {"replay.start": 256, "algo.epsilon": 1e-5}
+    cases = [
+        (env, {"algorithm": "ppo", "algo.epochs": 1, "algo.minibatches": 8}),
+        ("CartPole-v1", {"algorithm": "appo"}),
+        ("CartPole-v1", {"algorithm": "impala", "net.core": "lstm"}),
+        ("CartPole-v1", {"algorithm": "dqn", **early}),
+        *(("Pendulum-v1", {"algorithm": name, **early}) for name in ("sac", "td3", "tqc", "xqc")),
+    ]
+    print("\n| algorithm | environment | error |\n| --- | --- | --- |")
+    errors = []
+    for name, options in cases:
+        errors += (own := list(compare_updates(name, options, device).values()))
+        print(f"| {options['algorithm']} | {name} | {max(own):.1e} |", flush=True)
+    return all(error < MAX_ERROR for error in errors)
 
 
-def measured(options: argparse.Namespace, more: dict[str, Any]) -> dict[str, float]:
-    """One training."""
+def measure_speed(env: str, seconds: float, options: dict[str, object]) -> dict[str, float]:
+    """Train once, and return those of the `COLUMNS` that apply."""
     with tempfile.TemporaryDirectory() as place:
-        run = ss.train(
-            options.env, algorithm=options.algorithm, run=Path(place) / "run", show="none", workers=options.workers,
-            copies=options.copies, total_steps=10**12, target_return=None, record=False,
-            limits={"max_seconds": options.seconds}, watch={"tensorboard": False, "checkpoint_every": 0.0},
-            **{"split.batch": options.batch, **more},
-        )  # fmt: skip
+        limits = {"total_steps": 10**9, "target_return": None, "limits.max_seconds": seconds, "verdict": False}
+        run = ss.train(env, run=f"{place}/run", show="none", **limits, **options)
         lines = [json.loads(line) for line in (run.directory / "metrics.jsonl").read_text().splitlines()]
-    s = run.summary
-    if len(lines) < 3 or not s["steps"]:
-        raise SystemExit(f"--seconds {options.seconds:g} is too short: only {s['steps']} steps were made")
-    spent = sum(b["cores_busy"] * (b["wall"] - a["wall"]) for a, b in pairwise(lines) if "cores_busy" in b)
-    own = {
-        "core_ms": 1000 * spent / max(1, lines[-1]["steps"] - lines[0]["steps"]),
-        "learner_busy": 1 - s["phases"]["learner_idle"] / s["seconds"],
+    lines = [line for line in lines[:-1] if line["updates"]]  # after the start of the device
+    if len(lines) < 2 or not (steps := lines[-1]["steps"] - lines[0]["steps"]):
+        raise SystemExit(f"--seconds {seconds:g} is too short: only {run.steps} steps were made")
+    cpu = sum(b["cores_busy"] * (b["wall"] - a["wall"]) for a, b in pairwise(lines))
+    figures = {"steps/s": steps / (lines[-1]["wall"] - lines[0]["wall"]), "host CPU ms/step": 1000 * cpu / steps}
+    for column, metric in (("learner busy", "learner_busy_share"), ("GPU busy", "gpu_busy_share")):
+        if values := [line[metric] for line in lines[1:] if metric in line]:
+            figures[column] = statistics.mean(values)
+    return figures
+
+
+def compare_speeds(arguments: argparse.Namespace) -> None:
+    """Print the speed of the CPU, of a learner on the device, and of that with an inference server."""
+    device = arguments.device
+    variants = {
+        "CPU": {},
+        f"learner on {device}": {"device": device},
+        f"learner and inference server on {device}": {"device": device, "split.inference": "server"},
     }
-    return {name: s[name] for name in COLUMNS if name in s} | own
-
-
-def cell(name: str, values: list[float]) -> str:
-    """Median (least to greatest)."""
-    if not values:
-        return "-"
-    form = {"steps_per_second": "{:,.0f}", "core_ms": "{:.3g}", "inference_batch_mean": "{:.1f}"}.get(name, "{:.0%}")
-    middle, least, most = (form.format(f(values)) for f in (statistics.median, min, max))
-    return f"{middle} ({least} to {most})"
+    turns = {name: [] for name in variants}
+    for _ in range(arguments.turns):
+        for name, options in variants.items():
+            turns[name].append(measure_speed(arguments.env, arguments.seconds, options | {"algo": arguments.algorithm}))
+    print(f"\n| {arguments.env}, {arguments.algorithm} | {' | '.join(COLUMNS)} |\n|{' --- |' * (1 + len(COLUMNS))}")
+    for name, runs in turns.items():
+        cells = (
+            median_and_range([run[c] for run in runs], form) if c in runs[0] else "" for c, form in COLUMNS.items()
+        )
+        print(f"| {name} | {' | '.join(cells)} |")
 
 
 def main() -> None:
     """Measure and print."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n\n")[0])
-    parser.add_argument("--env", default="ALE/Pong-v5", help="environment, with its preset")
-    parser.add_argument("--algorithm", default="impala", help="one with actors and a learner")
-    parser.add_argument("--device", default="cuda" if torch.cuda.is_available() else "cpu")
-    parser.add_argument("--workers", type=int, default=0, help="actors; 0: one for each usable core")
-    parser.add_argument("--copies", type=int, default=8, help="environment copies of each")
-    parser.add_argument("--batch", type=int, default=1, help="rollouts in each batch of the learner")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--parts", nargs="+", choices=["results", "speed"], default=["results", "speed"])
+    parser.add_argument("--env", default="ALE/Pong-v5")
+    parser.add_argument("--algorithm", default="ppo", help="of the part speed")
+    parser.add_argument("--device", default=choose_device())
     parser.add_argument("--turns", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=15.0, help="of each training")
-    parser.add_argument("--json", action="store_true", help="print one JSON object")
-    options = parser.parse_args()
-    what = torch.cuda.get_device_name(options.device) if options.device != "cpu" else "no GPU"
-    all_ = ways(options.device)
-    found: dict[str, list[dict[str, float]]] = {name: [] for name in all_}
-    for _ in range(options.turns):
-        for name, more in all_.items():
-            found[name].append(measured(options, more))
-    if options.json:
-        print(json.dumps({"machine": about(), "device": options.device, "name": what, "measured": found}))
-        return
-    print("\n".join(f"{k}: {v}" for k, v in about().items()))
-    print(f"device: {options.device} ({what}); {options.env} by {options.algorithm}\n")
-    print(f"| | {' | '.join(COLUMNS.values())} |\n|{' --- |' * (1 + len(COLUMNS))}")
-    for name, turns in found.items():
-        print(f"| {name} | {' | '.join(cell(c, [t[c] for t in turns if c in t]) for c in COLUMNS)} |")
+    parser.add_argument("--seconds", type=float, default=25.0, help="of each training")
+    arguments = parser.parse_args()
+    try:
+        if find_device(arguments.device).type == "cpu":
+            parser.error("torch finds no GPU; see slipstream doctor")
+        print(about()["machine"])
+        agrees = "results" not in arguments.parts or check_results(arguments.device, arguments.env)
+        if "speed" in arguments.parts:
+            compare_speeds(arguments)
+    except ss.ConfigError as error:
+        parser.error(str(error))
+    raise SystemExit(0 if agrees else f"an error exceeds {MAX_ERROR}")
 
 
 if __name__ == "__main__":

@@ -88,6 +88,9 @@ def normalized(advantage: Any, valid: Any, columns: Sequence[Any], deviation: Ca
 
     Arrays or tensors, for which `deviation` is the standard deviation.
     """
+    is_one_network = isinstance(columns[0], slice) and columns[0] == slice(None)
+    if is_one_network and len(seen := advantage[valid]) > 1:
+        return (advantage - seen.mean()) / (deviation(seen) + 1e-8)
     out = advantage * 1  # a copy
     for mine in columns:
         provided = advantage[:, mine]

@@ -166,7 +166,7 @@ class Rollout:
     def index_frames(self) -> Array:
         """Return the `frames` as indices into `obs` with its first two axes flattened."""
         columns = self.obs.shape[1]
-        return self.frames() * columns + np.arange(columns)[:, None]
+        return np.asarray(self.frames() * columns + np.arange(columns)[:, None])
 
     def observations(self, out: Array | None = None, planar: bool = False) -> Array:
         """What the policy saw, `[T+1, B, *shape]`; `out` and `planar` are as in `stacked`."""

@@ -208,14 +208,12 @@ class Division:
     def _simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
-        if (
-            workers
-            and copies > 1
-            and not (defaults_of(self.run.algorithm) == "ppo" and self.among(workers).split.schedule)
-        ):
-            run, lines = self._described(self.among(workers))  # the user has chosen what each worker computes
+        per_worker = sorted(name for name in self.given if name.startswith(("rule.", "split.max_lag", "split.double")))
+        if workers and copies > 1 and per_worker:
+            run, lines = self._described(self.among(workers))
+            why = f"a worker's {copies} environments take turns, as {per_worker[0]} is given for {workers} workers"
             advice = f"workers={workers * copies} with copies=1 would step them at the same time"
-            return run, [*lines, f"steps wait off the CPU, and a worker's {copies} environments take turns; {advice}"]
+            return run, [*lines, f"steps wait off the CPU, and {why}; {advice}"]
         most = max(1, min(cores, self._batch // self._shortest))
         count = workers * copies or max(copies, SIMULATORS, *(n for n in range(1, most + 1) if self._batch % n == 0))
         alone = replace(self, given=self.given - {"copies"}, most_copies=1, sized=False)
@@ -228,6 +226,7 @@ class Division:
                 run = replace(run, split=replace(run.split, batch=max(1, round(batch / run.algo.rollout_steps))))
         else:
             run = replace(alone.among(count), copies=1)
+        run = replace(run, processes_per_worker=copies if workers else 1)
         run, lines = self._described(with_room(run, self.given, self.agents))
         opened = f"each of {count} environments has its own {run.backend}; workers sets their number"
         return run, [f"steps wait off the CPU (waits), so {opened}", *lines]

@@ -51,6 +51,8 @@ class Run:
     waits: bool | None = field(default=None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
+    processes_per_worker: int = field(default=1, kw_only=True, metadata={"documented": False})
+    """The processes into which each of the user's workers was divided, because its environments wait."""
     step_cost: Literal["cheap", "expensive"] | None = field(default=None, kw_only=True)
     """The cost of an environment step, for the derived configuration. expensive: random play before training is short,
     and a small budget gets xqc or dqn. Default: measured; expensive from 5 ms."""

@@ -211,6 +211,7 @@ class TrainOptions(TypedDict, total=False):
     copies: int
     exclusive: bool | None
     waits: bool | None
+    processes_per_worker: int
     step_cost: Literal["cheap", "expensive"] | None
     backend: Literal["process", "thread"]
     cluster: str

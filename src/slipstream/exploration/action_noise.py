@@ -26,7 +26,7 @@ class ActionNoise:
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[B, components]` in [-1, 1] from distribution parameters `[B, P]`."""
         action = self.policy(params, rng, None)
-        if not self.epsilon.any():
+        if not np.count_nonzero(self.epsilon):
             return action
         uniform = rng.uniform(-1, 1, action.shape).astype(np.float32)
         return np.where((rng.random(len(action)) < self.epsilon)[:, None], uniform, action)

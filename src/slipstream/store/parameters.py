@@ -174,6 +174,10 @@ class Store:
         """What wakes this seat, and by which it wakes others."""
         return Bell(self.lock.fd, self.worker if self.worker is not None else -1)
 
+    def is_stopped(self) -> bool:
+        """Tell whether the parent has told the workers to stop."""
+        return bool(self._words[STOP])
+
     # -- reading ---------------------------------------------------------------------------------
 
     @property
@@ -368,4 +372,4 @@ class Store:
 
 
 # plain integers for `read`, which takes little longer than the copy it makes; TICK is 0 in headers, too
-TICK, VERSION, READS = int(Word.TICK), int(Header.VERSION), int(Counter.READS)
+TICK, STOP, VERSION, READS = int(Word.TICK), int(Word.STOP), int(Header.VERSION), int(Counter.READS)

@@ -19,6 +19,7 @@ if sys.platform == "win32":
     from slipstream.system import windows
 
 CAN_FORK = sys.platform == "linux"  # the system libraries of macOS do not survive a fork
+START_SECONDS = 0.0 if CAN_FORK else 3.0  # that a worker's own interpreter is given for its imports
 KILLED = -9  # the exit code of a killed process
 PR_SET_PDEATHSIG = 1
 # Popen takes these as `creationflags`, beside `start_new_session`, to keep Ctrl-C from a process on every system.

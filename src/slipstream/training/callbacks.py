@@ -171,8 +171,9 @@ class Callbacks(Service):
         if self.of["on_update"] and (version := context.store.progress()[0]) > self.version:
             self.version = version
             self._call("on_update")
-        for episode in context.meter.episodes.ended:
-            self._call("on_episode", Episode(*episode))
+        for total_reward, length, steps, process, success, info in context.meter.episodes.ended:
+            worker = process // max(1, context.run.processes_per_worker)
+            self._call("on_episode", Episode(total_reward, length, steps, worker, success, info))
         context.meter.episodes.ended.clear()
         if context.ended is None:
             context.stop_reason = self.progress.ending or context.stop_reason

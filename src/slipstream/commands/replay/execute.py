@@ -337,7 +337,7 @@ class _Replayer:
             self.objects = replace(self.objects, reward_model=store_contents.reward_model(run, self.objects))
         later = (exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
         layout = replace(layout, sums=max(later))  # the following segments may continue in this store
-        self.segment = Segment.create(layout.regions()[1], [str(self.scratch)], nameless=False)
+        self.segment = Segment.create(layout.regions()[1], [tempfile.gettempdir()])
         initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
         self.store = Store(self.segment.path)
         self.store.slots[0].header[Header.STEPS] = run.cloning_steps

@@ -242,7 +242,10 @@ class Copies:
     def step(self, action: Array) -> Step:
         """Step each environment, or reset it where its episode has ended; replace it where it raises."""
         chosen, rewards, events = self.decoder.decode(action), [], []
-        heartbeat, recent = HEARTBEAT.get(), self.recent
+        heartbeat, recent, envs, histories, seen = HEARTBEAT.get(), self.recent, self.envs, self.histories, self.obs
+        packed, plain_shape = self.decoder.parts, self.encoder.as_is
+        if self._masks({}) or self.kept_info is not None:
+            plain_shape = None
         for b, ended in enumerate(self.ended.tolist()):
             heartbeat()
             reward, terminated, truncated = 0.0, False, False
@@ -250,11 +253,25 @@ class Copies:
                 if ended:
                     self._begin(b)
                 else:
-                    reward, terminated, truncated = self._step(b, chosen[b])
+                    own = chosen[b]
+                    if len(history := histories[b]) < HISTORY:
+                        history.append(own)
+                    result = envs[b].step(self.decoder.unpack(np.asarray(own)) if packed else own)
+                    match result:  # the usual result passes every check of `_read_result`, without that call
+                        case obs, reward, terminated, truncated, info if (
+                            type(obs) is np.ndarray
+                            and obs.shape == plain_shape
+                            and obs.dtype is seen.dtype
+                            and isinstance(reward, float)
+                            and not (terminated or truncated or info)
+                        ):
+                            seen[b] = obs
+                        case _:
+                            reward, terminated, truncated = self._read_result(b, result)
                     recent.steps += 1
             except Exception as e:
                 mend(self, b, e)
-                ended = True
+                reward, terminated, truncated, ended = 0.0, False, False, True
             rewards.append(reward)
             if ended or terminated or truncated:
                 events.append((b, (terminated, truncated, not ended, ended)))
@@ -286,11 +303,15 @@ class Copies:
                 mend(self, b, e)
         return rows, final
 
-    def _step(self, b: int, action: object) -> tuple[float, bool, bool]:
-        history = self.histories[b]
-        if len(history) < HISTORY:
-            history.append(action)
-        result = self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
+    def _step(self, b: int, action: object) -> None:
+        """Repeat a step of an open episode."""
+        self.histories[b].append(action)
+        self._read_result(
+            b, self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
+        )
+
+    def _read_result(self, b: int, result: Any) -> tuple[float, bool, bool]:
+        """Check and store what an environment's `step` returned, and return its reward and its two end flags."""
         if not isinstance(result, (tuple, list)) or len(result) != 5:
             if isinstance(result, tuple | list) and len(result) == 6:
                 raise ConfigError(WITH_COST)

@@ -36,6 +36,7 @@ WAIT = int(Phase.WAIT)
 NOWHERE = -1  # a transition outside the replay buffer, which has no priority
 AHEAD = 1 << 19  # bytes of the batches that are sampled at once
 YOUNG = 16  # batches are sampled ahead by at most a sixteenth of the updates so far
+MAX_LEAD_UPDATES, MAX_LEAD_ROUNDS = 128, 16  # see `Limiter.compute_lead`
 LATE = 16  # the most batches sampled at once under prioritized replay, whose priorities update after the last
 
 
@@ -62,6 +63,9 @@ class Limiter:
         round_ = run.algo.rollout_steps * memory.columns * memory.actors
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
         self.slack += 2 * DEVICE_GROUP_UPDATES * run.stays_on_device  # actors see only published updates
+        self.total_steps, self.updates_per_step = run.total_steps, self.per_insert / self.options.batch
+        lead_steps = 0 if run.has_slow_steps else min(MAX_LEAD_ROUNDS * round_, memory.cells // YOUNG)
+        self.max_lead = min(MAX_LEAD_UPDATES, lead_steps * self.updates_per_step)
         self.unpublished = 0  # updates that this learner has enqueued on its device
         self.start, self.uncounted = self.options.start, run.cloning_steps  # those steps are not in the buffer
         if run.chain is not None:  # not before one can be sampled
@@ -87,9 +91,19 @@ class Limiter:
         updates = slot.version + self.unpublished
         return (min(steps, self.until) - self.uncounted - self.start) * self.per_insert / o.batch - updates
 
-    def blocked(self) -> bool:
+    def compute_lead(self) -> float:
+        """Compute the updates for which actors may collect beyond the slack, before the learner has its turn.
+
+        Processes that share a core then seldom hand over. The lead is small while the policy is young, and falls to 0
+        at the end, so that the run makes as many updates as without it.
+        """
+        slot = self.store.current
+        left = (self.total_steps - slot.steps) * self.updates_per_step - self.slack
+        return max(0.0, min(self.max_lead, slot.version / YOUNG, left / 2))
+
+    def blocked(self, lead: float = 0.0) -> bool:
         """Whether actors are so far ahead that they wait for the learner."""
-        return bool(self.per_insert) and self.options.throttle and self.ahead() > self.slack
+        return bool(self.per_insert) and self.options.throttle and self.ahead() > self.slack + lead
 
     def written(self) -> int:
         """Transitions inserted into the replay buffer, which a resumed run may start without."""
@@ -102,12 +116,14 @@ class Inserter:
 
     def __init__(self, run: Run, memory: ReplayBuffer, actor: int, arrays: dict[str, Array]) -> None:
         self.memory, self.actor, self.limiter = memory, actor, Limiter(run, memory)
+        self.lead, self.is_blocked = 0.0, False
         self.learners = range(memory.actors, memory.actors + run.replay.learners)
         self.rollout = Rollout(**arrays, stack=memory.stack)  # type: ignore[arg-type]
 
     def full(self, rollouts: int) -> bool:
         """Whether the actor must wait before it collects."""
-        return self.limiter.blocked() or self.memory.crowded(self.actor)
+        self.is_blocked = self.limiter.blocked(0.0 if self.is_blocked else self.lead)
+        return self.is_blocked or self.memory.crowded(self.actor)
 
     def free(self, ahead: int = 0) -> Rollout:
         """Memory of the next rollout."""
@@ -116,8 +132,11 @@ class Inserter:
     def send(self, rollout: Rollout) -> int:
         """Insert a rollout; returns its bytes."""
         size = self.memory.append(self.actor, rollout)
-        for learner in self.learners:
-            self.memory.store.bell.ring(learner)
+        self.lead = self.limiter.compute_lead()
+        if not self.lead or self.limiter.ahead() >= self.lead:  # a learner also wakes by itself
+            for learner in self.learners:
+                if self.memory.store.rows[learner, Counter.PHASE] == WAIT:
+                    self.memory.store.bell.ring(learner)
         return size
 
 
@@ -180,6 +199,7 @@ class ReplayBatches:
         while True:
             row[Counter.BEAT] += 1
             paused = self.paused()  # while actors are paused, this poll sees all data
+            row[Counter.PHASE] = Phase.WAIT  # before the poll, so that an actor that sends after it rings
             self.poll()
             if not paused and self.sampler.size and self.limiter.ahead() >= 1:
                 if self.draw(version):
@@ -189,7 +209,6 @@ class ReplayBatches:
                 return self.pass_by()
             if paused or stopped():
                 return None
-            row[Counter.PHASE] = Phase.WAIT
             begun = perf_counter()
             self.store.bell.wait()
             self.store.spans.add(Counter.T_IDLE, begun)

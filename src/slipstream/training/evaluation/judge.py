@@ -21,6 +21,7 @@ from slipstream.envs import description
 from slipstream.envs.controllers import import_controller, name_controller
 from slipstream.errors import SlipstreamError, shell_word
 from slipstream.store import checkpoint
+from slipstream.system.processes import START_SECONDS
 from slipstream.training.assembly.architecture import by_value
 from slipstream.training.evaluation import players, traces
 from slipstream.training.evaluation.episodes import PlayedEpisode
@@ -170,7 +171,7 @@ class Judge:
             processes,
             copies,
             allowance.max_steps or max_steps,
-            time.monotonic() + allowance.seconds,
+            time.monotonic() + allowance.seconds + START_SECONDS * (run.backend == "process"),
             VALIDATION_SEEDS if allowance.validation else TEST_SEEDS,
         )
 

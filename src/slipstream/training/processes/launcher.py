@@ -265,6 +265,13 @@ class TorchNotice:
             os.kill(self.launcher, NEEDS_TORCH)
 
 
+def announce_torch() -> None:
+    """In a forked worker: have the launcher import torch now, because later workers will need it."""
+    for finder in sys.meta_path:
+        if type(finder).__name__ == TorchNotice.__name__:  # the launcher has this module as `__main__`
+            finder.find_spec("torch", None)
+
+
 def _serve(channel: socket.socket, broken: BaseException | None, served: list[int]) -> None:
     """Fork workers until the command that is served ends; `served` tells of that where the kernel does not kill us."""
     wake_read, wake_write = os.pipe()

@@ -78,7 +78,11 @@ def make_plan(
     access, facts = find_access(request, objects), None
     if is_derived(request, access):
         run = _make_probe_run(request, access)
-        facts = examine(run, objects) if examine else probe.measure_facts(run, objects, launcher)
+        facts = (
+            examine(run, objects)
+            if examine
+            else probe.measure_facts(run, objects, launcher, request.stated.get("algorithm"))
+        )
     return resolve(request, access, facts, describe_machine())
 
 

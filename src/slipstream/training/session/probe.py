@@ -15,6 +15,8 @@ from weakref import WeakKeyDictionary
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.algos.compiled import GRADIENTS
+from slipstream.config.defaults import rank_algorithms
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, seeds
@@ -36,7 +38,7 @@ from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.cloning.teachers import get_controller, read_logged_actions
 from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
-from slipstream.training.processes.launcher import Launcher
+from slipstream.training.processes.launcher import Launcher, announce_torch
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
 from slipstream.training.workers.entry_points import beat_into
@@ -319,8 +321,8 @@ def relabels(env: Environment) -> bool:
     return describe(env).relabels and outermost(env.envs[0], "compute_reward") is not None  # type: ignore[attr-defined]
 
 
-def examine(run: Run, objects: UserObjects, file: Path) -> None:
-    """In a worker process: write the facts, at first those of the spaces alone."""
+def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = None) -> None:
+    """In a worker process: write the facts, at first those of the spaces alone. `algorithm` is the user's."""
 
     def write(known: Facts) -> None:
         write_file(file, json.dumps(dataclasses.asdict(known)).encode())
@@ -332,7 +334,11 @@ def examine(run: Run, objects: UserObjects, file: Path) -> None:
         goals = relabels(env)
         write(facts_of(run, RandomPlay.of(env), goals))
         played = play(run, objects, env)
-        write(compare_copies(run, objects, env, played, facts_of(run, played, goals), write))
+        facts = facts_of(run, played, goals)
+        asked = {"algorithm": algorithm, "total_steps": run.total_steps}
+        if facts.waits and rank_algorithms(facts, asked)[0][0] not in GRADIENTS:
+            announce_torch()  # the CPU is idle while the copies are compared
+        write(compare_copies(run, objects, env, played, facts, write))
 
 
 def in_worker(
@@ -355,14 +361,16 @@ def in_worker(
         return json.loads(file.read_text(encoding="utf-8")), failed
 
 
-def measure_facts(run: Run, objects: UserObjects, launcher: Launcher | None = None) -> Facts:
+def measure_facts(
+    run: Run, objects: UserObjects, launcher: Launcher | None = None, algorithm: str | None = None
+) -> Facts:
     """Measure the facts of a run's environment. The environment is closed again when this returns.
 
     Raises:
         ConfigError: it cannot be trained as it is.
         RunFailed: it cannot be made.
     """
-    values, failed = in_worker(examine, run, objects, launcher)
+    values, failed = in_worker(partial(examine, algorithm=algorithm), run, objects, launcher)
     values["warnings"] += failed
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     return Facts(**values)

@@ -213,8 +213,7 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         run.processes.topology is Topology.INDEPENDENT
     )  # it neither pauses nor saves its state, and may end anywhere
 
-    def stopped() -> bool:
-        return bool(control[Word.STOP])
+    stopped = store.is_stopped
 
     def over() -> bool:  # in rounds the weights that it acts with decide, so that timing does not
         return stopped() or (snapshot.steps if rounds else store.progress()[1]) >= run.total_steps

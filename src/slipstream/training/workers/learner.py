@@ -132,7 +132,7 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
         if not gradients.left and control[Word.PAUSE] > row[Counter.PAUSED] and source.drained():
             pause(learner, store, directory)
             continue
-        contribution = learner.compute(lambda: bool(control[Word.STOP]))
+        contribution = learner.compute(store.is_stopped)
         if contribution is None:
             continue
         rule.push(contribution)

@@ -15,7 +15,7 @@ from slipstream.envs.core.failures import HEARTBEAT, Stopped
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Word
+from slipstream.store.layout import Word, as_memoryview
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
@@ -96,7 +96,7 @@ def live(life: Life, job: Job) -> None:
 
 def _watch_environments(store: Store) -> None:
     """Give a heartbeat between calls to environments, and leave there when the run stops, or on a signal in one."""
-    row, control, beat, stop = store.row, store.control, int(Counter.BEAT), int(Word.STOP)
+    row, control, beat, stop = store.row, as_memoryview(store.control), int(Counter.BEAT), int(Word.STOP)
 
     def heartbeat() -> None:
         row[beat] += 1

@@ -116,8 +116,7 @@ def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:
     """Act and learn until the run's steps are used up or the parent says stop."""
     run, row, control, snapshot = worker.context.run, store.row, store.control, worker.policy.snapshot
 
-    def stopped() -> bool:
-        return bool(control[Word.STOP])
+    stopped = store.is_stopped
 
     burst = bursts_of(worker.gradients, store, rule)
     while True:

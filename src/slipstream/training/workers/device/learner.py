@@ -186,8 +186,8 @@ class DeviceLearner(Learner):
             why = f"a loss or gradient of the last {len(metrics)} updates not finite"
             self.context.not_finite(why, self.policy.snapshot, arrays_of(self.gradients.experience))
             return None
-        for terms in metrics:
-            self.gradients.record_terms(terms)
+        for update in metrics:
+            self.gradients.record_terms(update)
         if self.gradients.reports_kl and "approx_kl" in metrics[-1]:
             group.contributions[-1].sums = np.array([1.0, metrics[-1]["approx_kl"]])
         limit = optimizer.max_norm or math.inf
