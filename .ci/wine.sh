@@ -8,7 +8,7 @@ for program in wine micromamba x86_64-w64-mingw32-gcc; do
   command -v $program >/dev/null || { echo "$program is missing; see the first lines of $0" >&2; exit 1; }
 done
 export WINEPREFIX="$room/prefix" WINEDEBUG=-all KMP_AFFINITY=disabled
-export WINEDLLOVERRIDES="mscoree,mshtml=;ucrtbase,msvcp140,vcruntime140,vcruntime140_1=n,b"
+export WINEDLLOVERRIDES="mscoree,mshtml,winedevice.exe=;ucrtbase,msvcp140,vcruntime140,vcruntime140_1=n,b"
 
 if [ ! -d "$WINEPREFIX" ]; then
   micromamba create -y -q -p "$room/python" -c conda-forge --platform win-64 python=3.12

@@ -15,7 +15,7 @@ LOG_STD = -1.5  # of the clone's continuous actions
 Q_TEMPERATURE = 0.03  # Q-values over it are the logits of the clone, and of its exploration
 
 
-def choose_cloning_options(run: Run, facts: Facts | None) -> Json:
+def choose_cloning_options(run: Run, facts: Facts | None, own_torso: bool) -> Json:
     """Return the options with which RL explores around the clone, and never acts uniformly at random."""
     algorithm = find_algorithm(run.algorithm)
     hyper: Json = dict.fromkeys(("random_steps", "random_share", "explore_start", "explore_end"), 0)
@@ -23,6 +23,10 @@ def choose_cloning_options(run: Run, facts: Facts | None) -> Json:
     options: Json = {f"algo.{name}": value for name, value in hyper.items() if name in vars(run.algo)}
     if not (algorithm.by_value or algorithm.critics) and (facts is None or facts.dimensions):
         options["net.log_std"] = LOG_STD
+    if run.correlated_noise:  # a clone needs no wide exploration, and with little noise its bias grows
+        options["correlated_noise"] = 0.0
+        if facts and not (facts.images or own_torso) and run.net.torso in ("auto", "mlp"):
+            options["net.activation"] = "relu"  # tanh saturates where RL leaves the controller's states and returns
     if run.teacher == "controller":
         steps = min(MAX_FRACTION * run.total_steps, max(MIN_STEPS, USUAL_FRACTION * run.total_steps), MAX_STEPS)
         simulators = run.workers if run.waits and isinstance(run.workers, int) else 1

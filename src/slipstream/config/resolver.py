@@ -159,7 +159,7 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
     plan, request = _layer_options(blank, stated), blank.request
     if not plan.run.teacher or (request.base is not None and request.base.teacher == plan.run.teacher):
         return plan
-    chosen = choose_cloning_options(plan.run, plan.facts)
+    chosen = choose_cloning_options(plan.run, plan.facts, plan.access.own_torso)
     chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
     origins = dict.fromkeys(chosen, Origin(Source.DERIVED, "to start from a clone"))
     return replace(plan, run=run_from_dict(nested(chosen), plan.run), origins=plan.origins | origins)
