@@ -12,43 +12,68 @@ theme:
   name: material
   font: false  # the site loads nothing from elsewhere
   features: [navigation.sections, content.code.copy, search.highlight]
-plugins: [{search: {pipeline: [trimmer]}}]  # no stop words: "HER" is one
+plugins:
+  - search: {pipeline: [trimmer]}  # no stop words: "HER" is one
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [src]
+          options:
+            docstring_options: {warnings: false}  # one entry may describe several parameters
+            docstring_section_style: list
+            filters: ["!^_"]
+            members_order: source
+            merge_init_into_class: true
+            separate_signature: true
+            show_bases: false
+            show_root_full_path: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
 extra_css: [site.css]
 markdown_extensions: [tables, pymdownx.highlight, pymdownx.superfences, {toc: {permalink: true}}]
 nav:
   - index.md
   - getting-started.md
-  - Guides:
+  - tutorial.md
+  - Your own problem:
       - guides/custom-environments.md
       - guides/time-budget.md
       - guides/controllers.md
+      - guides/external-simulators.md
       - guides/environments.md
       - guides/not-learning.md
-      - guides/external-simulators.md
       - guides/stable-baselines3.md
+  - Runs and policies:
       - guides/runs.md
-      - guides/fine-tuning.md
-      - guides/callbacks.md
+      - guides/reproducibility.md
       - guides/logging.md
+      - guides/callbacks.md
+      - guides/fine-tuning.md
+      - guides/exporting.md
+  - Tuning and debugging:
       - guides/hyperparameter-tuning.md
       - guides/comparing.md
+      - guides/profiling.md
+      - guides/debugging.md
+  - More cores and machines:
       - guides/distributed-training.md
       - guides/update-rules.md
       - guides/gpus.md
       - guides/ray-cluster.md
       - guides/federated-learning.md
-      - guides/replay-buffer.md
-      - guides/goal-conditioned.md
+  - Sparse rewards and off-policy learning:
       - guides/exploration.md
+      - guides/goal-conditioned.md
       - guides/hierarchical.md
+      - guides/replay-buffer.md
+  - Agents, games and pixels:
       - guides/multi-agent.md
       - guides/self-play.md
       - guides/jax.md
-      - guides/atari.md
       - guides/traffic.md
-      - guides/exporting.md
-      - guides/profiling.md
-      - guides/debugging.md
+      - guides/atari.md
+  - Extending Slipstream:
       - guides/custom-networks.md
       - guides/modify-an-algorithm.md
       - guides/custom-algorithms.md

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import inspect
 import json
 import os
 import re
@@ -58,38 +57,21 @@ def options_page() -> str:
     return "\n".join([*parts, *(f"| `{alias}` | `{name}` |" for alias, name in ALIASES.items())]) + "\n"
 
 
-def documented(name: str, thing: Any) -> str:
-    """The signature and docstring of a function, or the docstring of anything else."""
-    text = re.sub(r"^(Args|Returns|Raises|Attributes):$", r"**\1**\n", inspect.getdoc(thing) or "", flags=re.M)
-    text = re.sub(r"^    ([\w*, ]+): ", r"- `\1`: ", text, flags=re.M)
-    text = re.sub(r"^ {4,}", "  ", text, flags=re.M)
-    if not inspect.isfunction(thing):
-        return f"{text}\n"
-    plain = [p.replace(annotation=p.empty) for p in inspect.signature(thing).parameters.values() if p.name != "self"]
-    return f"```text\n{name}{inspect.Signature(plain)}\n```\n\n{text}\n"
-
-
 def api_page() -> str:
-    """Everything in `slipstream.__all__`."""
-    parts = [f"{NOTE}\n# Python API\n", "```text\nimport slipstream as ss\n```\n"]
+    """List everything in `slipstream.__all__` for mkdocstrings, which reads the signatures and docstrings."""
+    parts = [f"{NOTE}\n# Python API\n\nThe fields of `Run` are [the options](options.md).\n"]
     for name in sorted(ss.__all__, key=lambda name: (name[0].isupper(), name)):
-        thing = getattr(ss, name)
-        title = f"{name}()" if name.capitalize() in ss.__all__ and name.islower() else name
-        parts += [f"## {title}\n", documented(f"ss.{name}", thing)]
-        if name == "Run":
-            parts.append("Its fields are [the options](options.md).\n")
-        for member, value in vars(thing).items() if inspect.isclass(thing) and name != "Run" else ():
-            if not member.startswith("_") and (inspect.isfunction(value) or isinstance(value, property)):
-                parts += [f"### {name}.{member}\n", documented(member, value)]
+        without_fields = "    options: {members: false, merge_init_into_class: false}\n" * (name == "Run")
+        parts.append(f"::: slipstream.{name}\n{without_fields}")
     return "\n".join(parts)
 
 
 def commands_page() -> str:
     """The list of commands."""
-    rows = re.findall(r"^  slipstream (.+?)  +(.+)$", cli.USAGE, re.M)
+    rows = re.findall(r"^(?:(\w.*):\n)?  slipstream (.+?)  +(.+)$", cli.USAGE, re.M)
     return (
-        f"{NOTE}\n# Commands\n\n| command | purpose |\n| --- | --- |\n"
-        + "".join(f"| `slipstream {usage}` | {purpose} |\n" for usage, purpose in rows)
+        f"{NOTE}\n# Commands\n\n| task | command | purpose |\n| --- | --- | --- |\n"
+        + "".join(f"| {task} | `slipstream {usage}` | {purpose} |\n" for task, usage, purpose in rows)
         + "\nEach takes `--help`. The exit code is 0 on success, 1 if the run failed, 2 for a bad option or file, "
         "and 128 + N after signal N.\n"
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -37,7 +38,7 @@ def test_the_kernels_are_those_of_the_files() -> None:
 @pytest.mark.parametrize(
     ("old", "new", "counts"),
     [
-        ("1 + reach", "1 + 2 * reach", True),
+        ("1 + clip_range", "1 + 2 * clip_range", True),
         ("LOG_RATIO = 20.0", "LOG_RATIO = 2.0", True),
         ("def loss(", "@wrapped\ndef loss(", True),
         ("from slipstream.returns", "from mine", True),
@@ -49,6 +50,18 @@ def test_the_kernels_are_those_of_the_files() -> None:
 def test_what_counts_as_an_edit(old: str, new: str, counts: bool) -> None:
     assert old in SOURCE
     assert (definitions.checksum(SOURCE.replace(old, new)) != definitions.checksum(SOURCE)) == counts
+
+
+def test_an_edit_to_the_clipping_runs_in_every_update(tmp_path: Path) -> None:
+    assert not definitions.find_edited_update_path(), "change c/store.h alike, then run `make kernels`"
+    file = shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream") / "training/workers/gradients.py"
+    line = "        row[Counter.GRADIENT_NORM] += norm\n"
+    file.write_text(file.read_text().replace(line, f"{line}        print('clipping')\n"))
+    command = "-m slipstream train Pendulum-v1 --total-steps 3000 --workers 2 --run run --json"
+    env = os.environ | {"PYTHONPATH": str(tmp_path), "SLIPSTREAM_STANDBY": "0"}
+    summary = json.loads(subprocess.check_output([sys.executable, *command.split()], cwd=tmp_path, env=env))
+    assert (tmp_path / "run/workers/2.txt").read_text().count("clipping") == summary["updates"] > 200
+    assert "gradients.py has been edited" in (tmp_path / "run/log.jsonl").read_text()
 
 
 def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: Path) -> None:
@@ -67,7 +80,9 @@ def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: P
         pytest.param(SOURCE + OWN, True, False, id="its own"),
         pytest.param(SOURCE.replace("value_loss = 0.5", "value_loss = 0.6") + OWN, False, True, id="another gradient"),
         pytest.param(SOURCE.replace(*TERM) + OWN, False, True, id="another term"),
-        pytest.param(SOURCE.replace("1 - reach, 1 + reach", "1 - 1e-5, 1 + 1e-5") + OWN, None, True, id="only later"),
+        pytest.param(
+            SOURCE.replace("1 - clip_range, 1 + clip_range", "1 - 1e-5, 1 + 1e-5") + OWN, None, True, id="only later"
+        ),
         pytest.param(SOURCE.replace(*TERM) + "from slipstream.algos.ppo import differentiate", False, False, id="ours"),
     ],
 )

@@ -14,6 +14,7 @@ import torch
 import slipstream as ss
 from slipstream.commands.arena import human, lookahead, match, nash, players
 from slipstream.commands.arena.elo import elo, rate
+from slipstream.commands.arena.tables import BoardTable
 from slipstream.commands.arena.tournament import arena
 from slipstream.envs.board_games import game_tree
 from slipstream.envs.board_games import rows as boards
@@ -119,10 +120,12 @@ def test_round_robin_table() -> None:
 def test_a_person_plays_a_whole_game(game: boards.Game) -> None:
     """Wrong input is explained and asked for again; the end of input leaves the game."""
     said = io.StringIO()
-    played = human.play(game, first_legal(), 0, np.random.default_rng(0), io.StringIO("9\nx\n4\n4\n2\n6\n"), said)
+    played = human.play_game(
+        BoardTable(game, first_legal(), 0, np.random.default_rng(0)), io.StringIO("9\nx\n4\n4\n2\n6\n"), said
+    )
     assert played.result == "won"
     assert played.moves == [4, 0, 2, 1, 6]
-    left = human.play(game, first_legal(), 1, np.random.default_rng(0), io.StringIO(""), io.StringIO())
+    left = human.play_game(BoardTable(game, first_legal(), 1, np.random.default_rng(0)), io.StringIO(""), io.StringIO())
     assert left.result == "left"
 
 
@@ -215,5 +218,5 @@ def test_a_run_looks_ahead(algorithm: str, options: dict[str, Any], tmp_path: Pa
     assert players.player(f"{run}:2", game, 0)([game.new([0, 4, 1])]) == [2]
     with pytest.raises(ConfigError, match="look ahead"):
         players.player(f"{run}:x", game, 0)
-    left = human.against(f"{run}:1", "1", True, io.StringIO(""), io.StringIO())
+    left = human.play_against(ss.load(run), f"{run}:1", "1", True, io.StringIO(""), io.StringIO())
     assert left.opponent.endswith(":1")

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import itertools
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from slipstream.commands.tune import tuning
-from slipstream.commands.tune.tuning import Trial, read_trial, recommend, worker_counts
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.presets import preset_for
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.session import worker_trials
-from slipstream.training.session.worker_trials import best_workers
+from slipstream.training.session.worker_trials import Trial, choose_workers, read_trial, recommend, worker_counts
 
 RUN = check_run(run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")}))
 
@@ -41,11 +41,13 @@ def test_quick_form_takes_fewer_workers_where_they_are_as_fast(monkeypatch: pyte
     monkeypatch.setattr(worker_trials, "usable_cores", lambda: 8)
     asked: list[tuple[int, float]] = []
 
-    def measure(workers: int, seconds: float) -> float:
-        asked.append((workers, seconds))
-        return float({1: 10, 2: 20, 4: 39, 7: 40, 8: 40}[workers])
+    def measure(train: None, run: Any, seconds: float, critical_batch: float) -> Trial:
+        asked.append((run.workers, seconds))
+        speed = {1: 10, 2: 20, 4: 39, 7: 40, 8: 40}[run.workers]
+        return a_trial(run.workers, steps=speed, updates=speed)
 
-    assert best_workers(measure) == 4
+    monkeypatch.setattr(worker_trials, "measure_trial", measure)
+    assert choose_workers(None, lambda workers: replace(RUN, workers=workers)) == 4
     assert [n for n, _ in asked] == [1, 2, 4, 7, 8]
     assert {s for _, s in asked} == {6.0 / 5}
 
@@ -191,7 +193,7 @@ def test_a_trial_without_an_update_is_an_error_after_longer_ones() -> None:
     train = Fake(lambda run: 0.0)
     with pytest.raises(ConfigError, match="too short"):
         tuning.tune(train, RUN, workers=[1], copies=[1], seconds=1.0)
-    asked = [r.limits.max_seconds - tuning.WARM_UP for r in train.runs]
+    asked = [r.limits.max_seconds - worker_trials.WARM_UP for r in train.runs]
     assert asked == pytest.approx([1, 3, 9])
 
 

@@ -16,7 +16,7 @@ pyspiel = pytest.importorskip("pyspiel", reason="extra openspiel")
 from games import DeclaredRace, Race  # noqa: E402
 
 import slipstream as ss  # noqa: E402
-from slipstream.commands.arena import turn_human  # noqa: E402
+from slipstream.commands.arena import human  # noqa: E402
 from slipstream.commands.arena.tournament import arena  # noqa: E402
 
 QUICK = {"workers": 1, "backend": "thread", "show": "none"}
@@ -62,7 +62,7 @@ def test_a_pool_arena_play_and_watch(game: type, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match="mcts:10 searches"):
         arena([str(run.directory), "mcts:10"], 2)
     said = io.StringIO()
-    played = turn_human.against(ss.load(run), "it", "1", True, io.StringIO("9\n" + "1\n" * 7), said)
+    played = human.play_against(ss.load(run), "it", "1", True, io.StringIO("9\n" + "1\n" * 7), said)
     assert sum(played.moves) == 7
     assert played.result in ("won", "lost")
     assert "count 7" in said.getvalue()
@@ -93,7 +93,7 @@ def test_poker_is_sampled_and_its_exploitability_is_openspiel_s(tmp_path: Path) 
     with pytest.raises(ss.ConfigError, match=r"algo.magnet: .* cannot be turned on or off"):
         ss.resume(run, total_steps=9_000, **{"algo.magnet": 0.0})
     said = io.StringIO()
-    turn_human.against(policy, "it", "1", False, io.StringIO("q\n"), said)
+    human.play_against(policy, "it", "1", False, io.StringIO("q\n"), said)
     assert "player_0 moves\n" in said.getvalue()
 
 

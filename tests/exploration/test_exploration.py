@@ -233,7 +233,7 @@ def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:
     )  # fmt: skip
     told = RND(1.0, to_advantages=False)
     moments = np.zeros(told.size)
-    told.attach(policy, autograd=True)
+    told.attach(policy.novelty)
     told.before_update(made, moments, NamedNumbers())
     assert (made.reward[:3] > 0).all()
     assert (made.reward[3:] == 0).all()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import ModuleType
+
 import pytest
 import torch
 from hypothesis import given, settings
@@ -9,8 +11,10 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torch.nn import functional as F
 
+from slipstream.compat import lstm_backprop
 from slipstream.config.run import Net
 from slipstream.errors import ConfigError
+from slipstream.nets import compiled_lstm
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, initialize
@@ -71,14 +75,16 @@ def test_acting_equals_learning(kind: str, T: int, B: int, seed: int, rate: floa
     T=st.integers(1, 12), B=st.integers(1, 4), seed=st.integers(0, 10**6), rate=st.sampled_from([0.0, 0.1, 0.5, 1.0])
 )
 @settings(max_examples=40, deadline=None)
-@pytest.mark.parametrize("path", ["compiled", "in_numpy"])
-def test_the_accelerated_lstm_computes_what_torch_does(path: str, T: int, B: int, seed: int, rate: float) -> None:
+@pytest.mark.parametrize("path", [compiled_lstm, lstm_backprop])
+def test_the_accelerated_lstm_computes_what_torch_does(
+    path: ModuleType, T: int, B: int, seed: int, rate: float
+) -> None:
     """Outputs, the state after them, and gradients by the input and each parameter; acting, too."""
     core, x, state, starts = case("lstm", T, B, seed, rate)
     assert isinstance(core, LSTM)
     weight, found = torch.randn(T, B, 8), []
     for accelerated in (True, False):
-        setattr(core, path, accelerated)
+        core.accelerator = path.accelerate if accelerated else None
         given = x.clone().requires_grad_()
         outputs, _ = core(given, state, starts, carry=False)
         slopes = torch.autograd.grad((outputs * weight).sum(), [given, *core.parameters()])

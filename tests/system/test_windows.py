@@ -223,4 +223,8 @@ def test_commands_are_quoted_for_its_shells():
 
 
 def test_an_extra_that_cannot_work_says_so_in_one_line():
-    assert command("train", "CartPole-v1", "--cluster", "auto", code=2).strip().endswith("use it in WSL2")
+    assert (
+        command("train", "CartPole-v1", "--algorithm", "appo", "--cluster", "auto", code=2)
+        .strip()
+        .endswith("use it in WSL2")
+    )

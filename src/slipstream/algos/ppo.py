@@ -204,7 +204,7 @@ def loss(
     weight = valid / valid.sum().clamp(min=1)
     if "weight" in batch:
         weight = weight * batch["weight"]
-    end = hyper.schedule_steps or horizon
+    schedule_end = hyper.schedule_steps or horizon
 
     (params, value), _ = policy(batch["obs"], batch["state"], batch["starts"], carry=False)
     log_prob, entropy = log_prob_and_entropy(policy.head, params, batch["action"], batch.get("mask"))
@@ -212,34 +212,37 @@ def loss(
     if hyper.normalize_advantages and hyper.normalize_over == "minibatch":
         advantage = normalized(advantage, valid, policy.networks(batch["obs"]), partial(torch.std, correction=0))
     # Invalid steps hold arbitrary values; their ratio must not become 0 * inf.
-    old = batch["log_prob"]
+    old_log_prob = batch["log_prob"]
     if "proximal" in batch:
-        now = log_prob.detach()
-        behaviour, old = old.maximum(now - LOG_IMPORTANCE), batch["proximal"].clamp(now - LOG_RATIO, now + LOG_RATIO)
-        advantage = advantage * torch.where(valid, old - behaviour, 0).exp()
-    change = torch.where(valid, log_prob - old, 0)
-    ratio = change.exp()
-    reach = scheduled(hyper.clip_range, hyper.clip_schedule, steps, end)
-    gain = torch.minimum(ratio * advantage, ratio.clamp(1 - reach, 1 + reach) * advantage)
-    policy_loss = -(gain * weight).sum()
+        current = log_prob.detach()
+        behaviour, old_log_prob = (
+            old_log_prob.maximum(current - LOG_IMPORTANCE),
+            batch["proximal"].clamp(current - LOG_RATIO, current + LOG_RATIO),
+        )
+        advantage = advantage * torch.where(valid, old_log_prob - behaviour, 0).exp()
+    log_ratio = torch.where(valid, log_prob - old_log_prob, 0)
+    ratio = log_ratio.exp()
+    clip_range = scheduled(hyper.clip_range, hyper.clip_schedule, steps, schedule_end)
+    surrogate = torch.minimum(ratio * advantage, ratio.clamp(1 - clip_range, 1 + clip_range) * advantage)
+    policy_loss = -(surrogate * weight).sum()
 
     error = (value - batch["target"]).square()
     if hyper.value_clip > 0:
-        near = batch["value"] + (value - batch["value"]).clamp(-hyper.value_clip, hyper.value_clip)
-        error = torch.maximum(error, (near - batch["target"]).square())
+        clipped_value = batch["value"] + (value - batch["value"]).clamp(-hyper.value_clip, hyper.value_clip)
+        error = torch.maximum(error, (clipped_value - batch["target"]).square())
     value_loss = 0.5 * (error * weight).sum()
     mean_entropy = (entropy * weight).sum()
-    beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, end)
+    beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, schedule_end)
     total = policy_loss - beta * mean_entropy + hyper.value_coefficient * value_loss
-    moved = ratio.detach() - 1
+    deviation = ratio.detach() - 1
     return total, {
         "loss": total,
         "policy_loss": policy_loss,
         "value_loss": value_loss,
         "entropy": mean_entropy,
         "explained_variance": compute_explained_variance(batch["value"], batch["target"], batch["valid"]),
-        "approx_kl": ((moved - change.detach()) * weight).sum(),
-        "clip_fraction": ((moved.abs() > reach) * weight).sum(),
+        "approx_kl": ((deviation - log_ratio.detach()) * weight).sum(),
+        "clip_fraction": ((deviation.abs() > clip_range) * weight).sum(),
     }
 
 

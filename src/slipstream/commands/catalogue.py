@@ -12,6 +12,7 @@ from typing import Annotated
 import tyro
 
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.config.machine import installed
 from slipstream.config.presets import preset_for
 from slipstream.config.registry import KINDS, announced, find_algorithm, is_path, names
@@ -107,7 +108,7 @@ class Envs:
 
 def envs_command(arguments: list[str]) -> int:
     """`slipstream envs`."""
-    a = tyro.cli(Envs, args=arguments, prog="slipstream envs")
+    a = parse_options(Envs, arguments, "slipstream envs")
     word = a.word.lower()  # "fetchreach" finds "Fetch*" where that family is not installed
     matches = [e for e in environments() if word in e["id"].lower() or fnmatchcase(word, e["id"].lower())]
     if a.json:
@@ -134,7 +135,7 @@ class Algos:
 
 def algos_command(arguments: list[str]) -> int:
     """`slipstream algos`."""
-    a = tyro.cli(Algos, args=arguments, prog="slipstream algos")
+    a = parse_options(Algos, arguments, "slipstream algos")
     if a.name:
         return _one(a.name, a.json)
     by_kind = parts()

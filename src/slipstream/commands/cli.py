@@ -15,6 +15,7 @@ import tyro
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.commands.train_options import (
     Mapping,
     asked_for,
@@ -35,24 +36,33 @@ from slipstream.watch.digits import figure
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
+Train:
   slipstream check ENV              check an environment, and show the configuration it would be trained with
   slipstream train ENV [options]    train a policy (ENV: a Gymnasium id, file.py:Class, openspiel:NAME, ...)
   slipstream resume RUN [options]   continue a run from its newest checkpoint
   slipstream serve [POLICY]         train on, or answer, simulators that connect over a socket
+  slipstream federate ENV           federated learning with Flower, on simulated devices
+
+Use a policy:
   slipstream eval RUN               evaluate a trained policy or your own controller, or compare the two
   slipstream watch RUN              record a video of a trained policy, or show it in a window
   slipstream export RUN             export a policy to ONNX, torch or NumPy
-  slipstream replay RUN             deterministic replay: execute a recorded run again, bit for bit
-  slipstream trace RUN              profile a run: time per phase, the bottleneck, and a timeline
-  slipstream report RUN [RUN ...]   write an HTML report of one or several runs
-  slipstream dashboard [RUNS_DIR]   serve live reports of all runs; stop or checkpoint them
-  slipstream diff RUN RUN           find where two recorded runs diverge
-  slipstream compare ENV            compare algorithms and update rules over several seeds
-  slipstream search ENV             hyperparameter tuning with Optuna
-  slipstream tune-workers ENV       measure the best numbers of workers and parallel environments
-  slipstream federate ENV           federated learning with Flower, on simulated devices
   slipstream arena PLAYER PLAYER    a tournament of a game, with Elo ratings and exploitability
   slipstream play RUN               play a game against a trained policy
+
+Inspect a run:
+  slipstream report RUN [RUN ...]   write an HTML report of one or several runs
+  slipstream dashboard [RUNS_DIR]   serve live reports of all runs; stop or checkpoint them
+  slipstream trace RUN              profile a run: time per phase, the bottleneck, and a timeline
+  slipstream replay RUN             deterministic replay: execute a recorded run again, bit for bit
+  slipstream diff RUN RUN           find where two recorded runs diverge
+
+Tune and compare:
+  slipstream search ENV             hyperparameter tuning with Optuna
+  slipstream compare ENV            compare algorithms and update rules over several seeds
+  slipstream tune-workers ENV       measure the best numbers of workers and parallel environments
+
+Look things up:
   slipstream envs [WORD]            list the installed environments
   slipstream algos [ALGORITHM]      list algorithms and update rules, or one algorithm's hyperparameters
   slipstream doctor                 check this machine and the installed extras
@@ -255,7 +265,7 @@ class Watch:
 
 
 def _watch(arguments: list[str]) -> int:
-    a = tyro.cli(Watch, args=arguments, prog="slipstream watch")
+    a = parse_options(Watch, arguments, "slipstream watch")
     from slipstream.commands.video.record import record_video
 
     v = record_video(
@@ -377,15 +387,15 @@ def _algos(arguments: list[str]) -> int:
 
 
 @dataclass(frozen=True)
-class JsonOnly:
-    """No options but --json."""
+class Doctor:
+    """Check this machine and the installed extras."""
 
     json: bool = False
     """Print one JSON object."""
 
 
 def _doctor(arguments: list[str]) -> int:
-    a = tyro.cli(JsonOnly, args=arguments, prog="slipstream doctor", description="What works on this machine.")
+    a = parse_options(Doctor, arguments, "slipstream doctor")
     from slipstream.commands.doctor import examine
 
     checks = examine()

@@ -5,10 +5,9 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
-import tyro
-
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.commands.train_options import Mapping
 from slipstream.training.evaluation import traffic_baselines
 from slipstream.training.evaluation.evaluate import evaluate
@@ -51,7 +50,7 @@ class Eval:
 
 def run_command(arguments: list[str]) -> int:
     """Evaluate, print, and leave the result for the run's report."""
-    asked = tyro.cli(Eval, args=arguments, prog="slipstream eval")
+    asked = parse_options(Eval, arguments, "slipstream eval")
     evaluation = evaluate(
         asked.run,
         asked.episodes,

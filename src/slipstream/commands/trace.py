@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import tyro
 from numpy.typing import NDArray
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.config.files import load_config
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
@@ -52,7 +52,7 @@ class TraceOptions:
 
 def trace_command(arguments: list[str]) -> int:
     """`slipstream trace RUN`; returns the exit code."""
-    a = tyro.cli(TraceOptions, args=arguments, prog="slipstream trace")
+    a = parse_options(TraceOptions, arguments, "slipstream trace")
     spent = budget(a.run)
     made = write(Path(a.run), Path(a.out) if a.out else None, a.last)
     if a.json:

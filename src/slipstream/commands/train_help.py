@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
-import textwrap
-
+from slipstream.commands.parsing import format_entry
 from slipstream.config.reference import Option, groups
 from slipstream.config.registry import short_name
 from slipstream.config.run import Run
@@ -61,6 +59,4 @@ def _described(option: Option) -> list[str]:
     flags = [option.name, *(alias for alias, name in ALIASES.items() if name == option.name)]
     head = ", ".join(f"--{flag.replace('_', '-')}" for flag in flags)
     value = " ".join(map(str, option.value)) if isinstance(option.value, tuple) else str(option.value)
-    width = max(60, shutil.get_terminal_size().columns - 1)
-    text = f"{option.text} (default: {value or 'none'})"
-    return [f"  {head} {option.kind}", *textwrap.wrap(text, width, initial_indent=" " * 6, subsequent_indent=" " * 6)]
+    return format_entry(f"{head} {option.kind}", f"{option.text} (default: {value or 'none'})")

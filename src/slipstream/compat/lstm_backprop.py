@@ -128,3 +128,10 @@ def act(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor
     """Outputs `[T, B, H]` and the state `[B, 2 H]` after the last step, where nothing is learned."""
     outputs, c, _ = run(x, state, starts, [w.numpy() for w in cell.parameters()])
     return torch.from_numpy(outputs.swapaxes(1, 2).copy()), torch.from_numpy(np.concatenate([outputs[-1], c]).T.copy())
+
+
+def accelerate(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor, carry: bool) -> tuple[Tensor, Tensor] | None:
+    """Compute an LSTM as a `cores.Accelerator`."""
+    if not carry:
+        return (learn(cell, x, state, starts), state) if starts[1:].any() or cell.hidden_size >= LARGE else None
+    return None if torch.is_grad_enabled() else act(cell, x, state, starts)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal
 
+from slipstream.config.compatibility import Compatibility
 from slipstream.config.contracts import UpdateRule
 from slipstream.config.options import Chain, on_in_new_runs, switched_on
 from slipstream.config.options import Hierarchy as Hierarchy
@@ -27,7 +28,7 @@ EXTERNAL = "external"  # the `env` of a run whose experience comes from a progra
 
 
 @dataclass(frozen=True)
-class Run:
+class Run(Compatibility):
     """The whole configuration of a run."""
 
     env: str = "CartPole-v1"
@@ -137,20 +138,6 @@ class Run:
     correlated_noise: float = field(default=0.0, kw_only=True)
     """Fraction of the variance of a Gaussian policy's action noise that is correlated over about 20 steps; for
     on-policy algorithms."""
-    hindsight_info: bool | None = on_in_new_runs()
-    """HER passes each step's info to compute_reward, not an empty one."""
-    revised_traffic: bool | None = on_in_new_runs()
-    """SUMO scenarios keep their own times and signal plans, signals observe by stage, and only agents change lanes."""
-    whole_batch: bool | None = on_in_new_runs()
-    """Synchronous workers normalize, standardize and clip over their joint batch, not each over its own part."""
-    whole_signal: bool | None = on_in_new_runs()
-    """Final observations stay out of the statistics, and with unit_invariant normalized rewards are not clipped. Early
-    batches of a replay buffer are not sampled far ahead."""
-    revised_adapters: bool | None = on_in_new_runs()
-    """Rewards of agents that have left count, and so do JaxMARL's legal moves and time limits, the seeds of OpenSpiel's
-    sampled games, and SUMO's NEMA controllers and ramp meters. Duplicated generators are reseeded."""
-    autograd: bool | None = on_in_new_runs()
-    """What the kernels do not cover is differentiated by autograd, not by the derivatives in NumPy."""
     record: bool = True
     """Record the order of updates in schedule.bin, for deterministic replay."""
     trace: bool = False

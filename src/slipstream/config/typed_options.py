@@ -203,6 +203,12 @@ class AlgoOptions(TypedDict, total=False):
 class TrainOptions(TypedDict, total=False):
     """The options of `train`."""
 
+    hindsight_info: bool | None
+    revised_traffic: bool | None
+    whole_batch: bool | None
+    whole_signal: bool | None
+    revised_adapters: bool | None
+    autograd: bool | None
     env_kwargs: Mapping[str, object]
     algorithm: str | PathLike[str] | ModuleType
     update: str
@@ -249,12 +255,6 @@ class TrainOptions(TypedDict, total=False):
     explore_until: float | None
     explore_ranges: Sequence[float]
     correlated_noise: float
-    hindsight_info: bool | None
-    revised_traffic: bool | None
-    whole_batch: bool | None
-    whole_signal: bool | None
-    revised_adapters: bool | None
-    autograd: bool | None
     record: bool
     trace: bool
     check_reads: bool

@@ -50,7 +50,8 @@ class Request:
         time_limit: steps after which episodes are truncated; 0: none but its own.
         levels: `hierarchy.every` and `hierarchy.reach`, for a hierarchical agent.
         discrete: the algorithm needs discrete actions, which traffic can offer.
-        revised_traffic, revised_adapters: see `Run`.
+        former_signals: see `traffic.make`.
+        revised_adapters: see `Run`.
         same_step: see `Run.autoreset`.
         outputs: a directory for the files that a simulator is asked to write; None: they are discarded.
     """
@@ -67,7 +68,7 @@ class Request:
     time_limit: int = 0
     levels: tuple[int, float] | None = None
     discrete: bool = False
-    revised_traffic: bool = True
+    former_signals: Callable[..., Any] | None = None
     outputs: Path | None = None
     revised_adapters: bool = True
     same_step: bool = False
@@ -294,7 +295,7 @@ def _plain(make: Callable[..., Any]) -> Callable[[Request], Environment]:
 
 def _traffic(r: Request) -> Environment:
     kwargs = {"choices": r.discrete} | r.kwargs
-    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.revised_traffic, r.outputs, r.revised_adapters)
+    return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.former_signals, r.outputs, r.revised_adapters)
 
 
 def _pettingzoo(r: Request) -> Environment:

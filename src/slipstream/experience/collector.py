@@ -102,7 +102,8 @@ class Collector:
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
         """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""
         r, norm = self.rollout, self.normalizer
-        env: Any = self.env  # `send` and `recv` exist only on asynchronous environments
+        env = self.env
+        extended: Any = env  # only asynchronous environments have `send` and `recv`, and only games a `side`
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
         r.last_infos, self.last_infos, self.raw_returns = {}, {}, {}
@@ -122,12 +123,12 @@ class Collector:
             if self.behaviour or self.mask is not None or r.mask is not None:
                 self._note(t, params)
             if r.flip is not None:
-                self.side[t], self.opponent[t] = env.side, env.opponent
+                self.side[t], self.opponent[t] = extended.side, extended.opponent
             if overlap:
-                env.send(action)
+                extended.send(action)
                 yield
                 begun = perf_counter()
-                step = env.recv()
+                step: Step = extended.recv()
                 self.spans.add(ENVIRONMENT, begun)
             else:
                 begun = perf_counter()

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import numpy as np
 
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
 
-if TYPE_CHECKING:
-    from slipstream.nets.multi_policy import Network
-
 Sample = Callable[[Array, np.random.Generator, Array | None], Array]
 """Actions from the network's outputs, a generator and an action mask."""
+
+
+class Predictor(Protocol):
+    """The networks of an exploration method; `nets.novelty.Novelty` describes the methods."""
+
+    def predict(self, seen: Array) -> tuple[Array, Array]: ...
+    def learn(self, seen: Array, target: Array, weight: Array) -> float: ...
 
 
 class ActionSelector:
@@ -63,8 +67,8 @@ class Exploration:
         """The bonus for a batch from the replay buffer, before it is normalized; it may set `batch.bonus` instead."""
         return None
 
-    def attach(self, network: Network, autograd: bool) -> None:
-        """Take the network that is trained; without `autograd` its gradient may be computed in NumPy."""
+    def attach(self, predictor: Predictor) -> None:
+        """With `has_loss`: take the network that the method trains."""
 
     def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: NamedNumbers) -> dict[str, Array]:
         """With `has_loss`: add intrinsic rewards, update the end of `statistics`, and return the data of the loss."""

@@ -7,21 +7,14 @@ observations are discrete, a state that was visited earlier in the episode earns
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
-
 import numpy as np
 
-from slipstream.exploration.interface import ActionSelector, Exploration, Sample
+from slipstream.exploration.interface import ActionSelector, Exploration, Predictor, Sample
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, Visits
 from slipstream.returns import gae
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
-
-if TYPE_CHECKING:
-    from slipstream.compat.novelty_backprop import NoveltyDerivative
-    from slipstream.nets.multi_policy import Network
-    from slipstream.nets.novelty import Novelty
 
 GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
 SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
@@ -33,7 +26,7 @@ class RND(Exploration):
     """Intrinsic rewards, and the loss of the predictor."""
 
     has_loss = True
-    networks: Novelty | NoveltyDerivative
+    networks: Predictor
 
     def __init__(
         self,
@@ -63,13 +56,9 @@ class RND(Exploration):
         """See `Exploration.selector`."""
         return _Selector(sample, None if deferred else self.buckets, envs, self.size)
 
-    def attach(self, network: Network, autograd: bool) -> None:
+    def attach(self, predictor: Predictor) -> None:
         """See `Exploration.attach`."""
-        self.networks = novelty = cast("Novelty", network.novelty)
-        if not autograd:
-            from slipstream.compat.novelty_backprop import derivative_of
-
-            self.networks = derivative_of(novelty) or novelty
+        self.networks = predictor
 
     def reward(self, error: Array) -> Array:
         """The intrinsic rewards of prediction errors."""

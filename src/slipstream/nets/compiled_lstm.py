@@ -57,3 +57,10 @@ def act(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor
     """Outputs `[T, B, H]` and the state `[B, 2 H]` after the last step, without gradients."""
     _, outputs, after = _forward(list(cell.parameters()), x, state, starts, keep=False)
     return outputs, torch.from_numpy(after)
+
+
+def accelerate(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor, carry: bool) -> tuple[Tensor, Tensor] | None:
+    """Compute an LSTM as a `cores.Accelerator`."""
+    if not carry:
+        return learn(cell, x, state, starts), state
+    return None if torch.is_grad_enabled() else act(cell, x, state, starts)

@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import functools
 import math
+from collections.abc import Callable
 from itertools import pairwise
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 
-from slipstream.nets import compiled_lstm
-from slipstream.nets.kernels.definitions import edited
 from slipstream.nets.transfers import move, upload
+
+# Computes what `LSTM.forward` returns by other means, or returns None to leave that to torch.
+Accelerator = Callable[[nn.LSTM, Tensor, Tensor, Tensor, bool], tuple[Tensor, Tensor] | None]
 
 
 @functools.cache
@@ -34,12 +36,11 @@ def _has_bfloat16_lstm() -> bool:
 class LSTM(nn.Module):
     """Long short-term memory (Hochreiter and Schmidhuber 1997)."""
 
-    def __init__(self, features: int, size: int, in_numpy: bool = False) -> None:
-        """`in_numpy`: as runs of formats 2 and 3 did. `compiled` may be set instead; both are for float32 on a CPU."""
+    accelerator: Accelerator | None = None  # for float32 on a CPU; the assembly sets it
+
+    def __init__(self, features: int, size: int) -> None:
         super().__init__()
         self.cell = nn.LSTM(features, size)
-        self.in_numpy = in_numpy and not edited()
-        self.compiled = False
         self.size = self.out_features = size
         self.state_size = 2 * size  # hidden and cell values side by side
 
@@ -47,18 +48,8 @@ class LSTM(nn.Module):
         """Outputs `[T, B, size]` and the state after the last step."""
         inside = len(starts) > 1 and bool(starts[1:].any())
         plain = x.device.type == "cpu" and x.dtype == torch.float32
-        if plain and self.compiled:
-            if not carry:
-                return compiled_lstm.learn(self.cell, x, state, starts), state
-            if not torch.is_grad_enabled():
-                return compiled_lstm.act(self.cell, x, state, starts)
-        elif plain and self.in_numpy:
-            from slipstream.compat import lstm_backprop
-
-            if not carry and (inside or self.size >= lstm_backprop.LARGE):
-                return lstm_backprop.learn(self.cell, x, state, starts), state
-            if carry and not torch.is_grad_enabled():
-                return lstm_backprop.act(self.cell, x, state, starts)
+        if plain and self.accelerator and (result := self.accelerator(self.cell, x, state, starts, carry)):
+            return result
         if inside and not carry:
             return self._episodes(x, state, starts), state
         # One call of the cell for each span without an episode start.
@@ -122,9 +113,9 @@ class Attention(nn.Module):
     LSTM's own, the last `window - 1` outputs, and how many of them belong to this episode.
     """
 
-    def __init__(self, features: int, size: int, window: int, heads: int, in_numpy: bool = False) -> None:
+    def __init__(self, features: int, size: int, window: int, heads: int) -> None:
         super().__init__()
-        self.lstm = LSTM(features, size, in_numpy)
+        self.lstm = LSTM(features, size)
         self.norm = nn.LayerNorm(size)
         self.qkv = nn.Linear(size, 3 * size)
         self.out = nn.Linear(size, size)

@@ -183,11 +183,11 @@ def _compiled(module: nn.Module) -> Callable[[Tensor], Tensor]:
 def make_core(features: int, net: Net) -> LSTM | Attention | None:
     """The core named by `net.core`."""
     if net.core == "lstm":
-        return LSTM(features, net.core_size, bool(net.fast_lstm))
+        return LSTM(features, net.core_size)
     if net.core == "attention":
         if net.core_size % net.heads:
             raise ConfigError(f"net.heads: {net.heads} does not divide net.core_size {net.core_size}")
-        return Attention(features, net.core_size, net.window, net.heads, bool(net.fast_lstm))
+        return Attention(features, net.core_size, net.window, net.heads)
     return None
 
 

@@ -1,4 +1,7 @@
-"""Rule `lock`: each worker applies its own gradient, holding the lock (A3C)."""
+"""Rule `lock`: each worker applies its own gradient, holding the lock (A3C).
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 Whoever completes the round applies it. A worker that leaves or dies is not waited for, and one that
 joins takes part from the round it has pulled.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from slipstream.store.contribution import Contribution, count
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import MESSAGE_HEAD, Snapshot, Word, as_memoryview
 from slipstream.store.parameters import Store
-from slipstream.system.wakeup import Spinner
+from slipstream.store.wakeup import Spinner
 
 if TYPE_CHECKING:
     from slipstream.store.optimizer import SharedOptimizer

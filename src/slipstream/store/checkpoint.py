@@ -27,7 +27,7 @@ from slipstream.rollout import Array
 from slipstream.store import step_size
 from slipstream.store.layout import Header, Slot, Word, checksum
 from slipstream.store.parameters import Store
-from slipstream.system.files import replace_path, sync_directory
+from slipstream.system.files import remove_file, replace_path, sync_directory
 
 Arrays = dict[str, Array]
 BEST = "best"  # among the checkpoints: the policy of the best evaluation
@@ -102,7 +102,7 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
         shutil.rmtree(temporary, ignore_errors=True)
         raise
     for file in workers:
-        file.unlink(missing_ok=True)
+        remove_file(file)
     needed = begun_from(directory)
     for old in found(directory)[:-keep]:
         if old.name not in needed:

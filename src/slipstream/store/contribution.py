@@ -1,4 +1,7 @@
-"""A worker's contribution: a gradient with its metadata, and its accounting."""
+"""A worker's contribution: a gradient with its metadata, and its accounting.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The shared optimizer: turns contributions into the next version of a slot's weights, moments and target network."""
+"""The shared optimizer: turns contributions into the next version of a slot's weights, moments and target network.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,8 @@ and a writer killed anywhere leaves the published version as it was.
 
 A tick is one such transaction. Most make a version; one whose gradient was not finite makes none.
 This file knows nothing of torch, so that the supervising process need not load it.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ import os
 import select
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,7 +15,7 @@ if sys.platform == "win32":
 
     from slipstream.system import windows
 
-MAX_REPLACE_SECONDS = 3.0
+MAX_RETRY_SECONDS = 3.0
 
 
 def open_descriptor(path: str | Path, *, create: bool = True, append: bool = False) -> int:
@@ -44,14 +45,24 @@ def write_at(fd: int, data: bytes | memoryview, position: int) -> None:
 
 
 def replace_path(source: str | Path, target: str | Path) -> None:
-    """Rename a file or directory atomically. Windows refuses while a reader or a virus scanner has it open."""
+    """Rename a file or directory atomically."""
+    _retry_while_open(lambda: os.replace(source, target))
+
+
+def remove_file(path: Path) -> None:
+    """Remove a file, if it exists, that another process may have open."""
+    _retry_while_open(lambda: path.unlink(missing_ok=True))
+
+
+def _retry_while_open(operation: Callable[[], None]) -> None:
+    """Run a file operation, which Windows refuses while another process, such as a virus scanner, has the file open."""
     if sys.platform == "win32":
-        deadline = time.monotonic() + MAX_REPLACE_SECONDS
+        deadline = time.monotonic() + MAX_RETRY_SECONDS
         while time.monotonic() < deadline:
             with suppress(PermissionError):
-                return os.replace(source, target)
+                return operation()
             time.sleep(0.01)
-    os.replace(source, target)
+    operation()
 
 
 def sync_directory(path: Path) -> None:

@@ -60,10 +60,9 @@ class CallingThread:
 
 
 def _work(job: Job, env: Environment) -> None:
-    life = (
-        Life(lambda context, _: Actor(context), act)
-        if job.run.processes.has_learner
-        else Life(lambda c, _: Worker(c), work)
-    )
+    job = replace(job, state=None, objects=replace(job.objects, opened=env))
     with one_thread(needs_torch=False):
-        live(life, replace(job, state=None, objects=replace(job.objects, opened=env)))
+        if job.run.processes.has_learner:
+            live(Life(lambda context, _: Actor(context), act), job)
+        else:
+            live(Life(lambda context, _: Worker(context), work), job)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import math
-import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -30,7 +29,7 @@ from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.session import Session
-from slipstream.training.session.worker_trials import best_workers
+from slipstream.training.session.worker_trials import choose_workers
 from slipstream.training.workers.job import Job
 
 START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
@@ -135,14 +134,8 @@ def join_cluster(run: Run) -> int:
 def with_best_workers(with_workers: Callable[[int], Run], objects: UserObjects) -> Run:
     """The run with as many workers as are fastest here; each count is tried for a moment."""
 
-    def measure(workers: int, seconds: float) -> float:
-        with tempfile.TemporaryDirectory() as place:
-            run = check_run(with_workers(workers))
-            trial = dataclasses.replace(
-                run, target_return=None, total_steps=10**12, record=False,
-                limits=dataclasses.replace(run.limits, max_seconds=seconds),
-                watch=dataclasses.replace(run.watch, tensorboard=False, wandb="", mlflow=""),
-            )  # fmt: skip
-            return Session(Context(trial, objects, Path(place)), "none", None).run().steps_per_second
+    def train(run: Run, directory: Path) -> Result:
+        directory.mkdir()
+        return Session(Context(run, objects, directory), "none", None).run()
 
-    return check_run(with_workers(best_workers(measure)))
+    return check_run(with_workers(choose_workers(train, lambda workers: check_run(with_workers(workers)))))

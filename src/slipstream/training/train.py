@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple, Unpack
+from typing import NamedTuple, Unpack
 
 from gymnasium.vector import VectorEnv
 
@@ -22,7 +22,7 @@ from slipstream.config.resolver import resolve, resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import parse_duration
 from slipstream.config.typed_options import TrainOptions
-from slipstream.config.values import KWARGS
+from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError, reading, shell_word
@@ -51,7 +51,7 @@ def train(
     preset: bool = True,
     resume: bool = False,
     run: str | os.PathLike[str] | None = None,
-    torso: Callable[..., Any] | None = None,
+    torso: Callable[..., object] | None = None,
     show: str = "auto",
     options: Run | None = None,
     launcher: Launcher | None = None,
@@ -150,7 +150,7 @@ def finish(pending: Pending, notify: str = "") -> Result:
 def begin(
     env: object,
     run: str | os.PathLike[str] | None,
-    torso: Callable[..., Any] | None,
+    torso: Callable[..., object] | None,
     settings: Mapping[str, object],
     *,
     show: str,
@@ -196,13 +196,13 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
 def resume(
     run: str | os.PathLike[str],
     *,
-    env: Any = None,
-    torso: Callable[..., Any] | None = None,
+    env: object = None,
+    torso: Callable[..., object] | None = None,
     show: str = "auto",
     launcher: Launcher | None = None,
     notify: str = "",
-    callbacks: Any = None,
-    hooks: Any = None,
+    callbacks: object = None,
+    hooks: object = None,
     on_update: Callback | None = None,
     on_episode: Callback | None = None,
     on_evaluation: Callback | None = None,
@@ -236,8 +236,8 @@ def resume(
 def reopen(
     run: str | os.PathLike[str],
     env: object,
-    torso: Callable[..., Any] | None,
-    settings: dict[str, Any],
+    torso: Callable[..., object] | None,
+    settings: Json,
     segments: Segments,
 ) -> Pending:
     """The next segment of a stored run, as `resume` is asked for it; nothing is trained yet."""
@@ -282,7 +282,7 @@ def reopen(
 
 
 def _reopen_budget(
-    directory: Path, ledger: Ledger, objects: UserObjects, settings: dict[str, Any], segments: Segments
+    directory: Path, ledger: Ledger, objects: UserObjects, settings: Json, segments: Segments
 ) -> TimeBudget:
     """Continue an interrupted time budget for the time that it has left, or for a new `time_budget`."""
     request, facts = ledger.restore_inputs()

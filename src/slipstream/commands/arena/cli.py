@@ -10,7 +10,7 @@ import tyro
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
-from slipstream.errors import ConfigError
+from slipstream.commands.parsing import parse_options
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class ArenaOptions:
 
 def arena_command(arguments: list[str]) -> int:
     """`slipstream arena PLAYER PLAYER ...`; returns the exit code."""
-    a = tyro.cli(ArenaOptions, args=arguments, prog="slipstream arena")
+    a = parse_options(ArenaOptions, arguments, "slipstream arena")
     from slipstream.commands.arena.tournament import arena
 
     tell = lambda line: print(line, file=sys.stderr, flush=True)  # noqa: E731
@@ -70,17 +70,11 @@ class PlayOptions:
 
 def play_command(arguments: list[str]) -> int:
     """`slipstream play RUN`; returns the exit code."""
-    a = tyro.cli(PlayOptions, args=arguments, prog="slipstream play")
-    from slipstream.commands.arena import human, players, seats, turn_human
+    a = parse_options(PlayOptions, arguments, "slipstream play")
+    from slipstream.commands.arena import human, players
 
     policy, write = players.loaded(a.run), sys.stderr if a.json else sys.stdout
-    if seats.plays_in_turns(policy):
-        seats.reject_search(a.run)
-        played = turn_human.against(policy, a.run, a.seat, a.hints, sys.stdin, write, a.env)
-    elif a.env is not None:
-        raise ConfigError(f"env: is for a game of your own; {a.run} plays {policy.run.env}")
-    else:
-        played = human.against(a.run, a.seat, a.hints, sys.stdin, write)
+    played = human.play_against(policy, a.run, a.seat, a.hints, sys.stdin, write, a.env)
     if a.json:
         put(played.to_dict())
     return 0

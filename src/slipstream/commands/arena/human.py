@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import closing
 from dataclasses import asdict, dataclass
-from typing import Any, TextIO
+from functools import partial
+from typing import TextIO
 
 import numpy as np
 
-from slipstream.commands.arena.players import parted, preferences, trained
+from slipstream.commands.arena import players, seats
+from slipstream.commands.arena.tables import BoardTable, Table, TurnTable
 from slipstream.config.values import Json
 from slipstream.envs.board_games import rows
-from slipstream.envs.board_games.positions import Game, Position
-from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
-from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy
 
 MOST_HINTS = 10  # the number of best moves that are shown
@@ -40,66 +41,66 @@ class Played:
         return asdict(self)
 
 
-def against(run: str | Policy, seat: str, hints: bool, read: TextIO, write: TextIO) -> Played:
-    """Play one game against a run's deterministic policy; `RUN:N` adds an N-ply search.
+def play_against(
+    policy: Policy, name: str, seat: str, hints: bool, read: TextIO, write: TextIO, env: str | None = None
+) -> Played:
+    """Play one game against a policy, from a seat that is a number or `random`.
 
-    `seat` is 0, 1 or random.
+    A `name` such as `RUN:N` adds an N-ply search. `env` names a game in turns that the run cannot import.
 
     Raises:
-        ConfigError: no policy there, or it was not trained on a board game.
+        ConfigError: the policy was not trained on a game, there is no such seat, or moves are not discrete.
     """
-    policy = load(parted(run)[0]) if isinstance(run, str) else run
-    env = policy.run.env
-    if not rows.owns(env):
-        raise ConfigError(f"run: {run} was trained on {env}, which is not a board game or another game in turns")
-    if seat not in ("0", "1", "random"):
-        raise ConfigError(f"seat: {seat!r} is none of 0, 1 and random")
-    game, rng = rows.load(env), np.random.default_rng()
-    opponent = trained(policy, game, run if isinstance(run, str) else str(policy.checkpoint))
-    number = int(rng.integers(2)) if seat == "random" else int(seat)
-    return play(game, opponent, number, rng=rng, read=read, write=write, hints=hints)
+    rng = np.random.default_rng()
+    if seats.plays_in_turns(policy):
+        seats.reject_search(name)
+        with closing(seats.game_of(policy, env)) as game:
+            number = _choose_seat(seat, len(game.possible_agents), rng)
+            return play_game(TurnTable(game, policy, name, number, rng), read, write, hints)
+    if env is not None:
+        raise ConfigError(f"env: is for a game of your own; {name} plays {policy.run.env}")
+    if not rows.owns(env := policy.run.env):
+        raise ConfigError(f"run: {name} was trained on {env}, which is not a board game or another game in turns")
+    board = rows.load(env)
+    table = BoardTable(board, players.trained(policy, board, name), _choose_seat(seat, 2, rng), rng)
+    return play_game(table, read, write, hints)
 
 
-def play(
-    game: Game, opponent: Player, seat: int, rng: np.random.Generator, read: TextIO, write: TextIO, hints: bool = False
-) -> Played:
-    """Play one game with the person as player `seat`; `q` or the end of the input quits.
-
-    Args:
-        rng: samples chance events.
-        read: reads one move per line.
-        write: receives all output.
-        hints: show what the opponent's policy thinks of the person's moves.
-    """
-
-    def say(text: str, end: str = "\n") -> None:
-        print(text, end=end, file=write, flush=True)
-
-    position = game.new()
-    position.chance(rng)
-    say(f"{game.name} against {opponent.name}: you are player {seat}. Type the number of a move; q quits.")
-    while not position.over:
-        say(f"\n{position.text().rstrip()}\n")
-        if position.mover == seat:
-            if hints and opponent.policy is not None:
-                say(_hints(opponent, game, position))
-            move = ask({a: _called(position, game, a) for a in position.legal()}, read, say)
-            if move is None:
-                say("The game is left unfinished.")
-                return Played(game.name, opponent.name, seat, "left", position.history())
-        else:
-            move = opponent([position])[0]
-            say(f"{opponent.name} plays {_called(position, game, move)}")
-        position.apply(move)
-        position.chance(rng)
-    own = position.returns()[seat]
-    result = "won" if own > 0 else "lost" if own < 0 else "drawn"
-    say(f"\n{position.text().rstrip()}\n")
-    say({"won": "You have won.", "lost": f"{opponent.name} has won.", "drawn": "A draw."}[result])
-    return Played(game.name, opponent.name, seat, result, position.history())
+def _choose_seat(seat: str, count: int, rng: np.random.Generator) -> int:
+    if seat != "random" and not (seat.isdecimal() and int(seat) < count):
+        raise ConfigError(f"seat: {seat!r} is neither random nor a number from 0 to {count - 1}")
+    return int(rng.integers(count)) if seat == "random" else int(seat)
 
 
-def ask(legal: dict[int, str], read: TextIO, say: Any) -> int | None:
+def play_game(table: Table, read: TextIO, write: TextIO, hints: bool = False) -> Played:
+    """Play to the end; `q` or the end of the input quits. `hints` shows how the policy rates the person's moves."""
+    say, result = partial(print, file=write, flush=True), "left"
+    say(
+        f"{table.env} against {table.opponent}: you are {table.agents[table.seat]}. Type the number of a move; q quits."
+    )
+    while table.mover >= 0:
+        if table.mover != table.seat:
+            say(table.move_opponent())
+            continue
+        say(f"\n{table.render().rstrip()}\n")
+        legal = table.list_moves()
+        if hints:
+            say(_format_hints(table, legal))
+        if (move := ask(legal, read, say)) is None:
+            say("The game is left unfinished.")
+            break
+        table.move_person(move)
+    else:
+        returns = table.returns
+        lead = returns[table.seat] - (np.delete(returns, table.seat).mean() if len(returns) > 1 else 0)
+        result = "won" if lead > 0 else "lost" if lead < 0 else "drawn"
+        say(f"\n{table.render().rstrip()}\n")
+        say("returns: " + ", ".join(f"{agent} {total:g}" for agent, total in zip(table.agents, returns, strict=True)))
+        say({"won": "You have won.", "lost": f"{table.opponent} has won.", "drawn": "A draw."}[result])
+    return Played(table.env, table.opponent, table.seat, result, table.history)
+
+
+def ask(legal: dict[int, str], read: TextIO, say: Callable[..., None]) -> int | None:
     """Read one of the `legal` moves, which have names; asks again after invalid input. None if the person quits."""
     allowed = ", ".join(legal.values())
     say(f"moves: {allowed}")
@@ -116,18 +117,10 @@ def ask(legal: dict[int, str], read: TextIO, say: Any) -> int | None:
         say(f"{why}; moves: {allowed}")
 
 
-def _called(position: Position, game: Game, action: int) -> str:
-    """A move's number, and the name OpenSpiel gives it (PettingZoo's boards may be laid out differently)."""
-    if not game.name.startswith("openspiel:"):
-        return str(action)
-    return f"{action} {position.state.action_to_string(position.mover, action)}"
-
-
-def _hints(opponent: Player, game: Game, position: Position) -> str:
-    assert opponent.policy is not None
-    kind, scores = preferences(opponent.policy, game, position)
-    best = sorted(scores, key=lambda a: -scores[a])
-    lines = [f"  {scores[a]:>7.3f}  {_called(position, game, a)}" for a in best[:MOST_HINTS]]
+def _format_hints(table: Table, legal: dict[int, str]) -> str:
+    kind, scores = table.rate_moves()
+    best = sorted(scores, key=lambda move: -scores[move])
+    lines = [f"  {scores[move]:>7.3f}  {legal[move]}" for move in best[:MOST_HINTS]]
     if len(best) > MOST_HINTS:
         lines.append(f"  and {len(best) - MOST_HINTS} more")
-    return "\n".join([f"{kind} of your moves, as {opponent.name} sees it:", *lines])
+    return "\n".join([f"{kind} of your moves, as {table.opponent} sees it:", *lines])

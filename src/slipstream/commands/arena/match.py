@@ -1,8 +1,10 @@
-"""Games between two players, all at once, as many from each seat."""
+"""A match between two players, with as many games from each seat."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
+from functools import partial
 
 import numpy as np
 
@@ -14,6 +16,9 @@ from slipstream.errors import ConfigError
 
 VARIED = 2  # random opening moves between deterministic players
 TRIES = 100  # attempts to find an opening that does not end the game
+# The first player's lead in the two games of each pair, and `Tally.returns`.
+Outcomes = tuple[list[tuple[float, float]], tuple[float, ...]]
+PlayPairs = Callable[[int, int, np.random.Generator], Outcomes]  # from the numbers of pairs and of opening moves
 
 
 @dataclass(frozen=True)
@@ -61,14 +66,27 @@ def play_games(game: Game, a: Player, b: Player, games: int, seed: Seed, opening
     Raises:
         ConfigError: `games` is not even, or such openings end the game.
     """
+    return play_match(
+        partial(_play_board_pairs, game, a, b), games, seed, opening, a.repeats and b.repeats and not game.chance
+    )
+
+
+def play_match(play_pairs: PlayPairs, games: int, seed: Seed, opening: int | None, repeats: bool) -> Tally:
+    """Play and tally a match of any kind of game; `repeats` says that its games would be equal without an opening."""
     check(games, opening)
-    rng = np.random.Generator(np.random.PCG64(seed))
-    varied = opening is None and a.repeats and b.repeats and not game.chance
+    varied = opening is None and repeats
     plies = VARIED if varied else opening or 0
-    half = games // 2
+    leads, returns = play_pairs(games // 2, plies, np.random.Generator(np.random.PCG64(seed)))
+    half_points = 1 + np.sign(leads).astype(int)
+    first, second = (tuple(np.bincount(column, minlength=3)[::-1].tolist()) for column in half_points.T)
+    return Tally((first, second), tuple(np.bincount(half_points.sum(1), minlength=5).tolist()), plies, varied, returns)
+
+
+def _play_board_pairs(game: Game, a: Player, b: Player, half: int, plies: int, rng: np.random.Generator) -> Outcomes:
+    """Play all games at once, so that a policy evaluates their positions in one batch."""
     begun = [_begin(game, plies, rng) for _ in range(half)]
     positions = [game.new(moves) for moves in begun + begun]  # `a` is player 0 in the first half
-    live = list(range(games))
+    live = list(range(2 * half))
     while live:
         for who, asked in enumerate((a, b)):
             mine = [g for g in live if not positions[g].over and (positions[g].mover == who) == (g < half)]
@@ -77,10 +95,7 @@ def play_games(game: Game, a: Player, b: Player, games: int, seed: Seed, opening
                     positions[g].apply(move)
                     positions[g].chance(rng)
         live = [g for g in live if not positions[g].over]
-    first = [_points(p.returns()[0]) for p in positions[:half]]
-    second = [_points(p.returns()[1]) for p in positions[half:]]
-    pairs = np.bincount(np.add(first, second), minlength=5).tolist()
-    return Tally((_counts(first), _counts(second)), tuple(pairs), plies, varied)
+    return [(positions[g].returns()[0], positions[half + g].returns()[1]) for g in range(half)], ()
 
 
 def check(games: int, opening: int | None) -> None:
@@ -104,12 +119,3 @@ def _begin(game: Game, plies: int, rng: np.random.Generator) -> list[int]:
         if not position.over:
             return position.history()
     raise ConfigError(f"opening: {plies} random moves end {game.name}; take fewer")
-
-
-def _points(result: float) -> int:
-    """Half points: 0, 1 or 2."""
-    return 1 + (result > 0) - (result < 0)
-
-
-def _counts(points: list[int]) -> tuple[int, int, int]:
-    return points.count(2), points.count(1), points.count(0)

@@ -1,12 +1,13 @@
-"""Matches of a game in turns between two players, one game at a time."""
+"""The games of a match for a game in turns, which is played one at a time."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import numpy as np
 
-from slipstream.commands.arena.match import TRIES, VARIED, Tally, check
+from slipstream.commands.arena.match import TRIES, Outcomes, Tally, play_match
 from slipstream.commands.arena.players import Seed
 from slipstream.commands.arena.seats import Seat, random_move
 from slipstream.envs.turn_based.game import TurnGame, check_move
@@ -39,11 +40,12 @@ def play_games(game: TurnGame, a: Seat, b: Seat, games: int, seed: Seed, opening
 
     The seat rotates. The player in it wins if its return is above the mean of the others.
     """
-    check(games, opening)
-    rng, n = np.random.Generator(np.random.PCG64(seed)), len(game.possible_agents)
-    varied = opening is None and a.repeats and b.repeats
-    plies, results, returns = VARIED if varied else opening or 0, [], []
-    for pair in range(games // 2):
+    return play_match(partial(_play_pairs, game, a, b), games, seed, opening, a.repeats and b.repeats)
+
+
+def _play_pairs(game: TurnGame, a: Seat, b: Seat, pairs: int, plies: int, rng: np.random.Generator) -> Outcomes:
+    n, leads, returns = len(game.possible_agents), [], []
+    for pair in range(pairs):
         alone = pair % n if n > 2 else 0
         for _ in range(TRIES):
             dealt = int(rng.integers(2**31))
@@ -56,11 +58,8 @@ def play_games(game: TurnGame, a: Seat, b: Seat, games: int, seed: Seed, opening
         else:
             raise ConfigError(f"opening: {plies} random moves end the game; take fewer")
         ahead = [totals[alone] - np.delete(totals, alone).mean() for totals in (first, second)]
-        results.append((1 + int(np.sign(ahead[0])), 1 - int(np.sign(ahead[1]))))
+        leads.append((ahead[0], -ahead[1]))
         returns.append(
             ((first[alone] + np.delete(second, alone).mean()), (second[alone] + np.delete(first, alone).mean()))
         )
-    points = np.array(results)
-    own, other = (tuple(np.bincount(column, minlength=3)[::-1].tolist()) for column in points.T)
-    pairs, means = np.bincount(points.sum(1), minlength=5).tolist(), (np.mean(returns, 0) / 2).tolist()
-    return Tally((own, other), tuple(pairs), plies, varied, tuple(means))
+    return leads, tuple((np.mean(returns, 0) / 2).tolist())

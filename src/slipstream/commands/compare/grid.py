@@ -21,13 +21,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import get_args, get_type_hints
 
-import tyro
-
 from slipstream.commands.arguments import OptionalEnvName
 from slipstream.commands.compare import report
 from slipstream.commands.compare.one_run import collect, machine, read_json
 from slipstream.commands.compare.statistics import Comparison, Measured, require
 from slipstream.commands.compare.target import common_target
+from slipstream.commands.parsing import parse_options
 from slipstream.config.checks import check_run
 from slipstream.config.presets import preset_for
 from slipstream.config.registry import find_algorithm, find_rule, names, parse_compression
@@ -84,7 +83,7 @@ class Options:
 def parse(arguments: list[str]) -> Options:
     """Options from a command line; what follows `--` is passed to every training."""
     split = arguments.index("--") if "--" in arguments else len(arguments)
-    options = tyro.cli(Options, args=arguments[:split], prog="slipstream compare")
+    options = parse_options(Options, arguments[:split], "slipstream compare")
     more = shlex.join(arguments[split + 1 :])
     return dataclasses.replace(options, train=f"{options.train} {more}".strip())
 

@@ -11,10 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-import tyro
-
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.config.machine import one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
@@ -246,7 +245,7 @@ class Options:
 
 def command(arguments: list[str]) -> int:
     """`slipstream export RUN`; returns the exit code."""
-    a = tyro.cli(Options, args=arguments, prog="slipstream export")
+    a = parse_options(Options, arguments, "slipstream export")
     e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset)
     if a.json:
         put(e.to_dict())

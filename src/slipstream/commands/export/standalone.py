@@ -130,7 +130,7 @@ class Standalone(nn.Module):
         self.network.spread = None  # for learning only
         for part in self.network.modules():
             if isinstance(part, LSTM):
-                part.in_numpy = part.compiled = False  # only torch operations can be exported
+                part.accelerator = None  # only torch operations can be exported
             if isinstance(part, Convolutions):
                 part.exact_mean = policy.compiled
         if self.encoder.parts is not None:  # see `encode`

@@ -6,10 +6,9 @@ import dataclasses
 from dataclasses import dataclass, field
 from typing import Annotated, Any
 
-import tyro
-
 from slipstream.commands.federate.settings import Federation
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_known_options
 from slipstream.commands.train_options import asked_for, yaml_option
 from slipstream.errors import shell_word
 from slipstream.watch.digits import figure
@@ -30,7 +29,7 @@ class Federate(Federation):
 
 def main(arguments: list[str]) -> int:
     """Carry out the command."""
-    asked, rest = tyro.cli(Federate, args=arguments, prog="slipstream federate ENV", return_unknown_args=True)
+    asked, rest = parse_known_options(Federate, arguments, "slipstream federate ENV")
     training = asked_for(list(rest))
     parsed = training.parsed
     from slipstream.commands.federate.simulation import federate

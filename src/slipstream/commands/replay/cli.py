@@ -10,6 +10,7 @@ import tyro
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.config.values import Json
 from slipstream.errors import shell_word
 
@@ -38,7 +39,7 @@ class ReplayOptions:
 
 def replay_command(arguments: list[str]) -> int:
     """`slipstream replay`; returns the exit code."""
-    a = tyro.cli(ReplayOptions, args=arguments, prog="slipstream replay")
+    a = parse_options(ReplayOptions, arguments, "slipstream replay")
     from slipstream.commands.replay.execute import Differs, replay
 
     try:
@@ -111,7 +112,7 @@ class DiffOptions:
 
 def diff_command(arguments: list[str]) -> int:
     """`slipstream diff`; returns the exit code."""
-    a = tyro.cli(DiffOptions, args=arguments, prog="slipstream diff")
+    a = parse_options(DiffOptions, arguments, "slipstream diff")
     from slipstream.commands.replay.diff import diff
 
     d = diff(a.a, a.b)

@@ -12,6 +12,7 @@ from typing import Annotated
 import tyro
 
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 
 
 @dataclass(frozen=True)
@@ -33,7 +34,7 @@ class ReportOptions:
 
 def report_command(arguments: list[str]) -> int:
     """`slipstream report RUN ...`; returns the exit code."""
-    a = tyro.cli(ReportOptions, args=arguments, prog="slipstream report")
+    a = parse_options(ReportOptions, arguments, "slipstream report")
     from slipstream.commands.report.write import report
 
     file = report(a.runs, a.out)
@@ -63,7 +64,7 @@ class DashboardOptions:
 
 def dashboard_command(arguments: list[str]) -> int:
     """`slipstream dashboard [RUNS_DIR]`; returns the exit code, or continues until it is stopped."""
-    a = tyro.cli(DashboardOptions, args=arguments, prog="slipstream dashboard")
+    a = parse_options(DashboardOptions, arguments, "slipstream dashboard")
     from slipstream.commands.report.server import start
 
     with start(Path(a.runs), a.host, a.port) as dashboard:

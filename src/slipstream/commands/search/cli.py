@@ -10,10 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import tyro
-
 from slipstream.commands.arguments import EnvName
 from slipstream.commands.json_output import put
+from slipstream.commands.parsing import parse_options
 from slipstream.commands.search import results
 from slipstream.commands.search.metrics import metric_of
 from slipstream.commands.search.study import Search, open_study
@@ -90,7 +89,7 @@ def parse(arguments: list[str]) -> tuple[Options, list[str]]:
         if word == "--metric" and own[i + 1].startswith("wall") and not own[i + 2].startswith("--"):
             own[i + 1 : i + 3] = [f"{own[i + 1]} {own[i + 2]}"]
             break
-    options = tyro.cli(Options, args=own, prog="slipstream search")
+    options = parse_options(Options, own, "slipstream search")
     options.check_values()
     return options, arguments[split + 1 :]
 

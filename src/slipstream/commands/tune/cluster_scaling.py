@@ -12,9 +12,9 @@ from dataclasses import asdict, dataclass, replace
 from statistics import median
 from typing import Any
 
-from slipstream.commands.tune.trial import Trial
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.training.session.worker_trials import Trial
 
 SIZES = ((1, 1), (2, 2), (4, 2), (16, 4), (64, 8), (256, 16), (1024, 64))  # workers and nodes predicted
 LARGE = 1 << 24  # bytes of a message that shows the bandwidth

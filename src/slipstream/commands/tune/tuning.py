@@ -1,6 +1,6 @@
 """Measurement of the best number of workers and of parallel environments in each.
 
-`best_workers` is the quick form, behind `--workers auto`; `tune` is the full one, behind `slipstream tune-workers`.
+`--workers auto` makes the same trials for the number of workers alone.
 Trials are real trainings of a few seconds. No trial is trained to a target, so what is compared is a proxy,
 `Trial.progress`.
 """
@@ -9,68 +9,31 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-import json
-import tempfile
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from pathlib import Path
 from statistics import median
 from typing import Any
 
-import tyro
-
 from slipstream.commands.arguments import EnvName
-from slipstream.commands.tune.trial import Trial as Trial
+from slipstream.commands.parsing import parse_known_options
 from slipstream.config.machine import usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.assembly.user_objects import user_objects_of
-from slipstream.training.session.worker_trials import NEAR
+from slipstream.training.session.worker_trials import (
+    LENGTHENINGS,
+    Trial,
+    critical_batch_of,
+    measure_trial,
+    recommend,
+    worker_counts,
+)
 from slipstream.training.trials import trial as trials
 
 COPIES = (1, 2, 4, 8, 16, 32)
-WARM_UP = 0.4  # seconds of a trial before its first metrics that count
-EVERY = 0.2  # seconds between the metrics of a trial
 PROXY = "steps_per_second / (1 + samples_per_update * (1 + staleness) / critical_batch)"
 BAR = 40  # characters of the longest bar
-
-
-# -- a trial ---------------------------------------------------------------------------------------
-
-
-def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: float) -> Trial | None:
-    """The trial that wrote these lines of metrics.jsonl; None if too little of it was spent at work.
-
-    What counts is from the first line after every worker had begun to the line before the last, which is written when
-    the workers have been stopped.
-    """
-    begun: list[int] = []
-    for w in range(workers):
-        begun += [i for i, x in enumerate(lines) if x["worker_steps_per_second"][w] > 0][:1]
-    begun += [i for i, x in enumerate(lines) if x["wall"] >= WARM_UP][:1]
-    first = max(begun, default=0)
-    if len(begun) <= workers or first > len(lines) - 4:
-        return None
-    used = list(zip(lines[first:-1], lines[first + 1 : -1], strict=False))
-    start, end = lines[first], lines[-2]
-    seconds, updates = end["wall"] - start["wall"], end["updates"] - start["updates"]
-    spans = [(b, b["wall"] - a["wall"], b["updates"] - a["updates"]) for a, b in used]
-    names = {k for x, _, _ in spans for k in x if k.endswith("_share") and k != "clipped_share"} | {"cores_busy"}
-    shares = {k: sum(x.get(k, 0.0) * s for x, s, _ in spans) / seconds for k in sorted(names)}
-    sent = "bytes_trajectories" if end.get("bytes_trajectories") else "bytes_up"
-    stale = sum(x["staleness_mean"] * u for x, _, u in spans) / max(1, updates)
-    return Trial(
-        workers=workers,
-        copies=copies,
-        steps_per_second=(end["steps"] - start["steps"]) / seconds,
-        updates_per_second=updates / seconds,
-        wait_share=shares["wait_share"],
-        staleness=stale,
-        critical_batch=critical_batch,
-        shares=shares,
-        bytes_per_second=(end.get(sent, 0) - start.get(sent, 0)) / seconds,
-    )
 
 
 def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: float, env: object = None) -> Trial:
@@ -86,48 +49,18 @@ def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: f
     Raises:
         ConfigError: the environment is so slow that a trial shows nothing.
     """
-    for longer in (1, 3, 9):
-        options = dataclasses.replace(
-            run, target_return=None, total_steps=10**15, record=False,
-            limits=dataclasses.replace(run.limits, max_seconds=longer * seconds + WARM_UP),
-            watch=dataclasses.replace(
-                run.watch, every=min(EVERY, seconds / 5), tensorboard=False, wandb="", mlflow="", checkpoint_every=0.0
-            ),
-        )  # fmt: skip
-        with tempfile.TemporaryDirectory(prefix="slipstream-tune-") as place:
-            directory = Path(place) / "run"
-            done = train(trials.Trial("trial", options, directory, user_objects_of(env or run.env, None)))
-            lines = [
-                json.loads(line) for line in (directory / "metrics.jsonl").read_text(encoding="utf-8").splitlines()
-            ]
-        measured = read_trial(lines, run.worker_count, run.copies, critical_batch)
-        if measured is not None and measured.updates_per_second:
-            return dataclasses.replace(measured, parameters=done.summary["parameters"])
+    objects = user_objects_of(env or run.env, None)
+    if measured := measure_trial(
+        lambda options, place: train(trials.Trial("trial", options, place, objects)), run, seconds, critical_batch
+    ):
+        return measured
     raise ConfigError(
-        f"seconds: {seconds} is too short, even {longer}-fold: {run.worker_count} workers with {run.copies} copies "
-        "made no update that could be measured"
+        f"seconds: {seconds} is too short, even {LENGTHENINGS[-1]}-fold: {run.worker_count} workers with "
+        f"{run.copies} copies made no update that could be measured"
     )
 
 
 # -- the full form ---------------------------------------------------------------------------------
-
-
-def worker_counts(most: int = 0, cores: int | None = None) -> list[int]:
-    """Numbers of workers to try: up to `most`; 0: half more than there are cores, which may help or not."""
-    cores = cores or usable_cores()
-    most = most or cores + max(1, cores // 2)
-    return sorted(n for n in {1, cores - 1, cores, most, *(2**i for i in range(10))} if 1 <= n <= most)
-
-
-def critical_batch_of(run: Run) -> float:
-    """Samples in flight in the run as it is configured, with a worker for each core: what its options are made for."""
-    return float(usable_cores() * run.copies * getattr(run.algo, "rollout_steps", 1))
-
-
-def recommend(trials: list[Trial]) -> Trial:
-    """The trial with the most progress; of those as good, the one with the fewest workers, then copies."""
-    best = max(t.progress for t in trials)
-    return min((t for t in trials if t.progress >= NEAR * best), key=lambda t: (t.workers, t.copies))
 
 
 def middle(trials: list[Trial]) -> Trial:
@@ -209,7 +142,7 @@ def parse(arguments: list[str]) -> tuple[Options, list[str]]:
     for a in arguments:
         if a.partition("=")[0] in ("--workers", "--run", "--show", "--record", "--no-record"):
             raise ConfigError(f"{a}: not an option of tune-workers, whose trials leave nothing (see --max-workers)")
-    options, rest = tyro.cli(Options, args=arguments, prog="slipstream tune-workers", return_unknown_args=True)
+    options, rest = parse_known_options(Options, arguments, "slipstream tune-workers")
     return options, [options.env, *rest]
 
 

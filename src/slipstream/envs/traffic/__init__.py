@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -18,12 +19,13 @@ def make(
     kwargs: dict[str, Any],
     failures: int,
     seen: Seen,
-    revised: bool = True,
+    former_signals: Callable[..., Kind] | None = None,
     outputs: Path | None = None,
     all_controllers: bool = True,
 ) -> Agents:
-    """The rows of a scenario. `revised`: see `Run.revised_traffic`; `outputs`: see `Simulation`.
+    """The rows of a scenario. `outputs`: see `Simulation`.
 
+    `former_signals` makes the signals of a stored run without `Run.revised_traffic`, and marks such a run.
     `all_controllers`: see `Run.revised_adapters`.
 
     Raises:
@@ -36,19 +38,16 @@ def make(
     from slipstream.envs.traffic.simulation import Simulation
     from slipstream.envs.traffic.vehicles import Vehicles
 
+    revised = former_signals is None
     scene, rest = scenes.load(env, kwargs, revised)
     chosen = options(scene, rest, scenes.own_options(env), revised)
     if Simulation.taken():
-        return Elsewhere(env, seeds, kwargs, failures, seen, revised, outputs, all_controllers)
+        return Elsewhere(env, seeds, kwargs, failures, seen, former_signals, outputs, all_controllers)
     simulation = Simulation(scene, chosen, outputs)
     try:
         kind: Kind
-        if chosen.agents == "signals" and revised:
-            kind = Signals(simulation, all_controllers)
-        elif chosen.agents == "signals":
-            from slipstream.compat.signals_by_lane import SignalsByLane
-
-            kind = SignalsByLane(simulation)
+        if chosen.agents == "signals":
+            kind = former_signals(simulation) if former_signals else Signals(simulation, all_controllers)
         else:
             kind = Leaders(simulation) if chosen.agents == "leaders" else Vehicles(simulation, seen, revised)
         return Traffic(kind, simulation, seeds, failures, seen)

@@ -3,6 +3,8 @@
 The learner counts environment steps with its next batch (`Slot.applied`, per actor), so a killed learner counts none
 twice and loses none. `samples_per_insert` throttles both sides: the learner waits for data, and actors wait for the
 learner. Both waits are measured.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from slipstream.config.values import Json
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import MOMENTS, STEPS, ReplayBuffer
 from slipstream.experience.replay_buffer.flags import BEGINS, VALID
+from slipstream.experience.replay_buffer.samplers import Sampler
 from slipstream.experience.replay_buffer.sequences import gather
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.exploration.interface import Exploration
@@ -144,7 +147,7 @@ class ReplayBatches:
     """Samples one learner's batches. With several learners, the first counts the environment steps."""
 
     def __init__(
-        self, run: Run, store: Store, memory: ReplayBuffer, sampler: Any, rng: np.random.Generator,
+        self, run: Run, store: Store, memory: ReplayBuffer, sampler: Sampler, rng: np.random.Generator,
         sizes: tuple[int, ...] = (), index: int = 0, transforms: tuple[Transform, ...] = (),
     ) -> None:  # fmt: skip
         """`sizes` are the parts of moments, `index` the learner's number among the run's processes."""

@@ -1,4 +1,4 @@
-"""Whether the losses and networks in torch are still those that the kernels were written for.
+"""Detects edits to the losses, networks and update path, whose compiled twins would bypass them.
 
 `definitions.json` has a checksum of the code of each such file. `make kernels` tests the kernels against these files,
 and then writes it.
@@ -26,6 +26,15 @@ LOSSES = {
     "td3": ("algos/td3", "algos/sac"),
     "tqc": ("algos/tqc", "algos/sac"),
 }
+# A burst makes updates in C, in the place of the code of these files; see training/workers/bursts.py.
+UPDATE_PATH = (
+    *(f"training/workers/{name}" for name in ("compiled_backward", "gradients", "learner", "worker")),
+    *(f"store/{name}" for name in ("contribution", "optimizer", "parameters")),
+    "experience/replay_buffer/batches",
+    "nets/kernels/optimizer",
+    "rules/lock",
+    "rules/sync",
+)
 # Docstrings, comments and hyperparameters. The text counts, as a syntax tree differs between versions of Python.
 INERT = re.compile(r'^class Hyperparameters\b.*?(?=^\S)|^ *""".*?"""|(?:^| )#[^\n]*', re.M | re.S)
 
@@ -42,11 +51,21 @@ def _of_file(name: str) -> int:
 @functools.cache
 def edited(algorithm: str = "") -> str:
     """The first file of the networks, or of this algorithm's loss, that has other code; empty if there is none."""
+    return _find_edit((*LOSSES.get(algorithm, ()), *NETWORKS))
+
+
+@functools.cache
+def find_edited_update_path() -> str:
+    """Return the first file of `UPDATE_PATH` that has other code, or an empty text."""
+    return _find_edit(UPDATE_PATH)
+
+
+def _find_edit(names: tuple[str, ...]) -> str:
     known = json.loads(CHECKSUMS.read_bytes())
-    return next((f"{name}.py" for name in (*LOSSES.get(algorithm, ()), *NETWORKS) if _of_file(name) != known[name]), "")
+    return next((f"{name}.py" for name in names if _of_file(name) != known[name]), "")
 
 
 def write() -> None:
     """Declare that the kernels compute what the files now define."""
-    checksums = {name: _of_file(name) for name in sorted(set(NETWORKS).union(*LOSSES.values()))}
+    checksums = {name: _of_file(name) for name in sorted({*NETWORKS, *UPDATE_PATH}.union(*LOSSES.values()))}
     CHECKSUMS.write_text(json.dumps(checksums, indent=1) + "\n", encoding="utf-8")

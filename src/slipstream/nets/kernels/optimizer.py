@@ -1,4 +1,7 @@
-"""The arithmetic of `store.optimizer.SharedOptimizer` in kernels."""
+"""The arithmetic of `store.optimizer.SharedOptimizer` in kernels.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
+"""
 
 from __future__ import annotations
 

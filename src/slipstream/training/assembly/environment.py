@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from gymnasium import spaces
@@ -30,6 +30,10 @@ from slipstream.rollout import Environment
 
 EVALUATION_COPIES = 16
 
+if TYPE_CHECKING:
+    from slipstream.envs.traffic.rows import Kind
+    from slipstream.envs.traffic.simulation import Simulation
+
 Described = Environment | Description
 
 
@@ -52,9 +56,15 @@ def request(
         exclusive=bool(run.exclusive),
         levels=(run.hierarchy.every, run.hierarchy.reach) if run.hierarchy.every else None,
         discrete=find_algorithm(run.algorithm).by_value,
-        revised_traffic=bool(run.revised_traffic),
+        former_signals=None if run.revised_traffic else _make_former_signals,
         revised_adapters=bool(run.revised_adapters),
     )
+
+
+def _make_former_signals(simulation: Simulation) -> Kind:
+    from slipstream.compat.signals_by_lane import SignalsByLane
+
+    return SignalsByLane(simulation)
 
 
 def make_environment(

@@ -40,6 +40,7 @@ from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.buffer import describe
 from slipstream.experience.replay_buffer.buffer import size as memory_size
 from slipstream.experience.rollout_queue import slot_bytes
+from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
@@ -118,6 +119,8 @@ def _layout(
         notes.append(compute_path.described(path))
     elif run.kernels and compute_path.kernels_of(run) is None:
         notes.append(f"this run is slower than it could be: {compute_path.described(path)}")
+    if isinstance(path, Library) and (file := find_edited_update_path()):
+        notes.append(f"every update is made in Python, as {file} has been edited")
     parts: Json = {
         "environment": described.to_dict(),
         "fingerprint": _fingerprint(run, objects, env),

@@ -9,8 +9,10 @@ import torch
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description, describe
+from slipstream.nets import compiled_lstm
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.cores import LSTM
+from slipstream.nets.cores import LSTM, Accelerator
+from slipstream.nets.kernels.definitions import edited
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.torsos import MLP, remember_background
@@ -55,13 +57,21 @@ def _seeded(run: Run, objects: UserObjects, env: Description) -> Network:
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
         one.learning(False)
-        for core in one.modules() if run.autograd else ():
-            if isinstance(core, LSTM):  # `in_numpy` is whether it is to be accelerated
-                core.compiled, core.in_numpy = core.in_numpy and kernels_of(run) is not None, False
+        for core in one.modules() if net.fast_lstm and not edited() else ():
+            if isinstance(core, LSTM):
+                core.accelerator = _choose_accelerator(run)
         if net.relative_goals:
             for torso in (one.torso, one.value_torso or one.torso):
                 torso.relative = relative_goals(env, isinstance(torso, MLP))
     return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
+
+
+def _choose_accelerator(run: Run) -> Accelerator | None:
+    if run.autograd:
+        return compiled_lstm.accelerate if kernels_of(run) else None
+    from slipstream.compat import lstm_backprop
+
+    return lstm_backprop.accelerate
 
 
 def has_torso(policy: Network, *kinds: type) -> bool:

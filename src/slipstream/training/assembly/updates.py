@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.seeding import Role, seeds
 from slipstream.nets.kernels.optimizer import CompiledArithmetic
-from slipstream.rules import compression
+from slipstream.rules import Rule, compression
 from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.step_size import StepSize
@@ -68,8 +67,9 @@ def exchanged_sums(run: Run, networks: int) -> int:
     return 3 * networks * (run.updates_per_batch + 1)
 
 
-def make_rule(run: Run, store: Store, env: Described) -> Any:
+def make_rule(run: Run, store: Store, env: Described) -> Rule:
     """The run's update rule over this handle of the store."""
     algorithm = find_algorithm(run.algorithm)
     rate = partial(algorithm.learning_rate, run.algo, horizon=run.total_steps)
-    return run.update_rule.Rule(store, make_optimizer(run, store, moment_sizes(run, env)), rate)
+    rule: Rule = run.update_rule.Rule(store, make_optimizer(run, store, moment_sizes(run, env)), rate)
+    return rule

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,7 @@ import numpy as np
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.errors import RunFailed
-from slipstream.rollout import identify
+from slipstream.rollout import Drawn, Rollout, identify
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.named_numbers import NamedNumbers
@@ -42,7 +43,7 @@ class WorkerContext:
     index: int
     incarnation: int
     row: Any
-    log: Any
+    log: Callable[..., None]
     directory: Path
     spans: Spans = None  # type: ignore[assignment]
     numbers: NamedNumbers = field(default_factory=NamedNumbers)
@@ -58,7 +59,7 @@ class WorkerContext:
         """The run's directory, also where it is executed again in another."""
         return self.pool.parent
 
-    def count(self, rollout: Any, tick: int, marked: bool = False) -> int:
+    def count(self, rollout: Rollout | Drawn, tick: int, marked: bool = False) -> int:
         """Number a rollout or batch made from the weights of `tick`; returns its fingerprint, or 0 if `marked`."""
         mark = identify(rollout, (self.index, self.incarnation, self.rollouts, tick), marked)
         self.row[Counter.ROLLOUTS] += 1

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from slipstream.config.files import write_file
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
+from slipstream.system.files import remove_file
 from slipstream.training.processes.job_errors import read_job_error
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 
@@ -42,7 +43,7 @@ def run_jobs(
                 running -= len(ended)
                 for file in sorted(room.glob("*.item")):
                     yield pickle.loads(file.read_bytes())  # this call's own jobs wrote it, in a private directory
-                    file.unlink()
+                    remove_file(file)
                 for job_end in (job_end for job_end in ended if job_end.code):
                     raise read_job_error(pool, job_end, "the evaluation failed")
         finally:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from slipstream.errors import RunFailed
 from slipstream.system import orphans, signals
+from slipstream.system.files import remove_file
 from slipstream.system.processes import CAN_FORK, KILLED, kill_process
 from slipstream.training.processes.jobs import leave_error
 from slipstream.training.processes.launcher import Launcher, acquire
@@ -41,7 +42,7 @@ class ProcessPool:
         """Start `function(*args)` as worker `index`."""
         import cloudpickle
 
-        self.error(index).unlink(missing_ok=True)
+        remove_file(self.error(index))
         job = {
             "id": self.next, "call": cloudpickle.dumps((function, args)), "path": sys.path,
             "output": str(self.room / f"{index}.txt"), "error": str(self.error(index)),
@@ -153,7 +154,7 @@ class ThreadPool:
                 leave_error(str(self.error(index)), e)
                 self.codes[index] = 1
 
-        self.error(index).unlink(missing_ok=True)
+        remove_file(self.error(index))
         self.jobs[index] = threading.Thread(target=body, name=f"slipstream-{index}", daemon=True)
         self.jobs[index].start()
 

@@ -17,6 +17,7 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
+from slipstream.system.files import remove_file
 from slipstream.training.processes.process_pool import Ended, ProcessPool, ThreadPool
 from slipstream.watch.log import Log
 
@@ -109,7 +110,7 @@ class Supervisor:
                 if row[Counter.PHASE] == Phase.STARTING and row[Counter.ROLLOUTS]:  # its simulator may be restarting
                     seat.not_before = time.monotonic() + BACKOFF * 2 ** min(seat.recent, 6)
                 row[Counter.PHASE] = Phase.LEFT
-                (self.pool.room / f"{ended.index}.state").unlink(missing_ok=True)
+                remove_file(self.pool.room / f"{ended.index}.state")
                 self.dead.append(ended)
         gap, self.looked = time.monotonic() - self.looked, time.monotonic()
         if gap > 0.5:  # this process was itself suspended or busy (Ctrl-Z, a slow disk), so the gap does not count

@@ -18,6 +18,7 @@ from slipstream.rollout import Array
 from slipstream.store import checkpoint
 from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
+from slipstream.system.files import remove_file
 
 SCALE = 400 / math.log(10)  # Elo points of a factor e in the odds
 WINDOW = 200.0  # games against a member after which older ones count for 1/e
@@ -67,7 +68,7 @@ class Pool:
         _, steps = store.progress()
         for number, file in files(self.room):
             if number > steps:
-                file.unlink()
+                remove_file(file)
                 continue
             values, _ = checkpoint.read_part(file)
             self.tallies.append(Tally(values["rating"]))

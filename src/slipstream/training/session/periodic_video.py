@@ -6,6 +6,7 @@ import time
 from contextlib import suppress
 
 from slipstream.store.checkpoint import VIDEO_POLICY
+from slipstream.system.files import remove_file
 from slipstream.system.processes import PythonChild, lower_priority
 from slipstream.training.processes.launcher import inherited
 from slipstream.training.session.context import Context, Service
@@ -48,7 +49,7 @@ class PeriodicVideo(Service):
         if self.process is not None:
             self.process.kill()
             self.process.wait()
-        self.policy_file.unlink(missing_ok=True)
+        remove_file(self.policy_file)
 
     def _collect(self) -> None:
         if self.process is not None and self.process.poll() is not None:

@@ -12,6 +12,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.store import checkpoint
+from slipstream.system.files import remove_file
 from slipstream.system.resources import is_asleep
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.cloning.teachers import clone_teacher
@@ -54,7 +55,7 @@ def prepare(
     pool.start(0, describe, run, objects, file)
     wait_for(pool, run.limits.hang_seconds, asked)
     described = checkpoint.read_part(file)
-    file.unlink()
+    remove_file(file)
     return described
 
 
@@ -73,7 +74,7 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
         if why := asked():
             raise Interrupted.by(why, " before training began")
         if (begun is None and pool.begun(0)) or (pool.room / BEAT).exists() or pool.in_debugger(0):
-            (pool.room / BEAT).unlink(missing_ok=True)
+            remove_file(pool.room / BEAT)
             begun = time.monotonic()
         if begun is not None and time.monotonic() - begun > PROMPT_SECONDS:
             shown = _show_output(pool, shown)
@@ -84,7 +85,7 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
                 f"environment and network were not made in {seconds} s "
                 f"(limits.hang_seconds); where it hangs:\n{read_job_output(pool, 0)[-2000:]}"
             )
-    (pool.room / BEAT).unlink(missing_ok=True)
+    remove_file(pool.room / BEAT)
     if ended[0].code != 0:
         raise read_job_error(pool, ended[0], "the run could not be set up")
 

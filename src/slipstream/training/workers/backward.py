@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -16,14 +16,16 @@ from slipstream.config.contracts import Algorithm
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
+from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.device import DeviceCopy, find_device
 from slipstream.nets.kernels.definitions import edited
 from slipstream.nets.multi_policy import MultiPolicy, Network
+from slipstream.nets.novelty import Novelty
 from slipstream.nets.precision import configure
 from slipstream.nets.tensors import SampledTensors, Tensors, Terms, convert_to_tensors
 from slipstream.nets.transfers import CPU, download, read_terms
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Batch
 from slipstream.training.assembly.torch_network import GENERATOR
 
 
@@ -66,7 +68,7 @@ class Backward:
         first = self.networks[0]
         self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
         self.own_torsos = [p for p in (first.each if isinstance(first, MultiPolicy) else [first]) if p.own_torso]
-        self.each: list[Any] = [self.networks]
+        self.each: list[Sequence[Network]] = [self.networks]
         if self.team is not None:
             members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
             self.each = list(zip(*members, strict=True))
@@ -86,6 +88,15 @@ class Backward:
         """Return a network's copy on the run's device."""
         self.twins.append(DeviceCopy(network, find_device(self.run.device)))
         return self.twins[-1].network
+
+    def choose_predictor(self) -> Predictor:
+        """Return the learning network's part for RND, with NumPy derivatives where a stored run had them."""
+        novelty = cast(Novelty, self.networks[0].novelty)
+        if self.autograd:
+            return novelty
+        from slipstream.compat.novelty_backprop import derivative_of
+
+        return derivative_of(novelty) or novelty
 
     def _verify(self, g: int, batch: object, steps: int) -> None:
         """Change to autograd if the user's `differentiate` is not the gradient of their `loss`."""
@@ -151,7 +162,7 @@ class Backward:
         self.batches += 1
         if self.team is None:
             return self._learn(0, batch, steps)
-        return self._learn_each(self.team, batch.host if isinstance(batch, Tensors) else batch, steps)
+        return self._learn_each(self.team, cast(Batch, batch.host if isinstance(batch, Tensors) else batch), steps)
 
     def _learn(self, g: int, batch: object, steps: int) -> Terms:
         """Accumulate the gradient of one of the networks that learn by themselves."""
@@ -172,7 +183,7 @@ class Backward:
             experience.host.set_errors(download([experience.td_errors])[0])
         return dict(terms)
 
-    def _learn_each(self, team: MultiPolicy, batch: Any, steps: int) -> Terms:
+    def _learn_each(self, team: MultiPolicy, batch: Batch, steps: int) -> Terms:
         """Each network learns from its own transitions; the terms are the means over all of these."""
         terms: Terms = {}
         for g, (mine, own) in enumerate(team.drawn(batch)):

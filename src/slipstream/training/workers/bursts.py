@@ -4,7 +4,8 @@ For such a network an update's bookkeeping in Python takes several times as long
 kernel calls of one gradient, and repeats them between the kernels `pull` and `commit`, or `meet` under `sync`. Each
 update is still one transaction with its entries in the record, and has the bits that the Python path gives;
 deterministic replay takes that path. A burst makes only ordinary updates. It ends before one that counts environment
-steps, needs a checksum, is not finite or stops PPO's epochs, and at any request of the parent.
+steps, needs a checksum, is not finite or stops PPO's epochs, and at any request of the parent. After an edit to a file
+of `definitions.UPDATE_PATH` there are no bursts.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from time import perf_counter
-from typing import Any
+from typing import cast
 
 import numpy as np
 
@@ -22,6 +23,7 @@ from slipstream.algos.compiled import ppo, sac
 from slipstream.config.run import Rule
 from slipstream.experience.replay_buffer.batches import ReplayBatches, normalize_batch
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Calls
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.rollout import Array, Batch, fingerprints
@@ -60,7 +62,7 @@ class Bursts:
     def __init__(self, gradients: Gradients, store: Store, rounds: sync.Rule | None = None) -> None:
         """`rounds`: the rule, where several workers make each update together."""
         self.gradients, self.store, self.context, self.rounds = gradients, store, gradients.context, rounds
-        self.net: Any = gradients.policy.network
+        self.net = cast(CompiledPolicy | CompiledActorCritic, gradients.policy.network)
         self.snapshot, self.run = gradients.policy.snapshot, gradients.context.run
         self.tau = rule(1) if (rule := target_update(self.run)) is not None else 0.0
         self.program: Program | None = None
@@ -92,7 +94,9 @@ class Bursts:
             with self.net.library.recording() as calls:
                 if own is not None:
                     self.net.library.take(self.standards, self.done, own[None])
-                terms = ppo.gradient(hyper, self.net, (data, rows, own), steps, self.run.total_steps)
+                terms = ppo.gradient(
+                    hyper, cast(CompiledPolicy, self.net), (data, rows, own), steps, self.run.total_steps
+                )
             self.program, self.recorded_for = Program(calls, rows, ppo.TERMS, terms, ppo.limits(hyper)), (g.data, steps)
         if standard is not None:
             self.standards[: g.left] = standard[-g.left :, 0]
@@ -114,10 +118,10 @@ class Bursts:
         if self.recorded_for[0] is not drawn:
             rows, batch = np.zeros(n, np.int64), replace(drawn.cut(slice(n)), seeds=(*source.seeds, 0))
             counter = self.snapshot.header[Header.VERSION : Header.VERSION + 1]
-            target: Any = self.gradients.policy.target
+            net, target = (cast(CompiledActorCritic, each) for each in (self.net, self.gradients.policy.target))
             with self.net.library.recording() as calls, target.library.recording(calls):
-                batch = sac.taken(self.net, drawn, rows, batch)
-                terms = sac.gradient(self.run.algo, self.net, batch, target, counter)
+                batch = sac.taken(net, drawn, rows, batch)
+                terms = sac.gradient(self.run.algo, net, batch, target, counter)
             self.program = Program(calls, rows, sac.TERMS, terms, np.full(len(terms), np.inf))
             self.recorded_for = drawn, 0
         marks = fingerprints(drawn, source.used, n, count)
@@ -257,7 +261,7 @@ def _make_burst(gradients: Gradients, store: Store, rule: object, source: object
         and run.rule == Rule()
         and not ((run.cluster and not run.processes.has_learner) or run.check_reads or weight_decay(run))
     )
-    if locked and plain and len(gradients.policy.gradient) <= LARGEST:
+    if locked and plain and not find_edited_update_path() and len(gradients.policy.gradient) <= LARGEST:
         if (
             isinstance(net, CompiledPolicy)
             and net.recordable

@@ -1,4 +1,7 @@
-"""The backward pass of a built-in algorithm in compiled kernels, with the interface of `backward.Backward`."""
+"""The backward pass of a built-in algorithm in compiled kernels, with the interface of `backward.Backward`.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
+"""
 
 from __future__ import annotations
 

@@ -1,11 +1,14 @@
-"""Where a worker or learner computes its gradient: experience -> minibatches -> loss -> gradient (clip, NaN guard)."""
+"""Where a worker or learner computes its gradient: experience -> minibatches -> loss -> gradient (clip, NaN guard).
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
+"""
 
 from __future__ import annotations
 
 import math
 from dataclasses import replace
 from time import perf_counter
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 import numpy as np
 
@@ -52,7 +55,8 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackwar
     seed_device(run.device, int(seeds(run, Role.DEVICE, context.index, context.incarnation).generate_state(1)[0]))
     if run.stays_on_device and policy.magnets:
         policy.magnets = (made.copy_to_device(cast("Network", policy.magnets[0])),)
-    policy.exploration.attach(made.networks[0], made.autograd)
+    if policy.exploration.has_loss:
+        policy.exploration.attach(made.choose_predictor())
     return made
 
 
@@ -77,8 +81,8 @@ class Gradients:
 
             self.imitation = imitation.Imitation(context, policy, describe(env))
         self.no_moments = np.zeros(0)
-        self.experience: Any = None  # the rollout or batch that is learned from
-        self.data: dict[str, Any] = {}  # the same as minibatches are cut from it
+        self.experience: Rollout | Drawn | None = None  # the rollout or batch that is learned from
+        self.data: dict[str, Array] = {}  # the same as minibatches are cut from it
         self.valid: list[int] = []  # rows of each minibatch
         self.left = 0  # minibatches of it not yet learned from
         self.auxiliary: dict[str, Array] = {}  # data of the auxiliary loss
@@ -113,7 +117,7 @@ class Gradients:
             if self.standardizes and algorithm.advantage_sums is not None:
                 self.sums = algorithm.advantage_sums(self.context.run.algo, network, self.data)
 
-    def _divide(self, data: dict[str, Any]) -> None:
+    def _divide(self, data: dict[str, Array]) -> None:
         self.data, order = data, data["order"]
         self.valid = (np.count_nonzero(data["valid"], 0)[order] * (order >= 0)).sum(1).tolist()
 
@@ -202,11 +206,11 @@ class Gradients:
     def rows(self) -> int:
         """Valid rows the next gradient is the mean of."""
         if not self.left:
-            return int(self.experience.samples)
+            return self.experience.samples if self.experience else 0
         return self.valid[-self.left]
 
     @property
-    def batch(self) -> Any:
+    def batch(self) -> object:
         """What the next gradient is made of: the rollout, or its next minibatch."""
         minibatch = self.learning.algorithm.minibatch
         if not self.left or minibatch is None:
@@ -264,6 +268,7 @@ class Gradients:
                 context.numbers.add(name, value)
 
     def _clip(self, norm: float) -> None:
+        """Clip the gradient to the global norm. Its compiled twin is `clip` in nets/kernels/c/store.h."""
         row, most, clipped = self.context.row, self.context.run.algo.max_gradient_norm, norm
         if 0 < most < norm:
             clipped = self.learning.clip(self.policy.gradient, norm, most)

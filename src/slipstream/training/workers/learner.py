@@ -1,6 +1,8 @@
 """The learner: batches from the rollout queue or the replay buffer -> gradient -> push.
 
 All its state is in shared memory, so it can be killed and restarted at any time.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from time import perf_counter, sleep
-from typing import Any, Protocol
+from typing import Generic, Protocol, TypeVar
 
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
@@ -41,15 +41,18 @@ class Member(Protocol):
         """Release what its environments hold."""
 
 
+AnyMember = TypeVar("AnyMember", bound=Member)
+
+
 @dataclass(frozen=True)
-class Life:
+class Life(Generic[AnyMember]):
     """What a process is: how it is made, and its loop."""
 
-    make: Callable[[WorkerContext, Store], Any]
-    loop: Callable[[Any, Store, Path], None]
+    make: Callable[[WorkerContext, Store], AnyMember]
+    loop: Callable[[AnyMember, Store, Path], None]
 
 
-def live(life: Life, job: Job) -> None:
+def live(life: Life[AnyMember], job: Job) -> None:
     """A process from its start to its end. A restored worker keeps its saved incarnation if its environment can."""
     run, index, directory = job.run, job.index, job.directory
     mine = run.recorded and (not run.processes.hubs or index >= run.worker_count)  # a server or learners keep it alone
@@ -57,11 +60,11 @@ def live(life: Life, job: Job) -> None:
     store = Store(job.store_path, index, recorder)
     store.row[Counter.PHASE] = Phase.STARTING
     log = Log(directory, worker=index)
-    member: Member | None = None
+    member: AnyMember | None = None
     if run.trace:
         store.spans.keep(file_of(directory, index, job.incarnation), log)
 
-    def make(incarnation: int) -> Any:
+    def make(incarnation: int) -> AnyMember:
         context = WorkerContext(
             run,
             job.objects,
@@ -113,19 +116,18 @@ def _watch_environments(store: Store) -> None:
         signals.accept_signal(signals.INTERRUPT)
 
 
-def begin(make: Callable[[int], Any], incarnation: int, log: Log, resume: Path | None) -> Member:
+def begin(make: Callable[[int], AnyMember], incarnation: int, log: Log, resume: Path | None) -> AnyMember:
     """A worker, where it was saved if it can continue from there."""
     if resume is not None:
         values, arrays = checkpoint.read_part(resume)
-        member: Member = make(values["incarnation"])
+        member = make(values["incarnation"])
         try:
             restore(member, values, arrays)
             return member
         except ValueError as e:
             log("warning", f"open episodes restart: {e}")
             member.close()
-    fresh: Member = make(incarnation)
-    return fresh
+    return make(incarnation)
 
 
 def state_of(member: Member) -> Saved:

@@ -2,6 +2,8 @@
 
 What it computes is a pure function of its seeds and of the snapshots it pulled, in order. Nothing else may enter: that
 is what makes a recorded run replayable.
+
+The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
 
 from __future__ import annotations
@@ -10,13 +12,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from time import perf_counter
-from typing import Any
 
 import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.experience.normalizer import normalize_rollout
 from slipstream.rollout import Array, Rollout, Saved
+from slipstream.rules import Rule
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage, Word
@@ -112,7 +114,7 @@ def work(worker: Worker, store: Store, directory: Path) -> None:
     loop(worker, make_rule(worker.context.run, store, worker.actor.env), store, directory)
 
 
-def loop(worker: Worker, rule: Any, store: Store, directory: Path) -> None:
+def loop(worker: Worker, rule: Rule, store: Store, directory: Path) -> None:
     """Act and learn until the run's steps are used up or the parent says stop."""
     run, row, control, snapshot = worker.context.run, store.row, store.control, worker.policy.snapshot
 

@@ -132,7 +132,7 @@ class DeviceLearner(Learner):
         """Yield the argument of the loss for each update."""
         gradients, device = self.gradients, self.backward.device
         if gradients.left and self.cuts_minibatches:
-            yield from cut_minibatches(gradients.data, gradients.experience.uploaded_obs, device)
+            yield from cut_minibatches(gradients.data, cast(Rollout, gradients.experience).uploaded_obs, device)
         else:
             for _ in range(max(1, gradients.left)):
                 yield convert_to_tensors(gradients.batch, device) if self.backward.takes_tensors else gradients.batch

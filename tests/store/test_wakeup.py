@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from slipstream.system import wakeup
+from slipstream.store import wakeup
 
 LOOKS = 10  # that there is time for
 
