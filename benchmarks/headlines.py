@@ -24,7 +24,7 @@ from benchmarks.learning.suite.unseen_tasks import TEST
 from benchmarks.system import asynchrony
 from slipstream.algos import ppo
 from slipstream.config.files import load_config
-from slipstream.watch.iqm import iqm
+from slipstream.watch.iqm import compute_iqm
 
 README, RESULTS = Path(__file__).parents[1] / "README.md", Path(__file__).with_name("RESULTS.md")
 Pair = tuple[float, float]  # ours and the peer's
@@ -34,8 +34,8 @@ def measure_test_tasks(seconds: int, file: Path | None) -> list[str]:
     """Return the cells of the suite's row, from one seed for each task; prints the whole table."""
     ours, theirs = time_budget.compare_with_peer(list(TEST), 0, seconds, time_budget.Measurements(file))
     return [
-        f"{iqm(ours):.2f} in {seconds} s, a lead of {time_budget.describe_lead(ours, theirs, iqm)}",
-        f"{iqm(theirs):.2f}",
+        f"{compute_iqm(ours):.2f} in {seconds} s, a lead of {time_budget.describe_lead(ours, theirs, compute_iqm)}",
+        f"{compute_iqm(theirs):.2f}",
     ]
 
 

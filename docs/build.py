@@ -19,7 +19,7 @@ from slipstream.commands import cli
 from slipstream.config.files import SCHEDULES, run_from_dict
 from slipstream.config.reference import Option, groups, options_in
 from slipstream.config.registry import hyperparameters, names
-from slipstream.config.values import ALIASES, option_types
+from slipstream.config.values import ALIASES, get_option_types
 
 DOCS = Path(__file__).parent
 NOTE = "<!-- Generated from the source by docs/build.py. -->\n"
@@ -95,9 +95,9 @@ def write_typed_options() -> str:
     """Write the module whose TypedDicts give editors and type checkers the keywords of `train`."""
 
     def annotate_fields(cls: type) -> dict[str, str]:
-        return {name: annotate(hint) for name, hint in option_types(cls).items()}
+        return {name: annotate(hint) for name, hint in get_option_types(cls).items()}
 
-    groups = {name: hint for name, hint in option_types(ss.Run).items() if dataclasses.is_dataclass(hint)}
+    groups = {name: hint for name, hint in get_option_types(ss.Run).items() if dataclasses.is_dataclass(hint)}
     classes = {annotate(hint): annotate_fields(hint) for hint in groups.values()}
     algo = classes["AlgoOptions"] = {}
     for name, kind in (pair for each in names("algorithm") for pair in annotate_fields(hyperparameters(each)).items()):

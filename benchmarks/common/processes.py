@@ -41,9 +41,13 @@ def on_cores(count: int, command: list[str], **environ: str) -> dict[str, float]
     """The JSON that a command prints last, when it runs on so many cores."""
     cores = sorted(os.sched_getaffinity(0))[:count]
     done = subprocess.run(
-        command, preexec_fn=lambda: os.sched_setaffinity(0, cores), env=os.environ | environ, capture_output=True,
-        text=True, check=False,
-    )  # fmt: skip
+        command,
+        preexec_fn=lambda: os.sched_setaffinity(0, cores),
+        env=os.environ | environ,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     if done.returncode:
         sys.exit(done.stderr)
     return json.loads(done.stdout.splitlines()[-1])

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.run import Run
 
 
 def run_of(env: str) -> Run:
     """The environment's preset, as trained by default."""
-    return check_run(run_from_dict({"env": env, **preset_for(env)}))
+    return check_run(run_from_dict({"env": env, **find_preset(env)}))

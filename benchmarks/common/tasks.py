@@ -74,11 +74,16 @@ def one_seed(task: Task, seed: int, place: Path, extra: list[str]) -> dict[str, 
     e = json.loads(evaluated.stdout)
     reached = e["mean"] >= task.target if task.above else e["mean"] < task.target
     return {
-        **found, "reached": reached, "steps": t["steps"], "steps_per_second": t["steps_per_second"],
-        "training_return": t["mean_return"], "workers": t["workers"], "update": t["update"],
+        **found,
+        "reached": reached,
+        "steps": t["steps"],
+        "steps_per_second": t["steps_per_second"],
+        "training_return": t["mean_return"],
+        "workers": t["workers"],
+        "update": t["update"],
         "success_rate": e.get("success_rate"),
         **{k: e[k] for k in ("mean", "std", "iqm", "iqm_low", "iqm_high", "minimum", "maximum")},
-    }  # fmt: skip
+    }
 
 
 def report(task: Task, runs: list[dict[str, Any]]) -> list[str]:
@@ -127,10 +132,12 @@ def main(known: list[Task] = TASKS, about: str | None = __doc__) -> int:
     tasks = [t for t in known if not a.envs or any(word.lower() in t.name.lower() for word in a.envs)]
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
     text = [
-        "# Environments with their presets", "",
+        "# Environments with their presets",
+        "",
         f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
-        f"{a.seeds} seeds each; deterministic policy, normalization frozen, raw returns.", "",
-    ]  # fmt: skip
+        f"{a.seeds} seeds each; deterministic policy, normalization frozen, raw returns.",
+        "",
+    ]
     everything: list[dict[str, Any]] = []
     with tempfile.TemporaryDirectory(prefix="slipstream-envs-") as place:
         for task in tasks:

@@ -18,7 +18,7 @@ from typing import Any
 
 from benchmarks.common.watching import logged_span, watched
 from slipstream.config.checks import check_run
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.system.allocator import keep_freed_memory
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
@@ -109,7 +109,7 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
 
     torch.set_num_threads(1)
     run = check_run(train_options([game, *options])[0].as_new())
-    env = make_environment(run, UserObjects(), run.columns, seeds(run, Role.ENVIRONMENT, 0, 0))
+    env = make_environment(run, UserObjects(), run.columns, derive_seeds(run, Role.ENVIRONMENT, 0, 0))
     policy = PolicyCopy(run, UserObjects(), env, learns=True)
     gradient = policy.gradient
     context = WorkerContext(run, UserObjects(), 0, 0, np.zeros(512), lambda *_, **__: None, Path())
@@ -123,11 +123,11 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
         algorithm = learning.algorithm
         batches: Any = [rollout]
         if algorithm.prepare is not None:
-            data = algorithm.prepare(run.algo, learning.network(), rollout, rng)
+            data = algorithm.prepare(run.algo, learning.get_network(), rollout, rng)
             batches = (algorithm.minibatch(data, i) for i in range(len(data["order"])))
         for batch in batches:
             gradient[:] = 0
-            learning.gradient(batch, 0, dict, (0,))
+            learning.compute_gradient(batch, 0, dict, (0,))
 
     found = {
         "environment": core_seconds(lambda: env.step(action), B, seconds),
@@ -165,8 +165,9 @@ def ratios(runs: list[dict[str, Any]], ours: list[str], peers: dict[str, str]) -
     for name in ours:
         medians = {
             r["who"]: statistics.median(values(runs, r["who"], "steps_per_second"))
-            for r in runs if str(r["who"]).startswith(peers[name]) and "steps_per_second" in r
-        }  # fmt: skip
+            for r in runs
+            if str(r["who"]).startswith(peers[name]) and "steps_per_second" in r
+        }
         mine = values(runs, name, "steps_per_second")
         if medians and mine:
             best = max(medians, key=lambda w: medians[w])
@@ -254,14 +255,24 @@ def command(contest: Contest) -> int:
             print(json.dumps({k: v for k, v in runs[-1].items() if k not in ("phases", "times")}), file=sys.stderr)
     kinds = ("environment", "acting", "learning")
     costs = {n: {k: statistics.median(c[k] for m, c in measured if m == n) for k in kinds} for n in ours}
-    text = "\n".join([
-        f"# {contest.title}, learning on, {turns} runs each", "",
-        f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
-        "Median (least to greatest).", "",
-        *table(runs, everyone), "", *ratios(runs, ours, contest.peers),
-        *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY)[2:], "",
-        *bounds(runs, costs, cores), "", *profile(runs, ours), "",
-    ])  # fmt: skip
+    text = "\n".join(
+        [
+            f"# {contest.title}, learning on, {turns} runs each",
+            "",
+            f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
+            "Median (least to greatest).",
+            "",
+            *table(runs, everyone),
+            "",
+            *ratios(runs, ours, contest.peers),
+            *ratios(runs, [n for n in ours if others and n in FACTORY], FACTORY)[2:],
+            "",
+            *bounds(runs, costs, cores),
+            "",
+            *profile(runs, ours),
+            "",
+        ]
+    )
     print(text)
     if a.out:
         a.out.with_suffix(".json").write_text(json.dumps({"runs": runs, "parts": measured}, indent=1))

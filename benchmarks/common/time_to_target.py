@@ -33,8 +33,11 @@ def one_run(who: Contestant, seed: int) -> dict[str, Any]:
         command = [sys.executable, *who.command, "--seed", str(seed), *(["--run", str(run)] if who.ours else [])]
         done = watched(command, Path(place), TIMEOUT)
         found: dict[str, Any] = {
-            "who": who.name, "seed": seed, "wall": done.wall, "peak_pss_mib": round(done.peak, 1),
-        }  # fmt: skip
+            "who": who.name,
+            "seed": seed,
+            "wall": done.wall,
+            "peak_pss_mib": round(done.peak, 1),
+        }
         lines = done.out.strip().splitlines()
         if done.code != 0 or not lines:
             return {**found, "solved": False, "error": done.err[-2000:] or f"exit {done.code}"}
@@ -45,10 +48,15 @@ def one_run(who: Contestant, seed: int) -> dict[str, Any]:
             said["seconds"] = end - first
             said["steps_per_second"] = said["steps"] / (end - first)
         return {
-            **found, "solved": said["solved_at"] is not None, "steps": said["solved_at"] or said["steps"],
-            "trained_steps": said["steps"], "steps_per_second": said["steps_per_second"],
-            "training_seconds": said["seconds"], "first_step": first - done.begun, "mean_return": said["mean_return"],
-        }  # fmt: skip
+            **found,
+            "solved": said["solved_at"] is not None,
+            "steps": said["solved_at"] or said["steps"],
+            "trained_steps": said["steps"],
+            "steps_per_second": said["steps_per_second"],
+            "training_seconds": said["seconds"],
+            "first_step": first - done.begun,
+            "mean_return": said["mean_return"],
+        }
 
 
 COLUMNS = {

@@ -34,7 +34,7 @@ from benchmarks.common.figures import about
 from benchmarks.learning.defaults import industry, workaday
 from benchmarks.learning.defaults.measure import by_policy, ends, mean_return, score
 from benchmarks.learning.suite.scoring import TASKS
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 
 KINDS = {kind.__name__: kind for kind in [*workaday.ALL, *industry.ALL]}
 DETUNED_SCORE = 0.6
@@ -166,7 +166,7 @@ def main() -> None:
     parser.add_argument("--options", type=json.loads, default={}, help="of every run, as JSON")
     arguments = parser.parse_args()
     print(about()["machine"])
-    with ProcessPoolExecutor(usable_cores(), initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
+    with ProcessPoolExecutor(count_usable_cores(), initializer=warnings.simplefilter, initargs=("ignore",)) as pool:
         rows = {
             (part, name): [
                 pool.submit(measure_run, part, name, seed, arguments.options) for seed in range(arguments.seeds)

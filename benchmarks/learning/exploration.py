@@ -34,9 +34,15 @@ def found(rows: int, way: dict[str, Any], seed: int, episodes: int) -> float:
         options["algo"]["rollout_steps"] = rows
     with tempfile.TemporaryDirectory() as place:
         ss.train(
-            "deep-sea", env_kwargs={"size": rows}, total_steps=rows * episodes, seed=seed, target_return=0.5,
-            run=f"{place}/r", show="none", **options,
-        )  # fmt: skip
+            "deep-sea",
+            env_kwargs={"size": rows},
+            total_steps=rows * episodes,
+            seed=seed,
+            target_return=0.5,
+            run=f"{place}/r",
+            show="none",
+            **options,
+        )
         lines = [json.loads(line) for line in Path(place, "r", "metrics.jsonl").read_text().splitlines()]
     return next((m["steps"] / rows for m in lines if (m.get("success_rate") or 0.0) >= 0.5), float("inf"))
 
@@ -55,9 +61,15 @@ def cost(turns: int) -> None:
             for explore, found_rates in rates.items():
                 with tempfile.TemporaryDirectory() as place:
                     run = ss.train(
-                        "CartPole-v1", algorithm=algorithm, explore=explore, total_steps=steps, seed=seed,
-                        target_return=None, run=f"{place}/r", show="none",
-                    )  # fmt: skip
+                        "CartPole-v1",
+                        algorithm=algorithm,
+                        explore=explore,
+                        total_steps=steps,
+                        seed=seed,
+                        target_return=None,
+                        run=f"{place}/r",
+                        show="none",
+                    )
                 found_rates.append(run.steps_per_second)
         for explore in list(rates)[1:]:
             left = [a / b for a, b in zip(rates[explore], rates["none"], strict=True)]

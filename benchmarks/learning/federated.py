@@ -20,9 +20,15 @@ from slipstream.training.evaluation.evaluate import measure
 
 ENV = "slipstream/CartPoleVaried-v1"
 BODIES = [
-    {"length": 0.15}, {"length": 0.25}, {"length": 0.4}, {"length": 0.6}, {"length": 0.9}, {"length": 1.3},
-    {"length": 0.5, "gravity": 20.0}, {"length": 1.0, "force": 5.0},
-]  # fmt: skip
+    {"length": 0.15},
+    {"length": 0.25},
+    {"length": 0.4},
+    {"length": 0.6},
+    {"length": 0.9},
+    {"length": 1.3},
+    {"length": 0.5, "gravity": 20.0},
+    {"length": 1.0, "force": 5.0},
+]
 EPISODES = 100
 
 
@@ -53,16 +59,29 @@ def main() -> None:
     for seed in range(a.seeds):
         with tempfile.TemporaryDirectory() as room:
             done = ss.federate(
-                ENV, clients=len(BODIES), rounds=a.rounds, local_steps=a.local_steps, client_env_kwargs=BODIES,
-                evaluate=0, seed=seed, run=Path(room) / "all", say=lambda text: None,
-            )  # fmt: skip
+                ENV,
+                clients=len(BODIES),
+                rounds=a.rounds,
+                local_steps=a.local_steps,
+                client_env_kwargs=BODIES,
+                evaluate=0,
+                seed=seed,
+                run=Path(room) / "all",
+                say=lambda text: None,
+            )
             returns = on_each(done, seed)
             least["federated"].append(min(returns))
             print(line(f"federated, seed {seed}", returns, done.bytes / 2**20, done.seconds), flush=True)
             alone = ss.train(
-                ENV, env_kwargs=BODIES[0], update="server", total_steps=done.steps, target_return=None, seed=seed,
-                run=Path(room) / "one", show="none",
-            )  # fmt: skip
+                ENV,
+                env_kwargs=BODIES[0],
+                update="server",
+                total_steps=done.steps,
+                target_return=None,
+                seed=seed,
+                run=Path(room) / "one",
+                show="none",
+            )
             returns = on_each(alone, seed)
             least["alone"].append(min(returns))
             sent = (alone.summary["bytes_up"] + alone.summary["bytes_down"]) / 2**20

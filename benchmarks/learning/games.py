@@ -26,7 +26,7 @@ from benchmarks.common.figures import about
 from slipstream.commands.arena.tournament import arena
 from slipstream.envs import factories
 from slipstream.training.evaluation.evaluate import measure
-from slipstream.training.trained.loading import untrained
+from slipstream.training.trained.loading import make_untrained_policy
 
 NIM = f"{Path(__file__).parents[2] / 'examples/own_game.py'}:Nim"
 Score = Callable[[ss.Policy], float]
@@ -38,7 +38,7 @@ def report(env: str, seeds: int, what: str, score: Score, **options: Any) -> lis
     for seed in range(seeds):
         runs.append(run := ss.train(env, seed=seed, run=tempfile.mkdtemp() + "/run", show="none", **options))
         policy = ss.load(run)
-        before = score(untrained(policy.run, policy.objects))
+        before = score(make_untrained_policy(policy.run, policy.objects))
         took = f"{run.steps:,} steps in {run.seconds / 60:.1f} minutes"
         print(f"  seed {seed}: {what} {score(policy):.3f}, untrained {before:.3f}; {took}; {run.directory}", flush=True)
     return runs
@@ -105,14 +105,18 @@ def battles(name: str, seeds: int) -> None:
 PARTS: dict[str, Callable[[int], object]] = {
     "nim": lambda seeds: report(NIM, seeds, "defences beaten", defences_beaten),
     "go": lambda seeds: report(
-        "pettingzoo:classic/go_v6", seeds, "score", lambda policy: arena([policy, "random"], 400).score(0, 1),
-        env_kwargs={"board_size": 5}, total_steps=300_000,
+        "pettingzoo:classic/go_v6",
+        seeds,
+        "score",
+        lambda policy: arena([policy, "random"], 400).score(0, 1),
+        env_kwargs={"board_size": 5},
+        total_steps=300_000,
     ),
     "kuhn": kuhn,
     "leduc": leduc,
     "2s3z": partial(battles, "2s3z"),
     "3s5z": partial(battles, "3s5z"),
-}  # fmt: skip
+}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)

@@ -24,9 +24,12 @@ def reached(env: str, algorithm: str, hindsight: bool, bits: int, steps: int, se
     if env == FLIPPING:
         algo = {"hindsight": int(hindsight), "rollout_steps": 2 * bits, "gamma": 0.98, "learning_rate": 1e-3}
         options = {
-            "env_kwargs": {"bits": bits}, "workers": 1, "copies": 2, "net": {"hidden": (256,), "activation": "relu"},
+            "env_kwargs": {"bits": bits},
+            "workers": 1,
+            "copies": 2,
+            "net": {"hidden": (256,), "activation": "relu"},
             "algo": {**algo, "entropy": 0.01},
-        }  # fmt: skip
+        }
     with tempfile.TemporaryDirectory() as place:
         run = ss.train(env, algorithm=algorithm, total_steps=steps, seed=seed, run=f"{place}/r", show="none", **options)
         return ss.evaluate(run, episodes=200).success_rate or 0.0

@@ -111,9 +111,15 @@ def trained(name: str, way: str, seed: int, steps: int, target: float) -> str:
     """The step at which the last 100 episodes return the target; if never, what they return at the end."""
     with tempfile.TemporaryDirectory() as place:
         run = ss.train(
-            name, seed=seed, total_steps=steps, target_return=target, workers=1, run=f"{place}/r", show="none",
+            name,
+            seed=seed,
+            total_steps=steps,
+            target_return=target,
+            workers=1,
+            run=f"{place}/r",
+            show="none",
             **WAYS[way],
-        )  # fmt: skip
+        )
     return f"({run.mean_return:.2f})" if run.solved_at is None else f"{run.solved_at:,}"
 
 

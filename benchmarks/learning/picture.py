@@ -27,9 +27,17 @@ def curve(rule: str, seed: int, steps: int) -> list[tuple[int, float, float]]:
     """(steps, seconds, mean return) of one run."""
     with tempfile.TemporaryDirectory() as place:
         ss.train(
-            "CartPole-v1", update=rule, workers=2, seed=seed, total_steps=steps, target_return=None,
-            run=Path(place) / "run", show="none", record=False, watch={"every": 0.1, "tensorboard": False},
-        )  # fmt: skip
+            "CartPole-v1",
+            update=rule,
+            workers=2,
+            seed=seed,
+            total_steps=steps,
+            target_return=None,
+            run=Path(place) / "run",
+            show="none",
+            record=False,
+            watch={"every": 0.1, "tensorboard": False},
+        )
         lines = (Path(place) / "run" / "metrics.jsonl").read_text().splitlines()
     rows = [json.loads(line) for line in lines]
     return [(r["steps"], r["wall"], r["return"]) for r in rows if r["return"] is not None]

@@ -72,8 +72,11 @@ def speeds(copies: int, turns: int = 5) -> None:
                 env.step(rng.integers(5, size=3 * copies))
             found[name].append(25 * 3 * copies / (time.process_time() - start))
     for name, rates in found.items():
-        print(f"{name:<22} {copies:>4} copies {statistics.median(rates):>10,.0f} steps/s "
-              f"({min(rates):,.0f} to {max(rates):,.0f})", flush=True)  # fmt: skip
+        print(
+            f"{name:<22} {copies:>4} copies {statistics.median(rates):>10,.0f} steps/s "
+            f"({min(rates):,.0f} to {max(rates):,.0f})",
+            flush=True,
+        )
 
 
 def main() -> None:

@@ -48,9 +48,15 @@ def test_top_k_without_error_feedback_is_worse(tmp_path: Path) -> None:
         solved = {}
         for name, spec in (("with", "topk:0.01"), ("without", "topk:0.01,feedback=no")):
             run = ss.train(
-                "CartPole-v1", update="server", workers=2, seed=seed, total_steps=300_000, compress=spec,
-                run=tmp_path / f"{name}-{seed}", show="none",
-            )  # fmt: skip
+                "CartPole-v1",
+                update="server",
+                workers=2,
+                seed=seed,
+                total_steps=300_000,
+                compress=spec,
+                run=tmp_path / f"{name}-{seed}",
+                show="none",
+            )
             solved[name] = run.solved_at
         if solved["with"] is not None and (solved["without"] or 10**9) > 1.25 * solved["with"]:
             return
@@ -63,8 +69,14 @@ def test_memory_is_needed_where_velocities_are_hidden(tmp_path: Path) -> None:
     found = {}
     for core in ("lstm", "none"):
         run = ss.train(
-            "slipstream/CartPoleHidden-v1", workers=2, seed=1, total_steps=300_000, run=tmp_path / core, show="none",
-            net={"core": core}, update="sync",
-        )  # fmt: skip
+            "slipstream/CartPoleHidden-v1",
+            workers=2,
+            seed=1,
+            total_steps=300_000,
+            run=tmp_path / core,
+            show="none",
+            net={"core": core},
+            update="sync",
+        )
         found[core] = run.mean_return
     assert found["none"] < 100 < 300 < found["lstm"], found

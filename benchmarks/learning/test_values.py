@@ -16,13 +16,16 @@ def test_tic_tac_toe_is_learned_by_self_play(tmp_path: Path) -> None:
     from slipstream.envs.board_games import rows
 
     run = ss.train(
-        "openspiel:tic_tac_toe", total_steps=150_000, run=tmp_path / "r", show="none",
+        "openspiel:tic_tac_toe",
+        total_steps=150_000,
+        run=tmp_path / "r",
+        show="none",
         algo={"explore_steps": 60_000, "schedule_steps": 150_000},
-    )  # fmt: skip
+    )
     game = rows.load("openspiel:tic_tac_toe")
-    policy = players.player(ss.load(run), game, 0)
+    policy = players.make_player(ss.load(run), game, 0)
     for opponent, least in (("perfect", 0.45), ("random", 0.93)):
-        tally = match.play_games(game, policy, players.player(opponent, game, 1), 400, 0)
+        tally = match.play_games(game, policy, players.make_player(opponent, game, 1), 400, 0)
         assert tally.score >= least, (opponent, tally)
 
 
@@ -31,9 +34,13 @@ def test_dqn_remembers(tmp_path: Path) -> None:
     reached = []
     for seed in (0, 1):
         run = ss.train(
-            "slipstream/CartPoleHidden-v1", algorithm="dqn", seed=seed, total_steps=35_000, run=tmp_path / str(seed),
+            "slipstream/CartPoleHidden-v1",
+            algorithm="dqn",
+            seed=seed,
+            total_steps=35_000,
+            run=tmp_path / str(seed),
             show="none",
-        )  # fmt: skip
+        )
         reached.append(ss.evaluate(run, episodes=20).mean)
         if reached[-1] >= 150:
             return
@@ -45,9 +52,15 @@ def test_n_step_q_learning_without_replay(tmp_path: Path) -> None:
     reached = []
     for seed in (0, 1):
         run = ss.train(
-            "CartPole-v1", algorithm="nstep_q", workers=2, seed=seed, total_steps=200_000, run=tmp_path / str(seed),
-            show="none", algo={"schedule_steps": 200_000},
-        )  # fmt: skip
+            "CartPole-v1",
+            algorithm="nstep_q",
+            workers=2,
+            seed=seed,
+            total_steps=200_000,
+            run=tmp_path / str(seed),
+            show="none",
+            algo={"schedule_steps": 200_000},
+        )
         reached.append(ss.evaluate(run, episodes=20).mean)
         if reached[-1] >= 195:
             return

@@ -38,7 +38,7 @@ from benchmarks.learning.suite.portfolio import WEAK_TASKS
 from benchmarks.learning.suite.scoring import TASKS
 from benchmarks.learning.suite.unseen_tasks import TEST
 from benchmarks.system.asynchrony import Waiting
-from slipstream.watch.iqm import iqm
+from slipstream.watch.iqm import compute_iqm
 
 SECONDS = {"test": 120, "weak": 180, "workaday": 60, "waiting": 120}
 RESAMPLES = 10_000
@@ -127,7 +127,7 @@ def print_table(names: list[str], columns: dict[str, np.ndarray], runs: list[dic
     print(f"\n| task | {' | '.join(columns)} | delivered attempt |\n{'| --- ' * (len(columns) + 2)}|")
     for name, run, *scores in zip(names, runs, *columns.values(), strict=True):
         print(f"| {name} | {' | '.join(f'{score:.2f}' for score in scores)} | {run['winner']} |")
-    for title, statistic in {"interquartile mean": iqm, "mean": np.mean, "median": statistics.median}.items():
+    for title, statistic in {"interquartile mean": compute_iqm, "mean": np.mean, "median": statistics.median}.items():
         print(f"| {title} | {' | '.join(f'{statistic(scores):.2f}' for scores in columns.values())} | |")
     print(f"\nthe longest call took {max(run['seconds'] for run in runs):.1f} s", flush=True)
 
@@ -149,7 +149,7 @@ def compare_with_peer(names: list[str], seed: int, seconds: float, measurements:
     print_table(names, columns, runs)
     ours, theirs, *by_steps, constant = columns.values()
     for title, sides in {"time": (ours, theirs), "steps": by_steps}.items():
-        print(f"lead at equal {title}: IQM {describe_lead(*sides, iqm)}, mean {describe_lead(*sides, np.mean)}")
+        print(f"lead at equal {title}: IQM {describe_lead(*sides, compute_iqm)}, mean {describe_lead(*sides, np.mean)}")
     below = ours < np.maximum(0, constant)
     missed = [name for name, run, is_below in zip(names, runs, below, strict=True) if is_below and run["praised"]]
     print(f"{below.sum()} results are below random play or a constant action; the verdict misses {missed or 'none'}")

@@ -81,8 +81,10 @@ def pace(repeats: int) -> None:
         )  # just below what leaves a vehicle to its driver: all are set
         while env.kind.driving.sum() < MANY:
             env.step(free)
-        for name, move in (("each vehicle read and set", partial(env.step, free)),
-                           ("SUMO alone", env.simulation.advance)):  # fmt: skip
+        for name, move in (
+            ("each vehicle read and set", partial(env.step, free)),
+            ("SUMO alone", env.simulation.advance),
+        ):
             begun = time.perf_counter()
             for _ in range(150):
                 move()
@@ -289,8 +291,11 @@ def peer(repeats: int, decisions: int = 4_000, traffics: int = 10) -> None:
         ours.append((run.steps_per_second, run.seconds, statistics.mean(standing)))
         done = subprocess.run(
             [sys.executable, "-c", PEER, files[1], files[3], str(decisions), str(seed), str(traffics)],
-            capture_output=True, text=True, check=True, env={**os.environ, "SUMO_HOME": str(scenes.home())},
-        )  # fmt: skip
+            capture_output=True,
+            text=True,
+            check=True,
+            env={**os.environ, "SUMO_HOME": str(scenes.find_sumo_home())},
+        )
         theirs.append(tuple(map(float, done.stdout.rpartition("found")[2].split()[:3])))
         print(f"  seed {seed}: {ours[-1][2]:.2f} and {theirs[-1][2]:.2f} vehicles stand", flush=True)
     for name, found in (("Slipstream", ours), ("sumo-rl, Stable-Baselines3", theirs)):

@@ -29,12 +29,22 @@ import slipstream as ss
 
 STEPS = 50_000
 ZOO = {  # Acrobot-v1 in rl-baselines3-zoo's hyperparams/ppo.yml, with Stable-Baselines3's defaults
-    "normalize_observations": True, "normalize_rewards": True, "workers": 2, "copies": 8,
+    "normalize_observations": True,
+    "normalize_rewards": True,
+    "workers": 2,
+    "copies": 8,
     "algo": {
-        "rollout_steps": 256, "minibatches": 64, "epochs": 4, "gamma": 0.99, "gae_lambda": 0.94, "entropy": 0.0,
-        "learning_rate": 3e-4, "learning_rate_schedule": "constant", "clip_range": 0.2,
+        "rollout_steps": 256,
+        "minibatches": 64,
+        "epochs": 4,
+        "gamma": 0.99,
+        "gae_lambda": 0.94,
+        "entropy": 0.0,
+        "learning_rate": 3e-4,
+        "learning_rate_schedule": "constant",
+        "clip_range": 0.2,
     },
-}  # fmt: skip
+}
 
 
 def stopped_after(command: list[str], seconds: float, place: str) -> str:
@@ -50,13 +60,44 @@ def stopped_after(command: list[str], seconds: float, place: str) -> str:
 def trials(seconds: float, turns: int, python: str) -> None:
     """Trials an hour of both sides."""
     zoo = [
-        python, "-m", "rl_zoo3.train", "--algo", "ppo", "--env", "Acrobot-v1", "-n", str(STEPS), "--optimize",
-        "--n-trials", "100000", "--n-jobs", "2", "--sampler", "tpe", "--pruner", "median", "-f", "logs",
-    ]  # fmt: skip
+        python,
+        "-m",
+        "rl_zoo3.train",
+        "--algo",
+        "ppo",
+        "--env",
+        "Acrobot-v1",
+        "-n",
+        str(STEPS),
+        "--optimize",
+        "--n-trials",
+        "100000",
+        "--n-jobs",
+        "2",
+        "--sampler",
+        "tpe",
+        "--pruner",
+        "median",
+        "-f",
+        "logs",
+    ]
     ours = [
-        sys.executable, "-m", "slipstream", "search", "Acrobot-v1", "--algo", "ppo", "--total-steps", str(STEPS),
-        "--trials", "100000", "--jobs", "2", "--out", "s",
-    ]  # fmt: skip
+        sys.executable,
+        "-m",
+        "slipstream",
+        "search",
+        "Acrobot-v1",
+        "--algo",
+        "ppo",
+        "--total-steps",
+        str(STEPS),
+        "--trials",
+        "100000",
+        "--jobs",
+        "2",
+        "--out",
+        "s",
+    ]
     found: dict[str, list[float]] = {"slipstream search": [], "rl-baselines3-zoo": []}
     for _ in range(turns):
         for name, command, ended in (
@@ -77,9 +118,22 @@ def quality(minutes: float, steps: int, seeds: int) -> None:
     """Returns with the settings found, with those of the preset and with the zoo's."""
     with tempfile.TemporaryDirectory() as place:
         command = [
-            sys.executable, "-m", "slipstream", "search", "Acrobot-v1", "--algo", "ppo", "--total-steps", str(steps),
-            "--trials", "100000", "--max-seconds", str(60 * minutes), "--out", "s",
-        ]  # fmt: skip
+            sys.executable,
+            "-m",
+            "slipstream",
+            "search",
+            "Acrobot-v1",
+            "--algo",
+            "ppo",
+            "--total-steps",
+            str(steps),
+            "--trials",
+            "100000",
+            "--max-seconds",
+            str(60 * minutes),
+            "--out",
+            "s",
+        ]
         subprocess.run(command, check=True, cwd=place)
         from slipstream.config.files import read_config
 
@@ -114,18 +168,24 @@ def population(seeds: int) -> None:
 def hooks(turns: int) -> None:
     """Steps/s of CartPole with a hook at each update, and with evaluations, beside those without."""
     ways: dict[str, dict[str, Any]] = {
-        "plain": {}, "on_update": {"on_update": lambda run: run.steps},
+        "plain": {},
+        "on_update": {"on_update": lambda run: run.steps},
         "evaluate_every 50,000": {"evaluate_every": 50_000},
-    }  # fmt: skip
+    }
     shares: dict[str, list[float]] = {name: [] for name in ways}
     for seed in range(turns):
         rates = {}
         for name in list(ways)[:: 1 if seed % 2 else -1]:
             with tempfile.TemporaryDirectory() as place:
                 run = ss.train(
-                    "CartPole-v1", seed=seed, total_steps=200_000, target_return=None, run=f"{place}/r", show="none",
+                    "CartPole-v1",
+                    seed=seed,
+                    total_steps=200_000,
+                    target_return=None,
+                    run=f"{place}/r",
+                    show="none",
                     **ways[name],
-                )  # fmt: skip
+                )
             rates[name] = run.steps_per_second
         for name, rate in rates.items():
             shares[name].append(rate / rates["plain"])

@@ -30,9 +30,17 @@ from slipstream.rules.compression import Compressor, make
 SIZES = (10_000, 1_700_000)
 ROWS = 128
 SPECS = (
-    "none", "float16", "bfloat16", "int8", "qsgd:4", "topk:0.01", "topk:0.01,float16", "topk:0.01,qsgd:8",
-    "topk:0.01,momentum=0.9", "topk:0.01,feedback=no",
-)  # fmt: skip
+    "none",
+    "float16",
+    "bfloat16",
+    "int8",
+    "qsgd:4",
+    "topk:0.01",
+    "topk:0.01,float16",
+    "topk:0.01,qsgd:8",
+    "topk:0.01,momentum=0.9",
+    "topk:0.01,feedback=no",
+)
 
 
 def gradient_of(size: int) -> tuple[Callable[[], None], int]:

@@ -16,7 +16,7 @@ import time
 import numpy as np
 
 from benchmarks.common.runs import run_of
-from slipstream.commands.tune.tuning import trial
+from slipstream.commands.tune.tuning import run_trial
 from slipstream.envs import envpool, gym
 from slipstream.training.train import train
 
@@ -53,7 +53,7 @@ def main() -> None:
             names = env, envpool.PREFIX + env
             found["alone"].append((alone(names[0], 1.0), alone(names[1], 1.0)))
             runs = [dataclasses.replace(run_of(env), env=name, workers=2) for name in names]
-            one, other = (trial(train, r, options.seconds, 1.0).steps_per_second for r in runs)
+            one, other = (run_trial(train, r, options.seconds, 1.0).steps_per_second for r in runs)
             found["in training"].append((one, other))
         for what, pairs in found.items():
             sides = [shown([p[i] for p in pairs], ",.0f") for i in (0, 1)]

@@ -182,9 +182,9 @@ def main() -> None:
         os.environ["TORCHINDUCTOR_CACHE_DIR"] = cache
         import torch
 
-        from slipstream.config.machine import native_bfloat16
+        from slipstream.config.machine import detect_native_bfloat16
 
-        native = ", ".join(native_bfloat16() or ()) or "none"
+        native = ", ".join(detect_native_bfloat16() or ()) or "none"
         result: dict[str, Any] = {"about": {**about(), "bfloat16": f"instructions for it: {native}"}, "rows": []}
         for name, text in result["about"].items():
             say(f"{name:9} {text}")

@@ -31,10 +31,10 @@ from benchmarks.common.figures import about, number, spread
 from benchmarks.common.processes import finish, start, wait
 from slipstream.config.machine import SINGLE_THREADED
 from slipstream.experience.replay_buffer.batches import ReplayBatches
-from slipstream.experience.replay_buffer.buffer import ReplayBuffer, row_of, size
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, count_buffer_bytes, describe_row
 from slipstream.experience.replay_buffer.samplers import prioritized
 from slipstream.nets.distributions import Head
-from slipstream.rollout import Rollout, shapes
+from slipstream.rollout import Rollout, get_rollout_shapes
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout, Word
 from slipstream.store.parameters import Segment, Store, initialize
@@ -48,7 +48,7 @@ Turn = Callable[[], None]
 
 def rollouts(count: int, seed: int) -> tuple[dict[str, Any], list[Rollout]]:
     """Arrays and contents of rollouts of random numbers, with episodes of 50 steps."""
-    arrays = shapes(
+    arrays = get_rollout_shapes(
         SimpleNamespace(shape=(OBS,), head=Head("categorical", (ACTIONS,)), two_players=False, info_width=0),
         T,
         B,
@@ -74,9 +74,9 @@ class Table:
 
     def __init__(self, actors: int, batch: int) -> None:
         arrays, self.rollouts = rollouts(8, 0)
-        self.row, rows = row_of(arrays, 1, ACTIONS), CAPACITY // (actors * B)
-        layout = Layout(16, (("step", 1),), 0, actors + 1, replay=(rows, size(self.row, actors, rows)))
-        self.segment = Segment.create(layout.regions()[1], ["/dev/shm", "/tmp"])
+        self.row, rows = describe_row(arrays, 1, ACTIONS), CAPACITY // (actors * B)
+        layout = Layout(16, (("step", 1),), 0, actors + 1, replay=(rows, count_buffer_bytes(self.row, actors, rows)))
+        self.segment = Segment.create(layout.locate_regions()[1], ["/dev/shm", "/tmp"])
         initialize(self.segment.path, layout, np.zeros(16, np.float32))
         self.store = Store(self.segment.path, actors)
         self.memory = ReplayBuffer(self.store, self.row, 1)
@@ -129,7 +129,7 @@ def keep_writing(path: str, actor: int, pace: float) -> None:
     """Append until told to stop, `pace` transitions/s or as fast as can be (0)."""
     store = Store(path, actor)
     arrays, made = rollouts(8, actor)
-    memory = ReplayBuffer(store, row_of(arrays, 1, ACTIONS), 1)
+    memory = ReplayBuffer(store, describe_row(arrays, 1, ACTIONS), 1)
     begun, i = time.perf_counter(), 0
     while not store.control[Word.STOP]:
         memory.append(actor, made[i % len(made)])
@@ -207,10 +207,12 @@ def ours(batch: int) -> tuple[Turn, Turn, Turn]:
 def flat(rng: np.random.Generator, count: int) -> dict[str, Any]:
     """Transitions as other buffers take them."""
     return {
-        "obs": rng.normal(size=(count, OBS)).astype(np.float32), "act": rng.integers(0, ACTIONS, count),
-        "rew": np.ones(count, np.float32), "next_obs": rng.normal(size=(count, OBS)).astype(np.float32),
+        "obs": rng.normal(size=(count, OBS)).astype(np.float32),
+        "act": rng.integers(0, ACTIONS, count),
+        "rew": np.ones(count, np.float32),
+        "next_obs": rng.normal(size=(count, OBS)).astype(np.float32),
         "done": rng.random(count) < 1 / 50,
-    }  # fmt: skip
+    }
 
 
 def cpprb(batch: int) -> tuple[Turn, Turn, Turn]:
@@ -240,9 +242,17 @@ def tianshou(batch: int) -> tuple[Turn, Turn, Turn]:
         r = flat(rng, B)
         no = np.zeros(B, bool)
         steps.append(
-            Batch(obs=r["obs"], act=r["act"], rew=r["rew"], terminated=r["done"], truncated=no, done=r["done"],
-                  obs_next=r["next_obs"], info=Batch())
-        )  # fmt: skip
+            Batch(
+                obs=r["obs"],
+                act=r["act"],
+                rew=r["rew"],
+                terminated=r["done"],
+                truncated=no,
+                done=r["done"],
+                obs_next=r["next_obs"],
+                info=Batch(),
+            )
+        )
 
     def insert() -> None:
         for step in steps:

@@ -44,7 +44,7 @@ PATTERN = 1 << 20  # the proof writes versions modulo this: exact in float32
 def make(size: int, workers: int, state: tuple[tuple[str, int], ...], slots: int = 4) -> Segment:
     """A fresh store."""
     layout = Layout(size, state, 0, workers, slots)
-    segment = Segment.create(layout.regions()[1], ["/dev/shm", tempfile.gettempdir()])
+    segment = Segment.create(layout.locate_regions()[1], ["/dev/shm", tempfile.gettempdir()])
     stores.initialize(segment.path, layout, np.zeros(size, np.float32))
     return segment
 
@@ -75,10 +75,10 @@ def against_bare(size: int, repeats: int, seconds: float) -> dict[str, Any]:
     import torch
 
     from slipstream.store import recording
-    from slipstream.store.optimizer import state_layout
+    from slipstream.store.optimizer import get_state_layout
 
     torch.set_num_threads(1)
-    segment = make(size, 2, state_layout("adam", size))
+    segment = make(size, 2, get_state_layout("adam", size))
     store, recorded = Store(segment.path, 0), Store(segment.path, 1)
     with tempfile.TemporaryDirectory() as folder:
         recorded.recorder = recording.Recorder(Path(folder) / "schedule.bin")
@@ -130,9 +130,9 @@ def keep_on(path: str, worker: int, what: str) -> None:
 
 def rate(size: int, readers: int, writers: int, windows: int, seconds: float) -> dict[str, Any]:
     """Reads/s and updates/s, over windows of time, of processes that do nothing else."""
-    from slipstream.store.optimizer import state_layout
+    from slipstream.store.optimizer import get_state_layout
 
-    segment = make(size, readers + writers, state_layout("adam", size))
+    segment = make(size, readers + writers, get_state_layout("adam", size))
     store = Store(segment.path)
     jobs = ["read"] * readers + ["update"] * writers
     processes = [start(keep_on, segment.path, i, what) for i, what in enumerate(jobs)]
@@ -227,11 +227,17 @@ def proof(reads: int, slots: int = 4, naive: bool = False, say: bool = False) ->
     store.control[Word.STOP] = 1
     finish(processes)
     found = {
-        "reads": int(rows[:, Counter.READS].sum()), "torn": int(rows[:, ERRORS].sum()),
-        "backwards": int(rows[:, BACKWARDS].sum()), "retried": int(rows[:, Counter.READ_RETRIES].sum()),
-        "updates": int(store.rows[readers, Counter.UPDATES]), "version": store.current.version,
-        "weights": size, "slots": slots, "readers": readers, "seconds": seconds,
-    }  # fmt: skip
+        "reads": int(rows[:, Counter.READS].sum()),
+        "torn": int(rows[:, ERRORS].sum()),
+        "backwards": int(rows[:, BACKWARDS].sum()),
+        "retried": int(rows[:, Counter.READ_RETRIES].sum()),
+        "updates": int(store.rows[readers, Counter.UPDATES]),
+        "version": store.current.version,
+        "weights": size,
+        "slots": slots,
+        "readers": readers,
+        "seconds": seconds,
+    }
     segment.close()
     return found
 
@@ -269,10 +275,13 @@ def main() -> None:
             found["bare"][size] = r = against_bare(size, repeats, seconds if size < 100_000 else 3 * seconds)
             say(f"\n{size:,} weights, {repeats} repeats")
             for name, what in (
-                ("update", "store update (lock, Adam)"), ("update_recorded", "  the same, recorded"),
-                ("bare_update", "bare: Adam step + slot copy"), ("bare_step", "  of which the step"),
-                ("read", "store read"), ("bare_read", "bare: NumPy copy"),
-            ):  # fmt: skip
+                ("update", "store update (lock, Adam)"),
+                ("update_recorded", "  the same, recorded"),
+                ("bare_update", "bare: Adam step + slot copy"),
+                ("bare_step", "  of which the step"),
+                ("read", "store read"),
+                ("bare_read", "bare: NumPy copy"),
+            ):
                 say(f"  {what:29} {number(r[name], 'µs')}")
             for name in ("update", "update_recorded", "read"):
                 what = f"{name.replace('_', ' ')}: ratio"

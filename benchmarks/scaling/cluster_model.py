@@ -44,15 +44,23 @@ def main() -> None:
 
     import slipstream as ss
     from slipstream.commands.tune import cluster_scaling as model
-    from slipstream.commands.tune.tuning import critical_batch_of, trial
+    from slipstream.commands.tune.tuning import estimate_critical_batch, run_trial
     from slipstream.config.files import run_from_dict
 
     def measured(workers: int, cluster: str) -> list[Any]:
-        run = run_from_dict({
-            "env": "waiting", "algorithm": a.algo, "workers": workers, "copies": 2, "cluster": cluster,
-            **({} if a.algo in ("impala", "appo") else {"update": "server"}),
-        })  # fmt: skip
-        return [trial(ss.train, run, a.seconds, critical_batch_of(run), waiting) for _ in range(a.repeats)] + [run]
+        run = run_from_dict(
+            {
+                "env": "waiting",
+                "algorithm": a.algo,
+                "workers": workers,
+                "copies": 2,
+                "cluster": cluster,
+                **({} if a.algo in ("impala", "appo") else {"update": "server"}),
+            }
+        )
+        return [
+            run_trial(ss.train, run, a.seconds, estimate_critical_batch(run), waiting) for _ in range(a.repeats)
+        ] + [run]
 
     *one, run = measured(1, "")
     nodes = Cluster(initialize_head=True, head_node_args={"num_cpus": 2, "include_dashboard": False})
@@ -64,7 +72,9 @@ def main() -> None:
                 time.sleep(2)
             *found, _ = measured(workers, nodes.address)
             link = model.measure_link()
-            p = model.predict(model.work_of(run, one), link, workers, count, model.under_way(run, workers))
+            p = model.predict(
+                model.estimate_costs(run, one), link, workers, count, model.count_messages_in_flight(run, workers)
+            )
             rates = [t.steps_per_second for t in found]
             middle = statistics.median(rates)
             seen = f"{middle:,.0f} ({min(rates):,.0f} to {max(rates):,.0f})"

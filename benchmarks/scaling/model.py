@@ -34,11 +34,15 @@ class Scheme:
 
 
 SCHEMES = (
-    Scheme("lock", "lock"), Scheme("hogwild", "hogwild"), Scheme("sync", "sync"), Scheme("server", "server"),
-    Scheme("server, quorum N/2", "server", half=True), Scheme("server, topk:0.01", "server", compress="topk:0.01"),
+    Scheme("lock", "lock"),
+    Scheme("hogwild", "hogwild"),
+    Scheme("sync", "sync"),
+    Scheme("server", "server"),
+    Scheme("server, quorum N/2", "server", half=True),
+    Scheme("server, topk:0.01", "server", compress="topk:0.01"),
     Scheme("server over network", "server", network=True),
     Scheme("server over network, topk:0.01", "server", compress="topk:0.01", network=True),
-)  # fmt: skip
+)
 
 
 @dataclass(frozen=True)
@@ -232,9 +236,14 @@ def simulate(
     world.wait(0)
     seconds = world.env.now - world.since
     return Outcome(
-        world.gradients * costs.samples / seconds, world.updates / seconds, world.waited / seconds / workers,
-        world.stale / max(1, world.applied), world.held / seconds, world.gradients, world.applied,
-    )  # fmt: skip
+        world.gradients * costs.samples / seconds,
+        world.updates / seconds,
+        world.waited / seconds / workers,
+        world.stale / max(1, world.applied),
+        world.held / seconds,
+        world.gradients,
+        world.applied,
+    )
 
 
 def stops_at(costs: Costs, scheme: Scheme, machine: Callable[[int], Machine]) -> int | None:

@@ -40,7 +40,7 @@ MACHINE = "stretch", "slice", "settle", "refill", "cold"  # what parts() measure
 def measure(options: argparse.Namespace) -> dict[str, Any]:
     """Service times, and real runs of more workers to hold the model against."""
     from benchmarks.scaling import times as st
-    from slipstream.config.machine import usable_cores
+    from slipstream.config.machine import count_usable_cores
     from slipstream.config.run import Rule
 
     run = st.run_of(options.env)
@@ -63,17 +63,27 @@ def measure(options: argparse.Namespace) -> dict[str, Any]:
     big = {scheme.name: big_of(scheme, costs[scheme.name], parts) for scheme in SCHEMES}
     keep = "steps_per_second", "wait_share", "staleness"
     return {
-        "env": options.env, "cores": usable_cores(), "spread": parts["spread"],
+        "env": options.env,
+        "cores": count_usable_cores(),
+        "spread": parts["spread"],
         "machine": {k: parts[k] for k in MACHINE},
         "parent": float(np.median([m.parent for m in middle.values()])),
         "others": float(np.median([m.others for m in middle.values()])),
-        "costs": costs, "big": big, "parameters": options.parameters, "seconds": options.seconds,
+        "costs": costs,
+        "big": big,
+        "parameters": options.parameters,
+        "seconds": options.seconds,
         "measured": [
-            {"scheme": s.name, "workers": n, "repeats": [r.trial.steps_per_second for r in runs[s, n]],
-             **{k: getattr(m.trial, k) for k in keep}, "others": m.others}
+            {
+                "scheme": s.name,
+                "workers": n,
+                "repeats": [r.trial.steps_per_second for r in runs[s, n]],
+                **{k: getattr(m.trial, k) for k in keep},
+                "others": m.others,
+            }
             for (s, n), m in middle.items()
         ],
-    }  # fmt: skip
+    }
 
 
 def big_of(scheme: Scheme, small: dict[str, float], parts: dict[str, Any]) -> dict[str, float]:
@@ -164,12 +174,14 @@ def report(times: dict[str, Any], options: argparse.Namespace) -> tuple[list[str
     cores, spent = times["cores"], {k: f"{1e3 * v:.2f}" for k, v in times["costs"]["lock"].items() if v < 1}
     page = [f"# Scaling on {times['env']}: a model, and how well it holds", ""]
     m = times["machine"]
-    page += [f"{cores} cores; all busy, everything takes {m['stretch']:.2f} times as long. The supervising process "
-             f"keeps {times['parent']:.2f} cores busy. A time slice is {1e3 * m['slice']:.1f} ms; a free core takes "
-             f"over who waits for another after {1e3 * m['settle']:.2f} ms; a rollout on a core that another process "
-             f"had takes {1e3 * m['cold']:.2f} ms longer, {1e3 * m['refill']:.2f} ms if it was interrupted for that.",
-             f"Rule lock, one worker, ms: collect {spent['collect']}, gradient {spent['gradient']}, apply "
-             f"{spent['apply']}, pull {spent['pull']}, other {spent['other']}."]  # fmt: skip
+    page += [
+        f"{cores} cores; all busy, everything takes {m['stretch']:.2f} times as long. The supervising process "
+        f"keeps {times['parent']:.2f} cores busy. A time slice is {1e3 * m['slice']:.1f} ms; a free core takes "
+        f"over who waits for another after {1e3 * m['settle']:.2f} ms; a rollout on a core that another process "
+        f"had takes {1e3 * m['cold']:.2f} ms longer, {1e3 * m['refill']:.2f} ms if it was interrupted for that.",
+        f"Rule lock, one worker, ms: collect {spent['collect']}, gradient {spent['gradient']}, apply "
+        f"{spent['apply']}, pull {spent['pull']}, other {spent['other']}.",
+    ]
     values: dict[str, Any] = {"times": times, "predicted": {}, "stops_at": {}}
     if times["measured"]:
         lines, values["validation"] = validate(times)

@@ -24,8 +24,8 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.commands.tune.tuning import Trial, trial
-from slipstream.config.machine import SINGLE_THREADED, usable_cores
+from slipstream.commands.tune.tuning import Trial, run_trial
+from slipstream.config.machine import SINGLE_THREADED, count_usable_cores
 from slipstream.config.run import Run, UserObjects
 from slipstream.rules import compression
 from slipstream.store import parameters as stores
@@ -90,19 +90,19 @@ def real(run: Run, seconds: float, **options: Any) -> Measured:
     import psutil
 
     with Watch() as watch:
-        found = trial(train, dataclasses.replace(run, **options), seconds, 1.0)
+        found = run_trial(train, dataclasses.replace(run, **options), seconds, 1.0)
     parent, everything = watch.shares()
-    seen = psutil.cpu_count() == usable_cores()  # else the machine's figures are not of our share of it
+    seen = psutil.cpu_count() == count_usable_cores()  # else the machine's figures are not of our share of it
     return Measured(found, parent, max(0.0, everything - found.shares["cores_busy"]) if seen else 0.0)
 
 
 def median_of(runs: list[Measured]) -> Measured:
     """Median of the faster half, number by number: others on a shared machine only ever slow a run down."""
-    from slipstream.commands.tune.tuning import middle
+    from slipstream.commands.tune.tuning import compute_median_trial
 
     runs = sorted(runs, key=lambda r: -r.trial.steps_per_second)[: -(-len(runs) // 2)]
     parent, others = (statistics.median(getattr(r, k) for r in runs) for k in ("parent", "others"))
-    return Measured(middle([r.trial for r in runs]), parent, others)
+    return Measured(compute_median_trial([r.trial for r in runs]), parent, others)
 
 
 def fit(one: Measured, update: str, parts: dict[str, float], stretch: float) -> dict[str, float]:
@@ -114,7 +114,7 @@ def fit(one: Measured, update: str, parts: dict[str, float], stretch: float) -> 
     wait = s["wait_share"] if update == "server" else 0.0  # else it is the price of a free lock
     worked = 1 - wait + s.get("server_busy_share", 0.0)
     got = min(1.0, max(0.3, (s["cores_busy"] - one.parent) / worked))  # of a core
-    others = min(usable_cores() - 1, one.parent + one.others) / max(1, usable_cores() - 1)
+    others = min(count_usable_cores() - 1, one.parent + one.others) / max(1, count_usable_cores() - 1)
     got /= 1 + (stretch - 1) * max(0.0, others)
     each = got / t.updates_per_second  # a share of the time as seconds an update
     known = {k: s[f"{k}_share"] for k in ("collect", "gradient", "pull", "apply")}
@@ -161,8 +161,8 @@ def parts_of(run: Run, update: str, spec: str) -> dict[str, float]:
 
     workers = RINGS if update == "server" else 5
     plain = dataclasses.replace(run, workers=workers, update=update)  # what is sent does not matter for a look
-    layout, weights, described = store_contents.layout(plain, UserObjects())
-    segment = Segment.create(layout.regions()[1], ["/dev/shm", tempfile.gettempdir()])
+    layout, weights, described = store_contents.plan_store(plain, UserObjects())
+    segment = Segment.create(layout.locate_regions()[1], ["/dev/shm", tempfile.gettempdir()])
     stores.initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     a, size = run.algo, len(weights)
@@ -261,7 +261,9 @@ def of_size(run: Run, parameters: int) -> Run:
     width = max(1, int((parameters / 2) ** 0.5))
     for _ in range(6):
         run = dataclasses.replace(run, net=dataclasses.replace(run.net, hidden=(width, width)))
-        width = max(1, round(width * (parameters / store_contents.layout(run, UserObjects())[2]["parameters"]) ** 0.5))
+        width = max(
+            1, round(width * (parameters / store_contents.plan_store(run, UserObjects())[2]["parameters"]) ** 0.5)
+        )
     return run
 
 
@@ -332,7 +334,7 @@ def scheduling() -> dict[str, float]:
 
     Where two pieces of work come to each core and a free one took over at once, a round would last for two of them.
     """
-    n, piece, spawn = 2 * usable_cores(), 3e-3, multiprocessing.get_context("spawn")
+    n, piece, spawn = 2 * count_usable_cores(), 3e-3, multiprocessing.get_context("spawn")
     barrier, out = spawn.Barrier(n), spawn.Queue()
     children = [spawn.Process(target=_spin, args=(1.5, piece, barrier, out), daemon=True) for _ in range(n)]
     for c in children:
@@ -374,7 +376,7 @@ def _child(index: int, run: Run, parameters: int, seconds: float, barrier: Any, 
 
 def parts(run: Run, parameters: int, seconds: float) -> dict[str, Any]:
     """What is measured without a run: the machine's figures, `handover`, `spread`, and the parts of each scheme."""
-    cores = usable_cores()
+    cores = count_usable_cores()
     processes = max(2, cores)
     os.environ.update(SINGLE_THREADED)
     spawn = multiprocessing.get_context("spawn")

@@ -31,9 +31,9 @@ def speed(env: str, algorithm: str, workers: int, seconds: float, cluster: str) 
     import slipstream as ss
     from slipstream.config.files import run_from_dict
     from slipstream.config.options import Limits
-    from slipstream.config.presets import preset_for
+    from slipstream.config.presets import find_preset
 
-    run = run_from_dict({"env": env, **preset_for(env, algorithm), "algorithm": algorithm, "cluster": cluster})
+    run = run_from_dict({"env": env, **find_preset(env, algorithm), "algorithm": algorithm, "cluster": cluster})
     run = dataclasses.replace(
         run, workers=workers, target_return=None, total_steps=10**9, limits=Limits(max_seconds=seconds)
     )

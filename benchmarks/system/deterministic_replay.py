@@ -35,8 +35,10 @@ from slipstream.training.processes.launcher import Launcher
 
 CATCH: dict[str, Any] = {"env": "slipstream/Catch-v0", "copies": 4, "net": {"torso": "a3c"}, "share": 0.25}
 MEMORY: dict[str, Any] = {
-    "net": {"hidden": (32,), "core": "lstm", "core_size": 16}, "normalize_observations": True, "share": 0.5,
-}  # fmt: skip
+    "net": {"hidden": (32,), "core": "lstm", "core_size": 16},
+    "normalize_observations": True,
+    "share": 0.5,
+}
 SMALL_REPLAY: dict[str, Any] = {"capacity": 2_000, "start": 500, "batch": 32, "samples_per_insert": 4.0}
 RUNS: dict[str, dict[str, Any]] = {
     "a3c lock": {"workers": 2},
@@ -46,16 +48,26 @@ RUNS: dict[str, dict[str, Any]] = {
     "a3c sync": {"workers": 3, "update": "sync"},
     "a3c server, quorum": {"workers": 3, "update": "server", "rule": {"quorum": 2}},
     "a3c server, bounded, top-k": {
-        "workers": 3, "update": "server", "rule": {"max_staleness": 2, "pipeline": 2}, "compress": "topk:0.1",
+        "workers": 3,
+        "update": "server",
+        "rule": {"max_staleness": 2, "pipeline": 2},
+        "compress": "topk:0.1",
     },
     "a3c server, int8, compensated": {
-        "workers": 2, "update": "server", "compress": "int8", "rule": {"delay_compensation": "constant"},
+        "workers": 2,
+        "update": "server",
+        "compress": "int8",
+        "rule": {"delay_compensation": "constant"},
     },
     "ppo lock": {"algorithm": "ppo", "workers": 2},
     "ppo sync": {"algorithm": "ppo", "workers": 3, "update": "sync"},
     "ppo server, QSGD": {"algorithm": "ppo", "workers": 2, "update": "server", "compress": "qsgd:4"},
     "ppo self-play": {
-        "algorithm": "ppo", "workers": 2, "env": "openspiel:tic_tac_toe", "self_play": "pfsp", "pool": {"every": 1_000},
+        "algorithm": "ppo",
+        "workers": 2,
+        "env": "openspiel:tic_tac_toe",
+        "self_play": "pfsp",
+        "pool": {"every": 1_000},
     },
     "impala": {"algorithm": "impala", "workers": 2},
     "impala, batches": {"algorithm": "impala", "workers": 4, "split": {"batch": 3, "queue": 2}},
@@ -65,7 +77,7 @@ RUNS: dict[str, dict[str, Any]] = {
     "dqn": {"algorithm": "dqn", "workers": 2, "replay": {**SMALL_REPLAY, "kind": "uniform"}},
     "dqn, prioritized": {"algorithm": "dqn", "workers": 3, "replay": {**SMALL_REPLAY, "kind": "prioritized"}},
     "dqn, pixels": {"algorithm": "dqn", "workers": 2, "replay": SMALL_REPLAY, **CATCH},
-}  # fmt: skip
+}
 
 
 class Shared(Launcher):
@@ -109,9 +121,16 @@ def one(name: str, steps: int, kills: int, launcher: Shared, place: Path, seed: 
     thread = threading.Thread(target=killer, args=(launcher, directory, steps, seed, kills, killed))
     thread.start()
     run = ss.train(
-        settings.pop("env"), **settings, total_steps=steps, target_return=None, run=directory, show="none",
-        launcher=launcher, watch={"tensorboard": False}, limits={"max_restarts": 20},
-    )  # fmt: skip
+        settings.pop("env"),
+        **settings,
+        total_steps=steps,
+        target_return=None,
+        run=directory,
+        show="none",
+        launcher=launcher,
+        watch={"tensorboard": False},
+        limits={"max_restarts": 20},
+    )
     thread.join()
     row: dict[str, Any] = {"run": name, "workers": RUNS[name]["workers"], "killed": len(killed), "steps": run.steps}
     row |= {"updates": run.updates, "identical": False, "why": ""}
@@ -145,8 +164,10 @@ def main() -> int:
             rows.append(r)
             print(
                 f"| {name} | {r['workers']} | {r['killed']} | {r['steps']:,} | {r['updates']:,} | "
-                f"{'yes' if r['identical'] else 'NO: ' + r['why']} | {r.get('speed', 0):.2f} |", file=tell, flush=True,
-            )  # fmt: skip
+                f"{'yes' if r['identical'] else 'NO: ' + r['why']} | {r.get('speed', 0):.2f} |",
+                file=tell,
+                flush=True,
+            )
     launcher.close()
     good = sum(r["identical"] for r in rows)
     if options.json:

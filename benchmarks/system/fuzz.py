@@ -35,12 +35,12 @@ from slipstream.commands.serve.services import Acting
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.experience.logs.steps import read_steps
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.store import policy_file
 from slipstream.training.assembly.fine_tuning import sb3_zip
-from slipstream.training.trained.loading import untrained
+from slipstream.training.trained.loading import make_untrained_policy
 
 Case = Callable[[Random], Callable[[], object]]  # writes a mutated input, and returns the call that reads it
 LONG = {"$type": "range", "items": [0, 10**8, 1]}
@@ -124,7 +124,7 @@ def policy_files(room: Path) -> Case:
         {"env": "pettingzoo:mpe/simple_adversary_v3", "algorithm": "ppo", "policies": "per-kind"},
     ]
     path, policies = room / "policy.safetensors", (run_from_dict(run | {"workers": 1}).as_new() for run in runs)
-    files = [policy_file.read(untrained(run, UserObjects()).save(path)) for run in policies]
+    files = [policy_file.read(make_untrained_policy(run, UserObjects()).save(path)) for run in policies]
 
     def case(rng: Random) -> Callable[[], object]:
         file = copy.copy(rng.choice(files))
@@ -180,11 +180,14 @@ def zips(room: Path) -> Case:
 
 def logged_episodes(room: Path) -> Case:
     """Demonstrations, up to the transitions that the learner makes of them."""
-    path, encoder = room / "log.npz", observations(spaces.Box(-1, 1, (2,)))
+    path, encoder = room / "log.npz", make_observation_encoder(spaces.Box(-1, 1, (2,)))
     good = {"obs": np.zeros((8, 2)), "action": np.ones(6), "reward": np.ones(6), "terminated": [1, 0], "length": [2, 4]}
 
     def case(rng: Random) -> Callable[[], object]:
-        name, decoder = rng.choice(list(good)), actions(rng.choice((spaces.Discrete(2), spaces.Box(-1, 1, (1,)))))
+        name, decoder = (
+            rng.choice(list(good)),
+            make_action_decoder(rng.choice((spaces.Discrete(2), spaces.Box(-1, 1, (1,))))),
+        )
         array = np.array(good[name], float)
         array.flat[0] = rng.choice([array.flat[0]] * 10 + NUMBERS)
         array = rng.choice((array, array, array.T, array[..., None], array[:0], array[0], array[1:]))
@@ -206,7 +209,10 @@ def logged_episodes(room: Path) -> Case:
 
 def csv_logs(room: Path) -> Case:
     """Logs with one row for each step."""
-    path, encoder = room / "log.csv", observations(spaces.Dict(a=spaces.Box(-1, 1, (2,)), b=spaces.Discrete(3)))
+    path, encoder = (
+        room / "log.csv",
+        make_observation_encoder(spaces.Dict(a=spaces.Box(-1, 1, (2,)), b=spaces.Discrete(3))),
+    )
     header = ["episode", "step", "obs_a_0", "obs_a_1", "obs_b", "action", "reward", "terminated"]
     rows = [header, *([t // 3, t % 3, 0.25, -1e-3, t % 3, 1, 1.5, t == 2] for t in range(5))]
 
@@ -216,7 +222,7 @@ def csv_logs(room: Path) -> Case:
         lines = (delimiter.join(map(str, row)) if isinstance(row, list) else str(row) for row in mutated)
         data = "\n".join(lines).replace(".", rng.choice("..,")).encode(rng.choice(("utf-8", "utf-8-sig", "utf-16")))
         path.write_bytes(mutate_bytes(data, rng) if rng.random() < 0.4 else data)
-        decoder = actions(rng.choice((spaces.Discrete(2), spaces.Box(-1, 1, (1,)))))
+        decoder = make_action_decoder(rng.choice((spaces.Discrete(2), spaces.Box(-1, 1, (1,)))))
         return lambda: read_steps(path, encoder, decoder, "init", rewards=True)
 
     return case
@@ -225,7 +231,7 @@ def csv_logs(room: Path) -> Case:
 def protocol(room: Path) -> Case:
     """A client's lines to `slipstream serve`; the connection stays usable after each."""
     run = run_from_dict({"env": "CartPole-v1", "algorithm": "ppo", "workers": 1}).as_new()
-    service, obs = Acting(untrained(run, UserObjects()), sample=True), [0, 0.1, 0, 0]
+    service, obs = Acting(make_untrained_policy(run, UserObjects()), sample=True), [0, 0.1, 0, 0]
     box = {"low": [None] * 4, "high": 9, "shape": [4], "dtype": "float32"}
     greeting = {"protocol": 1, "token": "t", "observations": box, "actions": {"n": 2, "start": 0}}
     composite = greeting | {"observations": {"dict": {"a": {"tuple": [box, {"nvec": [2, 3]}, {"binary": 2}]}}}}

@@ -34,7 +34,7 @@ class Lockstep:
         self.run = run = run or check_run(make_plan(request, objects).run)
         self.directory = tempfile.TemporaryDirectory()
         room = Path(self.directory.name)
-        layout, weights, _ = store_contents.layout(run, objects)
+        layout, weights, _ = store_contents.plan_store(run, objects)
         (self.segment,) = parameters.create(layout, weights, room, "")
         self.stores = [parameters.Store(self.segment.path, seat) for seat in (0, 1)]
         acting, learning = (
@@ -58,7 +58,7 @@ class Lockstep:
 
     def collect(self) -> None:
         """Send one rollout to the learner."""
-        self.actor.collect([rollout := self.sink.free()], lambda: False)
+        self.actor.collect([rollout := self.sink.get_free_rollout()], lambda: False)
         self.actor.context.count(rollout, 0)
         self.sink.send(rollout)
 

@@ -16,7 +16,7 @@ import json
 import statistics
 
 from benchmarks.common.runs import run_of
-from slipstream.commands.tune.tuning import trial
+from slipstream.commands.tune.tuning import run_trial
 from slipstream.config.run import Rule
 from slipstream.training.train import train
 
@@ -42,7 +42,7 @@ def main() -> None:
     found: dict[str, list[float]] = {name: [] for name in RULES}
     for _ in range(options.turns):
         for name, changes in RULES.items():
-            one = trial(train, dataclasses.replace(run, **changes), options.seconds, 1.0)
+            one = run_trial(train, dataclasses.replace(run, **changes), options.seconds, 1.0)
             found[name].append(one.steps_per_second)
     ratios = {name: [a / b for a, b in zip(all_, found["lock"], strict=True)] for name, all_ in found.items()}
     if options.json:

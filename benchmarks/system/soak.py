@@ -76,9 +76,18 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="slipstream-soak-") as place:
         train = options.train or ["PongNoFrameskip-v4", "--algorithm", "impala"]
         command = [
-            sys.executable, "-m", "slipstream", "train", *train, "--run", f"{place}/run",
-            "--total-steps", "1_000_000_000", "--limits.max-seconds", str(60 * options.minutes),
-        ]  # fmt: skip
+            sys.executable,
+            "-m",
+            "slipstream",
+            "train",
+            *train,
+            "--run",
+            f"{place}/run",
+            "--total-steps",
+            "1_000_000_000",
+            "--limits.max-seconds",
+            str(60 * options.minutes),
+        ]
         ended = subprocess.run(command)
         return ended.returncode or report(Path(place) / "run")
 

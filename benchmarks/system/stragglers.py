@@ -21,7 +21,7 @@ from typing import Any
 import gymnasium as gym
 
 import slipstream as ss
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 
 RULES = ["lock", "server", "gossip", "sync"]
 TIMES = 5  # as slow
@@ -66,7 +66,7 @@ def one(env: str, rule: str, seed: int, steps: int, workers: int, slow: bool) ->
     """One run."""
     with tempfile.TemporaryDirectory() as room:
         kwargs = {"name": env, "claim": str(Path(room) / "slow") if slow else ""}
-        options = {**preset_for(env, "a3c"), "update": rule, "total_steps": steps, "copies": 1}
+        options = {**find_preset(env, "a3c"), "update": rule, "total_steps": steps, "copies": 1}
         return ss.train(
             make, env_kwargs=kwargs, seed=seed, workers=workers, run=Path(room) / "run", show="none", **options
         )

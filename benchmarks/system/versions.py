@@ -29,8 +29,11 @@ def measured(checkout: Path, options: list[str], seed: int) -> tuple[float, floa
         run, begun = Path(place) / "run", time.perf_counter()
         done = subprocess.run(
             [sys.executable, "-m", "slipstream", "train", *options, "--seed", str(seed), "--run", str(run), "--json"],
-            capture_output=True, text=True, env={**os.environ, "PYTHONPATH": str(checkout / "src")}, check=False,
-        )  # fmt: skip
+            capture_output=True,
+            text=True,
+            env={**os.environ, "PYTHONPATH": str(checkout / "src")},
+            check=False,
+        )
         seconds = time.perf_counter() - begun
         if done.returncode:
             sys.exit(f"{checkout}: {done.stderr}")

@@ -29,8 +29,8 @@ import numpy as np
 from benchmarks.common.figures import about
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.machine import single_threaded
-from slipstream.config.presets import preset_for
+from slipstream.config.machine import limit_to_one_thread
+from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word
@@ -41,14 +41,19 @@ from slipstream.store.timing import Ring
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.worker import Worker, loop
+from slipstream.training.workers.worker import Worker, act_and_learn
 from slipstream.watch import log
 
 STRETCH = 2  # updates
 HEALTH = [
-    ("CartPole-v1", "a3c"), ("CartPole-v1", "ppo"), ("CartPole-v1", "dqn"), ("CartPole-v1", "impala"),
-    ("Acrobot-v1", "a3c"), ("Pendulum-v1", "ppo"), ("slipstream/Catch-v0", "a3c"),
-]  # fmt: skip
+    ("CartPole-v1", "a3c"),
+    ("CartPole-v1", "ppo"),
+    ("CartPole-v1", "dqn"),
+    ("CartPole-v1", "impala"),
+    ("Acrobot-v1", "a3c"),
+    ("Pendulum-v1", "ppo"),
+    ("slipstream/Catch-v0", "a3c"),
+]
 
 
 class Switched:
@@ -109,12 +114,12 @@ class Switched:
 
 def measure(what: str, seconds: float) -> tuple[np.ndarray, float]:
     """What a step costs with the option over what it costs without, of each pair, and the share it takes by itself."""
-    base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
+    base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
     run = check_run(run_from_dict({"workers": 1, "total_steps": 10**12}, base))
-    layout, weights, _ = store_contents.layout(run, UserObjects())
+    layout, weights, _ = store_contents.plan_store(run, UserObjects())
     with tempfile.TemporaryDirectory() as room:
         place = Path(room)
-        segment = Segment.create(layout.regions()[1], ["/dev/shm", room])
+        segment = Segment.create(layout.locate_regions()[1], ["/dev/shm", room])
         initialize(segment.path, layout, weights)
         store = Store(segment.path, 0)
         worker = Worker(
@@ -124,7 +129,7 @@ def measure(what: str, seconds: float) -> tuple[np.ndarray, float]:
         )
         (place / "workers").mkdir()
         rule = Switched(make_rule(run, store, worker.actor.env), store, place, what, seconds)
-        loop(worker, rule, store, place)
+        act_and_learn(worker, rule, store, place)
         alone = rule.alone() / float(np.median([cpu for on, cpu in rule.stretches if not on]) / STRETCH)
         store.close()
         segment.close()
@@ -142,10 +147,13 @@ def costs(what: str, seconds: float) -> dict[str, Any]:
     cpu = found - 1
     medians = np.median(np.random.default_rng(0).choice(cpu, (2000, len(cpu))), 1)
     return {
-        "pairs": len(cpu), "cost": float(np.median(cpu)), "low": float(np.quantile(medians, 0.025)),
-        "high": float(np.quantile(medians, 0.975)), "quartiles": np.quantile(cpu, (0.25, 0.75)).tolist(),
+        "pairs": len(cpu),
+        "cost": float(np.median(cpu)),
+        "low": float(np.quantile(medians, 0.025)),
+        "high": float(np.quantile(medians, 0.975)),
+        "quartiles": np.quantile(cpu, (0.25, 0.75)).tolist(),
         "alone": alone,
-    }  # fmt: skip
+    }
 
 
 def health(seconds: float) -> dict[str, Any]:
@@ -154,10 +162,25 @@ def health(seconds: float) -> dict[str, Any]:
     for env, algorithm in HEALTH:
         with tempfile.TemporaryDirectory() as place:
             command = [
-                sys.executable, "-m", "slipstream", "train", env, "--algo", algorithm, "--run", place + "/r",
-                "--total-steps", str(10**9), "--target-return", "None", "--limits.max-seconds", str(seconds),
-                "--watch.every", "0.25", "--json",
-            ]  # fmt: skip
+                sys.executable,
+                "-m",
+                "slipstream",
+                "train",
+                env,
+                "--algo",
+                algorithm,
+                "--run",
+                place + "/r",
+                "--total-steps",
+                str(10**9),
+                "--target-return",
+                "None",
+                "--limits.max-seconds",
+                str(seconds),
+                "--watch.every",
+                "0.25",
+                "--json",
+            ]
             said = json.loads(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
             alarms = [f"{line['alarm']}: {line['message']}" for line in log.read(Path(place) / "r") if "alarm" in line]
         found[f"{env} {algorithm}"] = {"steps": said["steps"], "return": said["mean_return"], "alarms": alarms}
@@ -172,7 +195,7 @@ def main() -> int:
     parser.add_argument("--health", action="store_true")
     parser.add_argument("--json", action="store_true")
     a = parser.parse_args()
-    single_threaded()
+    limit_to_one_thread()
     if a.health:
         found = health(a.seconds)
         good = not any(f["alarms"] for f in found.values())

@@ -43,17 +43,19 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
 from slipstream.training.assembly.environment import make_environment
-from slipstream.training.assembly.network import flat_network
+from slipstream.training.assembly.network import make_flat_network
 from slipstream.training.assembly.torch_network import make_network
 from slipstream.training.workers.backward import Backward
 
 HIDDEN, BATCH, EVERY, COPIES, GAME = (64, 64), 32, 10, 256, "connect_four"
 OPTIONS: dict[str, Any] = {
-    "algorithm": "dqn", "workers": 1, "copies": COPIES,
+    "algorithm": "dqn",
+    "workers": 1,
+    "copies": COPIES,
     "net": {"torso": "mlp", "hidden": HIDDEN, "activation": "relu"},
     "algo": {"rollout_steps": 8, "double": False},
     "replay": {"kind": "uniform", "batch": BATCH, "samples_per_insert": BATCH / EVERY, "start": 1000},
-}  # fmt: skip
+}
 
 
 def ours(seconds: float, learners: int = 1) -> float:
@@ -61,9 +63,13 @@ def ours(seconds: float, learners: int = 1) -> float:
     with tempfile.TemporaryDirectory() as place:
         options = {**OPTIONS, "replay": {**OPTIONS["replay"], "learners": learners}}
         run = ss.train(
-            f"openspiel:{GAME}", **options, total_steps=10**9, run=Path(place) / "r", show="none",
+            f"openspiel:{GAME}",
+            **options,
+            total_steps=10**9,
+            run=Path(place) / "r",
+            show="none",
             limits={"max_seconds": seconds},
-        )  # fmt: skip
+        )
         looks = [json.loads(line) for line in (Path(place) / "r" / "metrics.jsonl").read_text().splitlines()]
     made = run.summary["samples_per_insert"]
     assert made > 0.7 * BATCH / EVERY, f"only {made:.2f} samples a move were learned from"
@@ -81,12 +87,18 @@ def theirs(seconds: float) -> float:
     size, moves = env.observation_spec()["info_state"][0], env.action_spec()["num_actions"]
     agents = [
         dqn.DQN(
-            player_id=i, state_representation_size=size, num_actions=moves, hidden_layers_sizes=list(HIDDEN),
-            replay_buffer_capacity=100_000, batch_size=BATCH, learn_every=EVERY, optimizer_str="adam",
+            player_id=i,
+            state_representation_size=size,
+            num_actions=moves,
+            hidden_layers_sizes=list(HIDDEN),
+            replay_buffer_capacity=100_000,
+            batch_size=BATCH,
+            learn_every=EVERY,
+            optimizer_str="adam",
             learning_rate=5e-4,
         )
         for i in range(2)
-    ]  # fmt: skip
+    ]
     count, begun = 0, 0.0
     while not begun or time.perf_counter() - begun < seconds:
         step = env.reset()
@@ -104,7 +116,7 @@ def acting(seconds: float) -> float:
     """Moves a second of games and network alone."""
     run = check_run(run_from_dict({"env": f"openspiel:{GAME}", **OPTIONS}).as_new())
     env: Any = make_environment(run, UserObjects(), COPIES, np.random.SeedSequence(0))
-    act, _ = flat_network(run, UserObjects(), env).acting()
+    act, _ = make_flat_network(run, UserObjects(), env).make_acting_functions()
     choose = EpsilonGreedy(env.head, COPIES)
     choose.epsilon[:] = 0.1
     rng, state, starts = np.random.default_rng(0), np.zeros((COPIES, 0), np.float32), np.zeros(COPIES, bool)
@@ -127,9 +139,15 @@ def gradients(seconds: float) -> float:
     seen, following = rng.integers(0, 2, (2, BATCH, *env.shape)).astype(np.float32)
     some = np.ones(BATCH, np.float32)
     batch = Batch(
-        seen, rng.integers(0, env.head.outputs, BATCH), 0 * some, -some, following,
-        np.ones((BATCH, env.head.outputs), bool), some, 0 * some,
-    )  # fmt: skip
+        seen,
+        rng.integers(0, env.head.outputs, BATCH),
+        0 * some,
+        -some,
+        following,
+        np.ones((BATCH, env.head.outputs), bool),
+        some,
+        0 * some,
+    )
     count, begun = 0, time.perf_counter()
     while time.perf_counter() - begun < seconds:
         gradient[:] = 0
@@ -148,9 +166,12 @@ def main() -> None:
     if a.seconds < 4:
         parser.error(f"--seconds: {a.seconds:g}, but 4 are the least: runs are timed by their metrics, a line a second")
     sides = {
-        "ours": ours, "ours, two": partial(ours, learners=2), "OpenSpiel": theirs, "acting": acting,
+        "ours": ours,
+        "ours, two": partial(ours, learners=2),
+        "OpenSpiel": theirs,
+        "acting": acting,
         "gradients": gradients,
-    }  # fmt: skip
+    }
     found: dict[str, list[float]] = {name: [] for name in sides}
     for _ in range(a.repeats):
         for name, side in sides.items():

@@ -43,11 +43,14 @@ def contestants(extra: list[str]) -> list[Contestant]:
     return [
         Contestant("slipstream-2", "Slipstream, 2 workers", (*train, "--workers", "2", *cap), ours=True),
         Contestant("slipstream-1", "Slipstream, 1 worker", (*train, "--workers", "1", *cap), ours=True),
-        Contestant("hogwild", "textbook Hogwild A3C, 2 processes",
-                   (str(HERE / "peers" / "hogwild_textbook.py"), "--max-steps", str(CAP["hogwild"]))),
+        Contestant(
+            "hogwild",
+            "textbook Hogwild A3C, 2 processes",
+            (str(HERE / "peers" / "hogwild_textbook.py"), "--max-steps", str(CAP["hogwild"])),
+        ),
         Contestant("sb3-a2c", "Stable-Baselines3 A2C", (me, "--side", "sb3-a2c")),
         Contestant("sb3-ppo", "Stable-Baselines3 PPO", (me, "--side", "sb3-ppo")),
-    ]  # fmt: skip
+    ]
 
 
 def stable_baselines(side: str, seed: int) -> dict[str, Any]:
@@ -87,17 +90,31 @@ def stable_baselines(side: str, seed: int) -> dict[str, Any]:
     else:
         left = lambda remaining: max(0.0, 1.0 - (1.0 - remaining) * cap / 100_000)  # noqa: E731
         model = PPO(
-            "MlpPolicy", env, n_steps=32, batch_size=256, n_epochs=20, gae_lambda=0.8, gamma=0.98, ent_coef=0.0,
-            learning_rate=lambda r: 1e-3 * left(r), clip_range=lambda r: 0.2 * left(r), seed=seed, device="cpu",
-        )  # fmt: skip
+            "MlpPolicy",
+            env,
+            n_steps=32,
+            batch_size=256,
+            n_epochs=20,
+            gae_lambda=0.8,
+            gamma=0.98,
+            ent_coef=0.0,
+            learning_rate=lambda r: 1e-3 * left(r),
+            clip_range=lambda r: 0.2 * left(r),
+            seed=seed,
+            device="cpu",
+        )
     watch = UntilSolved()
     model.learn(total_timesteps=cap, callback=watch)
     seconds = time.monotonic() - watch.first
     returns = [e["r"] for e in model.ep_info_buffer]
     return {
-        "steps": model.num_timesteps, "seconds": seconds, "steps_per_second": model.num_timesteps / seconds,
-        "solved_at": watch.solved_at, "mean_return": sum(returns) / len(returns), "first_step_clock": watch.first,
-    }  # fmt: skip
+        "steps": model.num_timesteps,
+        "seconds": seconds,
+        "steps_per_second": model.num_timesteps / seconds,
+        "solved_at": watch.solved_at,
+        "mean_return": sum(returns) / len(returns),
+        "first_step_clock": watch.first,
+    }
 
 
 # -- one run ---------------------------------------------------------------------------------------
@@ -123,12 +140,20 @@ def report(runs: list[dict[str, Any]], everyone: list[Contestant]) -> str:
     """All of it, in Markdown."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
     text = [
-        f"# CartPole-v1 to {TARGET:.0f} over 100 episodes, {len({r['seed'] for r in runs})} seeds each", "",
+        f"# CartPole-v1 to {TARGET:.0f} over 100 episodes, {len({r['seed'] for r in runs})} seeds each",
+        "",
         f"{time.strftime('%Y-%m-%d')}, {platform.machine()}, {cores} cores, Python {platform.python_version()}. "
-        "Median (least to greatest); wall from the start of the command to its end.", "",
-        *table(runs, everyone), "", *ratio_lines(runs), "", "Every seed:", "",
-        *every_seed(runs, everyone), "",
-    ]  # fmt: skip
+        "Median (least to greatest); wall from the start of the command to its end.",
+        "",
+        *table(runs, everyone),
+        "",
+        *ratio_lines(runs),
+        "",
+        "Every seed:",
+        "",
+        *every_seed(runs, everyone),
+        "",
+    ]
     return "\n".join(text)
 
 

@@ -30,10 +30,14 @@ def contestants() -> list[Contestant]:
     """Both, in the order of a turn."""
     train = ("-m", "slipstream", "train", "CartPole-v1", "--json", "--algo", "dqn")
     return [
-        Contestant("slipstream-dqn", "Slipstream DQN, its preset",
-                   (*train, "--total-steps", str(CAP["slipstream-dqn"])), ours=True),
+        Contestant(
+            "slipstream-dqn",
+            "Slipstream DQN, its preset",
+            (*train, "--total-steps", str(CAP["slipstream-dqn"])),
+            ours=True,
+        ),
         Contestant("sb3-dqn", "Stable-Baselines3 DQN, tuned", (str(Path(__file__).resolve()), "--side", "sb3-dqn")),
-    ]  # fmt: skip
+    ]
 
 
 def stable_baselines(seed: int) -> dict[str, Any]:
@@ -68,19 +72,34 @@ def stable_baselines(seed: int) -> dict[str, Any]:
 
     cap = CAP["sb3-dqn"]
     model = DQN(
-        "MlpPolicy", make_vec_env("CartPole-v1", 1, seed=seed), learning_rate=2.3e-3, batch_size=64,
-        buffer_size=100_000, learning_starts=1_000, gamma=0.99, target_update_interval=10, train_freq=256,
-        gradient_steps=128, exploration_fraction=0.16 * 50_000 / cap, exploration_final_eps=0.04,
-        policy_kwargs={"net_arch": [256, 256]}, seed=seed, device="cpu",
-    )  # fmt: skip
+        "MlpPolicy",
+        make_vec_env("CartPole-v1", 1, seed=seed),
+        learning_rate=2.3e-3,
+        batch_size=64,
+        buffer_size=100_000,
+        learning_starts=1_000,
+        gamma=0.99,
+        target_update_interval=10,
+        train_freq=256,
+        gradient_steps=128,
+        exploration_fraction=0.16 * 50_000 / cap,
+        exploration_final_eps=0.04,
+        policy_kwargs={"net_arch": [256, 256]},
+        seed=seed,
+        device="cpu",
+    )
     watch = UntilSolved()
     model.learn(total_timesteps=cap, callback=watch)
     seconds = time.monotonic() - watch.first
     returns = [e["r"] for e in model.ep_info_buffer]
     return {
-        "steps": model.num_timesteps, "seconds": seconds, "steps_per_second": model.num_timesteps / seconds,
-        "solved_at": watch.solved_at, "mean_return": sum(returns) / len(returns), "first_step_clock": watch.first,
-    }  # fmt: skip
+        "steps": model.num_timesteps,
+        "seconds": seconds,
+        "steps_per_second": model.num_timesteps / seconds,
+        "solved_at": watch.solved_at,
+        "mean_return": sum(returns) / len(returns),
+        "first_step_clock": watch.first,
+    }
 
 
 def processor_seconds() -> float:

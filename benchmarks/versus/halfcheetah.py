@@ -20,16 +20,42 @@ from benchmarks.common.throughput import Contest, Contestant, command, parts, ti
 ME = Path(__file__).resolve()
 TASK = "HalfCheetah-v5"
 SAME = (
-    "--algo.epochs", "10", "--net.hidden", "64", "64", "--net.activation", "tanh", "--net.log-std", "0",
-    "--algo.gamma", "0.99", "--algo.gae-lambda", "0.95",
-)  # fmt: skip
+    "--algo.epochs",
+    "10",
+    "--net.hidden",
+    "64",
+    "64",
+    "--net.activation",
+    "tanh",
+    "--net.log-std",
+    "0",
+    "--algo.gamma",
+    "0.99",
+    "--algo.gae-lambda",
+    "0.95",
+)
 OURS = {  # name -> (title, options)
-    "ppo": ("PPO, sync, 2 workers x 4 copies", (
-        "--algo", "ppo", "--copies", "4", "--algo.rollout-steps", "256", "--algo.minibatches", "32", *SAME)),
-    "appo": ("APPO, 2 actors x 8 copies", (
-        "--algo", "appo", "--copies", "8", "--algo.rollout-steps", "256", "--algo.minibatches", "32",
-        "--split.max-lag", "2000", *SAME)),
-}  # fmt: skip
+    "ppo": (
+        "PPO, sync, 2 workers x 4 copies",
+        ("--algo", "ppo", "--copies", "4", "--algo.rollout-steps", "256", "--algo.minibatches", "32", *SAME),
+    ),
+    "appo": (
+        "APPO, 2 actors x 8 copies",
+        (
+            "--algo",
+            "appo",
+            "--copies",
+            "8",
+            "--algo.rollout-steps",
+            "256",
+            "--algo.minibatches",
+            "32",
+            "--split.max-lag",
+            "2000",
+            *SAME,
+        ),
+    ),
+}
 STEPS = {"ppo": 60_000, "appo": 60_000, "sb3-ppo": 20_480}
 PEERS = {"ppo": "sb3-ppo", "appo": "sb3-ppo"}
 

@@ -33,7 +33,7 @@ THEIRS = {  # name -> library, and its threads (0: as it likes)
     "Stable-Baselines3, 1 thread": ("stable_baselines3", 1),
     "Stable-Baselines3, 2 threads": ("stable_baselines3", 2),
     "sbx": ("sbx", 0),
-}  # fmt: skip
+}
 
 
 def ours(algorithm: str, env: str, steps: int, options: list[str]) -> float:

@@ -75,11 +75,14 @@ def sample_factory(python: str) -> list[Contestant]:
     side = str(ME.parent / "peers" / "sample_factory_side.py")
     return [
         Contestant(
-            f"sample-factory-{passes}", f"Sample Factory APPO, 2 workers, {passes} pass{'es' * (passes > 1)}",
-            (side, "--epochs", str(passes), "--steps", str(12_000 // passes)), False, python,
+            f"sample-factory-{passes}",
+            f"Sample Factory APPO, 2 workers, {passes} pass{'es' * (passes > 1)}",
+            (side, "--epochs", str(passes), "--steps", str(12_000 // passes)),
+            False,
+            python,
         )
         for passes in (1, 4)
-    ]  # fmt: skip
+    ]
 
 
 def stable_baselines(name: str, seed: int) -> dict[str, Any]:

@@ -66,9 +66,17 @@ def ours(env: str, seed: int, seconds: float) -> Curve:
 def theirs(env: str, seed: int, seconds: float) -> Curve:
     """Stable-Baselines3 in a process of its own."""
     side = [
-        sys.executable, str(HERE / "peers" / "stable_baselines_side.py"), "--env", env, "--seed", str(seed),
-        "--seconds", str(seconds), "--enough", str(ENOUGH[env] or "inf"),
-    ]  # fmt: skip
+        sys.executable,
+        str(HERE / "peers" / "stable_baselines_side.py"),
+        "--env",
+        env,
+        "--seed",
+        str(seed),
+        "--seconds",
+        str(seconds),
+        "--enough",
+        str(ENOUGH[env] or "inf"),
+    ]
     if arm(env):
         side += ["--every", str(EVERY), "--episodes", str(EPISODES), "--last", str(LAST)]
     environment = {**os.environ, "CUDA_VISIBLE_DEVICES": ""}

@@ -31,7 +31,7 @@ from benchmarks.versus import sb3_zips
 from benchmarks.versus.one_import import ours
 from slipstream import sb3
 from slipstream.config import telemetry
-from slipstream.errors import one_line
+from slipstream.errors import format_one_line
 from slipstream.sb3.model import Model
 
 ALGORITHMS = ("PPO", "A2C", "DQN", "SAC", "TD3", "DDPG")
@@ -48,7 +48,7 @@ def classify(error: BaseException) -> str:
         kind = "needs another package"
     else:
         kind = "differs" if isinstance(error, AssertionError | pytest.fail.Exception) else "crash"
-    return f"{kind}: {type(error).__name__}: {one_line(error, 150)}"
+    return f"{kind}: {type(error).__name__}: {format_one_line(error, 150)}"
 
 
 def execute(source: str, original: bool, outcomes: Any) -> None:

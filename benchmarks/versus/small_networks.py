@@ -23,7 +23,7 @@ from benchmarks.common.figures import about, median_and_range
 from benchmarks.common.processes import on_cores
 from slipstream.config.run import Net
 from slipstream.nets.distributions import Head
-from slipstream.nets.kernels.library import loaded
+from slipstream.nets.kernels.library import get_library
 from slipstream.nets.kernels.policy import CompiledPolicy
 
 STEPS = {"ppo": 102_400, "sac": 10_000}
@@ -59,11 +59,11 @@ def bound() -> float:
     stepping = (time.perf_counter() - begun) / steps
 
     net = Net(torso="mlp", activation="relu", critic="separate")
-    policy, rng = CompiledPolicy(loaded(), (3,), Head("gaussian", (1,)), net), np.random.default_rng(0)
+    policy, rng = CompiledPolicy(get_library(), (3,), Head("gaussian", (1,)), net), np.random.default_rng(0)
     policy.flat.initialize(0, 0.0)
     obs, by_params, by_value = (rng.standard_normal(shape, np.float32) for shape in ((64, 3), (64, 2), (64,)))
     state = [policy.flat.weights, *np.ones((2, len(policy.flat.weights)), np.float32)]
-    with policy.library.recording() as calls:
+    with policy.library.record_calls() as calls:
         policy.evaluate(obs, 64)
         policy.backward(by_params, by_value)
         policy.library.adam(policy.flat.gradient, *state, *state, 1, 0.0, 1e-5)
@@ -82,7 +82,7 @@ def main() -> None:
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--algos", nargs="+", default=list(STEPS), choices=list(STEPS))
     a = parser.parse_args()
-    if loaded() is None:
+    if get_library() is None:
         parser.error("the compiled kernels are missing; see slipstream doctor")
     print(about()["machine"])
     for algorithm in a.algos:

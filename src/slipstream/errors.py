@@ -25,7 +25,7 @@ class ConfigError(SlipstreamError):
     exit_code = 2
 
     def __str__(self) -> str:
-        return "\n".join(_elided(line, LONGEST_LINE) for line in super().__str__().split("\n"))
+        return "\n".join(_elide_middle(line, LONGEST_LINE) for line in super().__str__().split("\n"))
 
 
 class ArgumentError(ConfigError, ValueError):
@@ -80,24 +80,24 @@ def limit_of(error: BaseException) -> str | None:
     return None if number not in LIMITS else f"the run needs {LIMITS[number]}; use fewer --workers, or raise it"
 
 
-def _elided(text: str, most: int) -> str:
+def _elide_middle(text: str, most: int) -> str:
     return text if len(text) <= most else f"{text[: most * 2 // 3]} ... {text[-most // 3 :]}"
 
 
-def one_line(thing: object, most: int = 300) -> str:
+def format_one_line(thing: object, most: int = 300) -> str:
     """The text of an error, a space or any other object for a message: one line, without its middle if it is long."""
-    return _elided(" ".join(str(thing).split()), most)
+    return _elide_middle(" ".join(str(thing).split()), most)
 
 
-def brief(value: object) -> str:
+def abbreviate_value(value: object) -> str:
     """A value for a message: its `repr` in one short line."""
     short = reprlib.Repr()
     short.maxstring = short.maxother = 120
-    return one_line(short.repr(value), 160)
+    return format_one_line(short.repr(value), 160)
 
 
 @contextmanager
-def reading(problem: str) -> Iterator[None]:
+def explain_read_errors(problem: str) -> Iterator[None]:
     """Turn any failure to read a file into one line that begins with `problem`.
 
     The libraries that parse damaged files raise errors of more kinds than they document.
@@ -105,13 +105,13 @@ def reading(problem: str) -> Iterator[None]:
     try:
         yield
     except ConfigError as e:
-        raise type(e)(one_line(e, LONGEST_LINE)) from None
+        raise type(e)(format_one_line(e, LONGEST_LINE)) from None
     except Exception as e:
         kind = "" if type(e) is ValueError else f"{type(e).__name__}: "
-        raise ConfigError(f"{problem} ({kind}{one_line(e)})") from None
+        raise ConfigError(f"{problem} ({kind}{format_one_line(e)})") from None
 
 
-def shell_word(text: object) -> str:
+def quote_shell_word(text: object) -> str:
     """A path or other text as one word of a command that is to be copied into a shell."""
     return join_command([str(text)])
 
@@ -124,10 +124,10 @@ def nearest(name: str, valid: Iterable[str], count: int = 3, cutoff: float = 0.5
 
 
 def unknown(what: str, name: str, valid: Iterable[str]) -> ConfigError:
-    """An error that names the field, the value and the nearest valid names."""
+    """Build an error that names the field, the value and the nearest valid names."""
     names = sorted(valid)
     near = nearest(name, names)
     hint = f" Did you mean {' or '.join(map(repr, near))}?" if near else ""
     shown = ", ".join(names) if len(names) <= 12 else ""
     allowed = f" Valid: {shown}." if shown else ""
-    return ConfigError(f"{what}: no such value {brief(name)}.{hint}{allowed}")
+    return ConfigError(f"{what}: no such value {abbreviate_value(name)}.{hint}{allowed}")

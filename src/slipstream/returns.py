@@ -52,8 +52,10 @@ def gae(
             raise ValueError(f"an array {other.shape} does not fit rewards {reward.shape}")
     next_value = np.where(has_bootstrap, bootstrap, value[1:]) if has_bootstrap.any() else value[1:]
     if waits is not None:
-        reward, next_value, terminated, truncated = by_turns(reward, next_value, terminated, truncated, waits)
-    factor = signed_discount(gamma, flip)
+        reward, next_value, terminated, truncated = merge_steps_into_turns(
+            reward, next_value, terminated, truncated, waits
+        )
+    factor = compute_signed_discount(gamma, flip)
     delta = reward + factor * next_value * ~terminated - value[:-1]
     delta *= valid
     carry = (factor * lam * valid * ~(terminated | truncated)).astype(np.float32)
@@ -65,7 +67,7 @@ def gae(
     return advantage
 
 
-def by_turns(
+def merge_steps_into_turns(
     reward: Array, next_value: Array, terminated: Array, truncated: Array, waits: Array
 ) -> tuple[Array, Array, Array, Array]:
     """The arrays `[T, B]` as if each step lasted until the agent's next turn, within the episode and the rollout.
@@ -115,8 +117,8 @@ def n_step_returns(rollout: Rollout, following: Array, gamma: float) -> Array:
     after, reward, waits = np.where(r.has_bootstrap, r.bootstrap, following[1:]), r.reward, r.waits
     terminated, cut = r.terminated, r.truncated | r.has_bootstrap
     if waits is not None:
-        reward, after, terminated, cut = by_turns(reward, after, terminated, cut, waits)
-    factor = signed_discount(gamma, r.flip) * ~terminated
+        reward, after, terminated, cut = merge_steps_into_turns(reward, after, terminated, cut, waits)
+    factor = compute_signed_discount(gamma, r.flip) * ~terminated
     out = np.empty((T, *reward.shape[1:]), np.float32)
     ahead, known = after[-1], np.zeros(reward.shape[1:], bool)  # the return from the next turn on, if there is one
     for t in range(T - 1, -1, -1):
@@ -130,13 +132,13 @@ def n_step_returns(rollout: Rollout, following: Array, gamma: float) -> Array:
     return out
 
 
-def signed_discount(gamma: float, flip: Array | None) -> Any:
+def compute_signed_discount(gamma: float, flip: Array | None) -> Any:
     """The discount of the next value for the acting player; negative where the next observation is the opponent's."""
     return gamma if flip is None else np.where(flip, np.float32(-gamma), np.float32(gamma))
 
 
 class Traced(NamedTuple):
-    """What V-trace makes of a rollout; all `[T, B]`."""
+    """The outputs of V-trace for a rollout, all `[T, B]`."""
 
     change: Array  # v_t - V(x_t)
     delta: Array  # r_t + gamma V(x_{t+1}) - V(x_t)
@@ -150,14 +152,20 @@ class Traced(NamedTuple):
 
 
 def vtrace(
-    rollout: Rollout, value: Array, log_prob: Array, gamma: float, lam: float = 1.0, rho_bar: float = 1.0,
+    rollout: Rollout,
+    value: Array,
+    log_prob: Array,
+    gamma: float,
+    lam: float = 1.0,
+    rho_bar: float = 1.0,
     c_bar: float = 1.0,
-) -> Traced:  # fmt: skip
+) -> Traced:
     """V-trace (Espeholt et al. 2018, arXiv 1802.01561, sec. 4.1): value targets for off-policy rollouts.
 
     With rho_t = min(rho_bar, pi/mu), c_t = lam min(c_bar, pi/mu) and delta_t = rho_t (r_t + gamma V(x_{t+1}) - V(x_t)):
     v_t - V(x_t) = delta_t + gamma c_t (v_{t+1} - V(x_{t+1})). Termination stops bootstrapping; truncation only cuts the
-    trace. Rows that are not valid have no target and pass none on, but for those of waiting agents: see `by_turns`.
+    trace. Rows that are not valid have no target and pass none on, but for those of waiting agents: see
+    `merge_steps_into_turns`.
 
     Args:
         rollout: with `log_prob`, of the behaviour policy mu.
@@ -179,8 +187,10 @@ def vtrace(
     next_value, waits = np.where(r.has_bootstrap, r.bootstrap, value[1:]), r.waits
     reward, terminated, truncated = r.reward, r.terminated, r.truncated
     if waits is not None:
-        reward, next_value, terminated, truncated = by_turns(reward, next_value, terminated, truncated, waits)
-    factor = signed_discount(gamma, r.flip)
+        reward, next_value, terminated, truncated = merge_steps_into_turns(
+            reward, next_value, terminated, truncated, waits
+        )
+    factor = compute_signed_discount(gamma, r.flip)
     delta = (reward + factor * next_value * ~terminated - value[:-1]) * r.valid
     through = (factor * r.valid * ~(terminated | truncated)).astype(np.float32)
     change, carried = np.empty_like(delta, np.float32), np.empty_like(delta, np.float32)

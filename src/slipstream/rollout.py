@@ -100,10 +100,10 @@ class Environment(Protocol):
         """State as (JSON values, arrays), or None where it cannot be had."""
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave; raises ValueError where that is impossible."""
+        """Restore the state that `save` returned; raise ValueError if that is impossible."""
 
     def close(self) -> None:
-        """Release what the environments hold outside this process (simulators, windows); never raises."""
+        """Release the environments' external resources, such as simulators and windows, without raising."""
 
 
 @dataclass
@@ -169,7 +169,7 @@ class Rollout:
         return np.asarray(self.frames() * columns + np.arange(columns)[:, None])
 
     def observations(self, out: Array | None = None, planar: bool = False) -> Array:
-        """What the policy saw, `[T+1, B, *shape]`; `out` and `planar` are as in `stacked`."""
+        """Return the policy's observations, `[T+1, B, *shape]`; `out` and `planar` are as in `stacked`."""
         if self.stack == 1:
             if out is None:
                 return self.obs
@@ -178,13 +178,13 @@ class Rollout:
         return stacked(self.obs.reshape(-1, *self.obs.shape[2:]), self.index_frames(), out, planar)
 
 
-def fingerprint(r: Any) -> int:
-    """32-bit checksum of what a rollout or batch held: actions, rewards, and what was seen last. 0 stands for none."""
+def compute_fingerprint(r: Any) -> int:
+    """Compute a 32-bit checksum of the actions, rewards and last observations. The value 0 stands for no checksum."""
     last = np.ascontiguousarray(r.obs[-1:]).data  # frames may lie otherwise
     return crc32(r.reward, crc32(r.action, crc32(last))) or 1
 
 
-def fingerprints(drawn: Batch, first: int, size: int, count: int) -> list[int]:
+def compute_fingerprints(drawn: Batch, first: int, size: int, count: int) -> list[int]:
     """The `fingerprint` of each of `count` batches of `size` transitions, from transition `first` on."""
     obs, action, reward, ends = (
         drawn.obs,
@@ -199,7 +199,7 @@ def fingerprints(drawn: Batch, first: int, size: int, count: int) -> list[int]:
 
 def identify(r: Any, about: tuple[int, int, int, int], marked: bool) -> int:
     """Set the `Source` of a rollout or batch; returns its fingerprint, or 0 if its parts are `marked`."""
-    mark = 0 if marked else fingerprint(r)
+    mark = 0 if marked else compute_fingerprint(r)
     r.source = Source(*about, mark)
     return mark
 
@@ -227,7 +227,7 @@ def stacked(frames: Array, places: Array, out: Array | None = None, planar: bool
 
 
 class Form(Protocol):
-    """What the arrays of a rollout depend on; an environment's `Description` has it."""
+    """The properties of an environment that determine a rollout's arrays; a `Description` has them."""
 
     @property
     def shape(self) -> tuple[int, ...]: ...
@@ -239,7 +239,7 @@ class Form(Protocol):
     def info_width(self) -> int: ...
 
 
-def shapes(
+def get_rollout_shapes(
     env: Form, steps: int, copies: int, state: int, stack: int, dtype: DTypeLike, behaviour: bool, again: bool = False
 ) -> Shapes:
     """Shape and type of every array of a rollout; a mask and log-probabilities where they can come up."""
@@ -249,10 +249,15 @@ def shapes(
     made = {
         "obs": ((T + stack, B, *frame), np.dtype(dtype)),
         "action": ((T, B, *head.action_shape), np.dtype(head.action_dtype)),
-        "reward": ((T, B), f), "terminated": ((T, B), flag), "truncated": ((T, B), flag), "valid": ((T, B), flag),
-        "starts": ((T + 1, B), flag), "bootstrap": ((T, B), f), "has_bootstrap": ((T, B), flag),
+        "reward": ((T, B), f),
+        "terminated": ((T, B), flag),
+        "truncated": ((T, B), flag),
+        "valid": ((T, B), flag),
+        "starts": ((T + 1, B), flag),
+        "bootstrap": ((T, B), f),
+        "has_bootstrap": ((T, B), flag),
         "state": ((B, state), f),
-    }  # fmt: skip
+    }
     if env.info_width:
         made |= {"kept_info": ((T, B, env.info_width), f)}
     if env.two_players:
@@ -266,7 +271,7 @@ def shapes(
     return made
 
 
-def aligned(shape: tuple[int, ...], dtype: np.dtype[Any]) -> Array:
+def allocate_aligned(shape: tuple[int, ...], dtype: np.dtype[Any]) -> Array:
     """Zeros on a 64-byte boundary: the same numbers from the same kernels in every process."""
     size = int(np.prod(shape)) * dtype.itemsize
     memory = np.zeros(size + 64, np.uint8)
@@ -275,7 +280,7 @@ def aligned(shape: tuple[int, ...], dtype: np.dtype[Any]) -> Array:
 
 
 class Source(NamedTuple):
-    """The identity of an actor's rollout, and what determines it."""
+    """The identity of an actor's rollout, with the weights that determine it."""
 
     worker: int
     incarnation: int
@@ -377,7 +382,7 @@ class Batch:
         )
 
 
-MOST = 0.9  # priority = MOST * max |TD error| + (1 - MOST) * mean |TD error| (R2D2, sec. 2.3)
+PRIORITY_ETA = 0.9  # priority = eta * max |TD error| + (1 - eta) * mean |TD error| (R2D2, sec. 2.3)
 
 
 @dataclass
@@ -443,7 +448,7 @@ class Sequences:
         """Store each sequence's priority from the TD errors `[L * N]`: 0.9 x their maximum + 0.1 x their mean."""
         size = np.where(self.valid, np.abs(error.reshape(self.valid.shape)), 0)
         mean = size.sum(0) / np.maximum(self.valid.sum(0), 1)
-        self.error[:] = MOST * size.max(0) + (1 - MOST) * mean
+        self.error[:] = PRIORITY_ETA * size.max(0) + (1 - PRIORITY_ETA) * mean
 
 
 Drawn = Batch | Sequences

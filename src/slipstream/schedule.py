@@ -36,7 +36,7 @@ def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
     return initial * 0.5 * (1.0 + math.cos(math.pi * (1.0 - left)))
 
 
-def sampled(function: Callable[[float], float], points: int = POINTS) -> tuple[float, Shape]:
+def sample_schedule(function: Callable[[float], float], points: int = POINTS) -> tuple[float, Shape]:
     """The value and shape of a function of the remaining fraction of training, which falls from 1 to 0.
 
     A run stores the samples, so it can be resumed and replayed without the function.

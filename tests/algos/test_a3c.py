@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from slipstream.algos.a3c import Hyperparameters, loss
-from slipstream.nets.policy import pieces
+from slipstream.nets.policy import locate_parameters
 from slipstream.rollout import Rollout
 from slipstream.schedule import learning_rate
 
@@ -127,10 +127,18 @@ def test_a_loss_worked_out_by_hand():
     flags = np.ones((1, 1), bool)
     zeros = np.zeros((1, 1), np.float32)
     rollout = Rollout(
-        obs=np.ones((2, 1, 4), np.float32), action=np.array([[1]]), reward=zeros + 1, terminated=flags,
-        truncated=~flags, valid=flags, starts=np.zeros((2, 1), bool), bootstrap=zeros, has_bootstrap=~flags,
-        state=np.zeros((1, 0), np.float32), samples=1,
-    )  # fmt: skip
+        obs=np.ones((2, 1, 4), np.float32),
+        action=np.array([[1]]),
+        reward=zeros + 1,
+        terminated=flags,
+        truncated=~flags,
+        valid=flags,
+        starts=np.zeros((2, 1), bool),
+        bootstrap=zeros,
+        has_bootstrap=~flags,
+        state=np.zeros((1, 0), np.float32),
+        samples=1,
+    )
     total, terms = loss(Hyperparameters(entropy=0.1, value_coefficient=0.5), policy, rollout, 0, HORIZON)
     assert terms["policy_loss"] == pytest.approx(0.5 * math.log(3), rel=1e-6)
     assert terms["value_loss"] == pytest.approx(0.125, rel=1e-6)
@@ -181,7 +189,7 @@ def test_the_flat_gradient_is_the_sum_over_steps_and_the_concatenation_over_para
             )
             for total, part in zip(sums, parts, strict=True):
                 total += 0 if part is None else part
-    for place, total in zip(pieces(policy)[0], sums, strict=True):
+    for place, total in zip(locate_parameters(policy)[0], sums, strict=True):
         part = got[place.offset : place.offset + total.numel()]
         np.testing.assert_allclose(part, total.numpy().ravel(), atol=2e-6, rtol=2e-4, err_msg=place.name)
         got[place.offset : place.offset + total.numel()] = 0
@@ -278,9 +286,12 @@ def test_the_weighted_mean_of_workers_is_the_gradient_of_one_that_has_all_their_
 )
 def test_entropy_and_learning_rate_fall_over_global_steps(shape, schedule_steps, steps, share):
     hyper = Hyperparameters(
-        entropy=0.4, entropy_schedule=shape, learning_rate=0.01, learning_rate_schedule=shape,
+        entropy=0.4,
+        entropy_schedule=shape,
+        learning_rate=0.01,
+        learning_rate_schedule=shape,
         schedule_steps=schedule_steps,
-    )  # fmt: skip
+    )
     policy, _, rollout = made("categorical")
     _, terms = loss(hyper, policy, rollout, steps, HORIZON)
     without = terms["policy_loss"] + 0.5 * terms["value_loss"]

@@ -15,7 +15,7 @@ import pytest
 import torch
 
 from slipstream.compat.algorithms import GRADIENTS
-from slipstream.compat.numpy_backprop import derivative_of
+from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import find_algorithm, hyperparameters, names
@@ -63,10 +63,18 @@ def case(name, hyper, head="categorical", core="none", masks=False, seed=0, chan
 
 
 VARIANTS = [
-    {}, {"normalize_advantages": True}, {"value_clip": 0.05}, {"clip_range": 0.01}, {"dueling": True}, {"sarsa": True},
-    {"double": False}, {"huber": False}, {"entropy": 0.5, "gae_lambda": 0.7}, {"normalize_over": "rollout"},
+    {},
+    {"normalize_advantages": True},
+    {"value_clip": 0.05},
+    {"clip_range": 0.01},
+    {"dueling": True},
+    {"sarsa": True},
+    {"double": False},
+    {"huber": False},
+    {"entropy": 0.5, "gae_lambda": 0.7},
+    {"normalize_over": "rollout"},
     {"entropy": 0.5, "rho_bar": 0.8, "c_bar": 0.5},
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize("variant", VARIANTS, ids=lambda v: ",".join(v) or "defaults")
@@ -84,7 +92,7 @@ def test_without_autograd_the_gradient_is_the_same(name, variant):
         loss, expected = module.loss(hyper, policy, batch, 100, HORIZON, *more)
         loss.backward()
         wanted, flat[:] = flat.copy(), 0
-        terms = GRADIENTS[name](hyper, derivative_of(policy), batch, 100, HORIZON, *map(derivative_of, more))
+        terms = GRADIENTS[name](hyper, make_derivative(policy), batch, 100, HORIZON, *map(make_derivative, more))
         np.testing.assert_allclose(flat, wanted, atol=1e-5 * np.abs(wanted).max(), err_msg=f"{head} {masks} {net}")
         assert terms == pytest.approx(expected, rel=1e-4, abs=1e-5, nan_ok=True)
 
@@ -95,10 +103,16 @@ def drawn(rollout):
     n = len(at[0])
     mask = np.ones((n, helpers.HEADS["categorical"].outputs), bool) if r.mask is None else r.mask[at]
     return Batch(
-        r.observations()[at], r.action[at], r.reward[at], np.full(n, 0.9, np.float32), r.observations()[1:][at],
-        mask, np.ones(n, np.float32), np.zeros(n, np.float32),
+        r.observations()[at],
+        r.action[at],
+        r.reward[at],
+        np.full(n, 0.9, np.float32),
+        r.observations()[1:][at],
+        mask,
+        np.ones(n, np.float32),
+        np.zeros(n, np.float32),
         bonus=None if r.mask is None else np.random.default_rng(0).random(mask.shape, np.float32),
-    )  # fmt: skip
+    )
 
 
 def fits(name, head, core="none"):

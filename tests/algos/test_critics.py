@@ -18,10 +18,10 @@ from slipstream.algos import sac, td3, tqc
 from slipstream.compat import critics_backprop, sparse_backprop
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Net
-from slipstream.envs.wrappers.robot_joints import positions_and_velocities
+from slipstream.envs.wrappers.robot_joints import read_positions_and_velocities
 from slipstream.errors import ConfigError
 from slipstream.nets.actor_critic import ActorCritic, draw
-from slipstream.nets.distributions import Head, mode, sample
+from slipstream.nets.distributions import Head, compute_mode, sample
 from slipstream.nets.policy import flatten
 from slipstream.rollout import Batch
 
@@ -42,9 +42,17 @@ def batch(version: int = 0) -> Batch:
 
     discount = np.where(rng.random(N) < 0.2, 0, 0.9).astype(np.float32)
     return Batch(
-        drawn(N, SEEN), np.tanh(drawn(N, ACTIONS)), drawn(N), discount, drawn(N, SEEN), np.zeros((N, 0), bool),
-        np.abs(drawn(N)), np.zeros(N, np.float32), version=version, seeds=(3, 4),
-    )  # fmt: skip
+        drawn(N, SEEN),
+        np.tanh(drawn(N, ACTIONS)),
+        drawn(N),
+        discount,
+        drawn(N, SEEN),
+        np.zeros((N, 0), bool),
+        np.abs(drawn(N)),
+        np.zeros(N, np.float32),
+        version=version,
+        seeds=(3, 4),
+    )
 
 
 # -- losses --------------------------------------------------------------------------------------------
@@ -60,13 +68,19 @@ def batch(version: int = 0) -> Batch:
 @pytest.mark.parametrize(
     ("algorithm", "options"),
     [
-        (sac, {}), (sac, {"critics": 4, "chosen": 2}), (sac, {"temperature": 0.3}), (sac, {"target_entropy": 1.0}),
-        (sac, {"lowest_reward": -0.1, "highest_reward": 0.0, "gamma": 0.5}), (td3, {}), (td3, {"critics": 3}),
+        (sac, {}),
+        (sac, {"critics": 4, "chosen": 2}),
+        (sac, {"temperature": 0.3}),
+        (sac, {"target_entropy": 1.0}),
+        (sac, {"lowest_reward": -0.1, "highest_reward": 0.0, "gamma": 0.5}),
+        (td3, {}),
+        (td3, {"critics": 3}),
         (td3, {"action_cost": 0.5}),
-        (tqc, {"quantiles": 5}), (tqc, {"quantiles": 5, "mean_of_critics": True}),
+        (tqc, {"quantiles": 5}),
+        (tqc, {"quantiles": 5, "mean_of_critics": True}),
         (tqc, {"quantiles": 3, "dropped": 0, "critics": 3}),
     ],
-)  # fmt: skip
+)
 def test_without_autograd_the_gradient_is_the_same(
     algorithm: Any, options: dict[str, Any], activation: str, layers: Any
 ) -> None:
@@ -75,7 +89,7 @@ def test_without_autograd_the_gradient_is_the_same(
     policy, target = (network(algorithm, hyper, activation) for _ in range(2))
     _, gradient = flatten(policy)
     flatten(target)
-    net, behind = (critics_backprop.derivative_of(n, layers=layers) for n in (policy, target))
+    net, behind = (critics_backprop.make_derivative(n, layers=layers) for n in (policy, target))
     for version in (0, 1):  # TD3's policy learns at every second one only
         gradient.fill(0)
         total, terms = algorithm.loss(hyper, policy, batch(version), 0, 1, target)
@@ -131,7 +145,7 @@ def test_sparse_layers_have_the_gradient_of_autograd(
 ) -> None:
     hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
     net, behind = (
-        critics_backprop.derivative_of(n, n is policy, sparse_backprop.SparseLayers) for n in (policy, target)
+        critics_backprop.make_derivative(n, n is policy, sparse_backprop.SparseLayers) for n in (policy, target)
     )
     algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
     np.testing.assert_allclose(gradient, wanted, rtol=1e-5, atol=1e-5)
@@ -145,16 +159,16 @@ def test_always_active_and_dead_units_share_their_computation(
 ) -> None:
     """And the gradient is autograd's."""
     hyper, policy, target, gradient, wanted = settled(algorithm, hidden, off, on)
-    shared, last_two = [], critics_backprop.Layers._last_two
+    shared, last_two = [], critics_backprop.Layers._backpropagate_last_layers
 
     def watched(*arguments: Any) -> Any:
         found = last_two(*arguments)
         shared.append(found is not None)
         return found
 
-    monkeypatch.setattr(critics_backprop.Layers, "_last_two", watched)
-    monkeypatch.setattr(critics_backprop, "PICKING", N // 2 if off + on else 2 * N)
-    net, behind = (critics_backprop.derivative_of(n) for n in (policy, target))
+    monkeypatch.setattr(critics_backprop.Layers, "_backpropagate_last_layers", watched)
+    monkeypatch.setattr(critics_backprop, "GATHER_COST_ROWS", N // 2 if off + on else 2 * N)
+    net, behind = (critics_backprop.make_derivative(n) for n in (policy, target))
     algorithm.differentiate(hyper, net, batch(), 0, 1, behind)
     assert shared == [off + on > 0] * 3
     np.testing.assert_allclose(gradient, wanted, rtol=1e-5, atol=1e-5)
@@ -201,11 +215,11 @@ def test_joints_are_read_as_one_by_one() -> None:
     model = mujoco.MjModel.from_xml_string(f"<mujoco><worldbody>{loose.format('object')}{parts}</worldbody></mujoco>")
     data = mujoco.MjData(model)
     data.qpos[:], data.qvel[:] = np.arange(9), np.arange(8) + 100
-    found = positions_and_velocities(model, data, ["object", "robot0", "robot1"])
+    found = read_positions_and_velocities(model, data, ["object", "robot0", "robot1"])
     assert found is not None
     assert [a.tolist() for a in found] == [[7, 8], [106, 107]]
     model = mujoco.MjModel.from_xml_string(f"<mujoco><worldbody>{loose.format('robot')}{parts}</worldbody></mujoco>")
-    assert positions_and_velocities(model, mujoco.MjData(model), ["robot", "robot0", "robot1"]) is None
+    assert read_positions_and_velocities(model, mujoco.MjData(model), ["robot", "robot0", "robot1"]) is None
 
 
 def test_bfloat16_is_used_and_near() -> None:
@@ -265,7 +279,7 @@ def test_actions_keep_within_bounds() -> None:
     for kind in ("squashed", "noisy"):
         head = Head(kind, (1, 1))  # type: ignore[arg-type]
         assert np.abs(sample(head, params, rng)).max() <= 1
-        np.testing.assert_allclose(mode(head, params), np.tanh(params[:, :2]))
+        np.testing.assert_allclose(compute_mode(head, params), np.tanh(params[:, :2]))
 
 
 class Silent(Reach):

@@ -11,7 +11,7 @@ import store_tools as tools
 from gymnasium import spaces
 
 import slipstream as ss
-from slipstream.store.optimizer import SharedOptimizer, state_layout
+from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
 
 
@@ -54,10 +54,14 @@ class Aims:
 
 
 SETTINGS: dict[str, Any] = {
-    "workers": 1, "copies": 2, "seed": 3, "show": "none", "net": {"hidden": (32, 32), "activation": "relu"},
+    "workers": 1,
+    "copies": 2,
+    "seed": 3,
+    "show": "none",
+    "net": {"hidden": (32, 32), "activation": "relu"},
     "algo": {"random_steps": 200, "learning_rate": 3e-3, "gamma": 0.0, "tau": 0.05},
     "replay": {"kind": "uniform", "batch": 64, "start": 200, "updates_per_step": 0.5},
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(
@@ -92,7 +96,7 @@ def test_spans_with_zero_gradient_are_not_updated(kind: Any) -> None:
     spans = ((0, 5), (9, 14))
     size, found = 20, {}
     for resting in (spans, ()):
-        segment = tools.make(size, 1, 0, state=state_layout(kind, size), resting=resting)
+        segment = tools.make(size, 1, 0, state=get_state_layout(kind, size), resting=resting)
         store = Store(segment.path, 0)
         slot, stepper = store.slots[0], SharedOptimizer(store, kind, 1e-8, 0.9)
         slot.weights[:] = np.arange(size)

@@ -11,18 +11,24 @@ import pytest
 from goal_envs import Reach
 
 import slipstream as ss
-from slipstream.compat.numpy_acting import numpy_forward
-from slipstream.nets.acting import torch_forward
+from slipstream.compat.numpy_acting import make_numpy_forward
+from slipstream.nets.acting import make_torch_forward
 
 
 @pytest.fixture(scope="module")
 def trained(tmp_path_factory: pytest.TempPathFactory) -> Path:
     run = tmp_path_factory.mktemp("td3") / "run"
     ss.train(
-        Reach, run=run, algorithm="td3", workers=1, total_steps=200, show="none",
-        net={"hidden": (16, 16), "log_std": -2.0}, replay={"batch": 16, "start": 100, "learners": 1},
+        Reach,
+        run=run,
+        algorithm="td3",
+        workers=1,
+        total_steps=200,
+        show="none",
+        net={"hidden": (16, 16), "log_std": -2.0},
+        replay={"batch": 16, "start": 100, "learners": 1},
         algo={"noise": 0.1, "random_steps": 0},
-    )  # fmt: skip
+    )
     return run
 
 
@@ -34,7 +40,7 @@ def test_other_noise_and_weight_decay_count(trained: Path, tmp_path: Path) -> No
     run = shutil.copytree(trained, tmp_path / "run")
     ss.resume(run, env=Reach, total_steps=400, algo={"noise": 0.5, "weight_decay": 50.0}, show="none")
     before, after = (ss.load(r, env=Reach).network for r in (trained, run))
-    for path in (numpy_forward, torch_forward):
+    for path in (make_numpy_forward, make_torch_forward):
         params, _ = path(after)[0](np.zeros((1, 3), np.float32), np.zeros((1, 0), np.float32), np.zeros(1, bool))
         assert np.exp(params[0, 1]) == pytest.approx(0.5)
     assert after.weights[0].norm() < before.weights[0].norm() / 4

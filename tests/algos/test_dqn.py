@@ -34,9 +34,15 @@ class Table(torch.nn.Module):
 def batch(discount: float, action: int = 0, mask: tuple[bool, ...] = (True, True, True), weight: float = 1.0) -> Batch:
     one = np.ones(1, np.float32)
     return Batch(
-        np.zeros((1, 1), np.float32), np.array([action]), 0.5 * one, discount * one, np.ones((1, 1), np.float32),
-        np.array([mask]), weight * one, np.zeros(1, np.float32),
-    )  # fmt: skip
+        np.zeros((1, 1), np.float32),
+        np.array([action]),
+        0.5 * one,
+        discount * one,
+        np.ones((1, 1), np.float32),
+        np.array([mask]),
+        weight * one,
+        np.zeros(1, np.float32),
+    )
 
 
 ONLINE = [[1.0, 2.0, 3.0], [0.0, 5.0, 4.0]]
@@ -168,10 +174,15 @@ def test_targets_of_quantiles_by_hand(discount: float) -> None:
 def test_one_quantile_is_plain_q_learning(dueling: bool) -> None:
     rng = np.random.default_rng(0)
     b = Batch(
-        rng.normal(size=(9, 4)).astype(np.float32), rng.integers(0, 3, 9), rng.normal(size=9).astype(np.float32),
-        rng.choice([0.9, -0.9, 0.0], 9).astype(np.float32), rng.normal(size=(9, 4)).astype(np.float32),
-        np.ones((9, 3), bool), rng.random(9).astype(np.float32), np.zeros(9, np.float32),
-    )  # fmt: skip
+        rng.normal(size=(9, 4)).astype(np.float32),
+        rng.integers(0, 3, 9),
+        rng.normal(size=9).astype(np.float32),
+        rng.choice([0.9, -0.9, 0.0], 9).astype(np.float32),
+        rng.normal(size=(9, 4)).astype(np.float32),
+        np.ones((9, 3), bool),
+        rng.random(9).astype(np.float32),
+        np.zeros(9, np.float32),
+    )
     made = []
     for n in (0, 1):
         online, _, gradient = helpers.network(HEAD, quantiles=n)

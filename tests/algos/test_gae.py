@@ -101,9 +101,14 @@ def experience(draw):
     p = draw(st.sampled_from([0.0, 0.3, 0.8]))
     truncated = flags(p)
     return (
-        numbers(T, B), numbers(T + 1, B), flags(p), truncated, ~flags(draw(st.sampled_from([0.0, 0.3]))),
-        numbers(T, B), truncated & flags(0.5),
-    )  # fmt: skip
+        numbers(T, B),
+        numbers(T + 1, B),
+        flags(p),
+        truncated,
+        ~flags(draw(st.sampled_from([0.0, 0.3]))),
+        numbers(T, B),
+        truncated & flags(0.5),
+    )
 
 
 def by_definition(reward, value, terminated, truncated, valid, bootstrap, has_bootstrap, gamma, lam):

@@ -16,10 +16,10 @@ import pytest
 import slipstream as ss
 from slipstream.algos import ppo
 from slipstream.algos.compiled import GRADIENTS
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.run import Run
 from slipstream.nets.kernels import definitions
-from slipstream.training.assembly.compute_path import patches
+from slipstream.training.assembly.compute_path import list_patched_functions
 
 SOURCE = Path(ppo.__file__).read_text()
 TERM = '"policy_loss":', '"my_term": 1.0, "policy_loss":'
@@ -32,7 +32,9 @@ def differentiate(*arguments):
 
 def test_the_kernels_are_those_of_the_files() -> None:
     assert definitions.LOSSES.keys() == GRADIENTS.keys()
-    assert {definitions.edited(name) for name in GRADIENTS} == {""}, "change the kernels alike, then run `make kernels`"
+    assert {definitions.find_edited_file(name) for name in GRADIENTS} == {""}, (
+        "change the kernels alike, then run `make kernels`"
+    )
 
 
 @pytest.mark.parametrize(
@@ -49,7 +51,7 @@ def test_the_kernels_are_those_of_the_files() -> None:
 )
 def test_what_counts_as_an_edit(old: str, new: str, counts: bool) -> None:
     assert old in SOURCE
-    assert (definitions.checksum(SOURCE.replace(old, new)) != definitions.checksum(SOURCE)) == counts
+    assert (definitions.compute_checksum(SOURCE.replace(old, new)) != definitions.compute_checksum(SOURCE)) == counts
 
 
 def test_an_edit_to_the_clipping_runs_in_every_update(tmp_path: Path) -> None:
@@ -98,13 +100,13 @@ def test_differentiate_runs_only_for_its_loss(source: str, by_hand: bool | None,
 
 def test_a_copy_has_the_presets_of_its_original(tmp_path: Path) -> None:
     (file := tmp_path / "mine.py").write_text(SOURCE)
-    assert preset_for("ALE/Pong-v5", str(file)) == preset_for("ALE/Pong-v5", "ppo") | {"algorithm": str(file)}
+    assert find_preset("ALE/Pong-v5", str(file)) == find_preset("ALE/Pong-v5", "ppo") | {"algorithm": str(file)}
 
 
 def test_a_function_that_the_program_replaces_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert not patches(run := replace(Run(), algorithm="appo"))
+    assert not list_patched_functions(run := replace(Run(), algorithm="appo"))
     monkeypatch.setattr(ppo, "loss", lambda *_: None)
-    assert "ppo.loss is replaced" in patches(run)[0]
+    assert "ppo.loss is replaced" in list_patched_functions(run)[0]
 
 
 def test_a_copy_of_a_released_algorithm_finds_the_derivative_that_it_imports() -> None:

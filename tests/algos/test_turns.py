@@ -18,10 +18,18 @@ def returned(reward: Array, terminated: Array, truncated: Array, valid: Array, v
     """What is learned from one column, by every function: advantages, V-trace's three arrays, n-step returns."""
     none, zeros = np.zeros_like(valid), np.zeros_like(reward)
     r = Rollout(
-        obs=value[..., None], action=zeros, reward=reward, terminated=terminated, truncated=truncated, valid=valid,
-        starts=np.zeros((len(valid) + 1, 1), bool), bootstrap=zeros, has_bootstrap=none, state=np.zeros((1, 0)),
+        obs=value[..., None],
+        action=zeros,
+        reward=reward,
+        terminated=terminated,
+        truncated=truncated,
+        valid=valid,
+        starts=np.zeros((len(valid) + 1, 1), bool),
+        bootstrap=zeros,
+        has_bootstrap=none,
+        state=np.zeros((1, 0)),
         log_prob=zeros,
-    )  # fmt: skip
+    )
     advantage = gae(reward, value, terminated, truncated, valid, zeros, none, 0.9, 0.8, waits=r.waits)
     trace = vtrace(r, value, now, 0.9, 0.8)
     return [advantage, trace.change, trace.advantage, trace.rho, n_step_returns(r, value, 0.9)]

@@ -99,10 +99,18 @@ def one(reward, value, after, ratio, gamma=0.5, **more):
     column = lambda x: np.array(x, np.float32)[:, None]  # noqa: E731
     no = np.zeros((T, 1), bool)
     r = Rollout(
-        obs=np.zeros((T + 1, 1, 1)), action=no, reward=column(reward), terminated=no, truncated=no, valid=~no,
-        starts=np.zeros((T + 1, 1), bool), bootstrap=np.zeros((T, 1), np.float32), has_bootstrap=no,
-        state=np.zeros((1, 0)), log_prob=np.zeros((T, 1), np.float32),
-    )  # fmt: skip
+        obs=np.zeros((T + 1, 1, 1)),
+        action=no,
+        reward=column(reward),
+        terminated=no,
+        truncated=no,
+        valid=~no,
+        starts=np.zeros((T + 1, 1), bool),
+        bootstrap=np.zeros((T, 1), np.float32),
+        has_bootstrap=no,
+        state=np.zeros((1, 0)),
+        log_prob=np.zeros((T, 1), np.float32),
+    )
     got = vtrace(r, column([*value, after]), np.log(column(ratio)), gamma, **more)
     return (got.change[:, 0] + value).tolist(), got.advantage[:, 0].tolist(), got.rho[:, 0].tolist()
 
@@ -220,9 +228,9 @@ def test_frames_stored_once_are_the_observations_acted_on(T, B, stack, channels,
     frames = Stack(B, stack, (channels, 2, 2))
     starts = rng.random((T + 6, B)) < ends
     starts[0] = True
-    seen = np.stack([
-        frames.push(rng.integers(0, 256, (B, channels, 2, 2), np.uint8), s).reshape(B, -1, 2, 2) for s in starts
-    ])  # fmt: skip
+    seen = np.stack(
+        [frames.push(rng.integers(0, 256, (B, channels, 2, 2), np.uint8), s).reshape(B, -1, 2, 2) for s in starts]
+    )
     obs = seen[5:]  # the rollout begins in the middle of episodes
     newest = obs[:, :, -channels:]
     first = obs[0].reshape(B, stack, channels, 2, 2).swapaxes(0, 1)

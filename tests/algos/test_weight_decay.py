@@ -15,7 +15,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.errors import ConfigError
-from slipstream.store.optimizer import SharedOptimizer, state_layout
+from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
 from slipstream.training.assembly import store_contents
 
@@ -27,7 +27,7 @@ def test_steps_are_those_of_adamw_and_resting_spans_do_not_decay() -> None:
     resting, weight, bias = (torch.tensor(part) for part in first)
     adamw = torch.optim.AdamW([{"params": [weight]}, {"params": [bias], "weight_decay": 0}], 0.1, weight_decay=0.3)
     with (
-        closing(tools.make(12, 1, 0, state=state_layout("adam", 12), **spans)) as segment,
+        closing(tools.make(12, 1, 0, state=get_state_layout("adam", 12), **spans)) as segment,
         closing(Store(segment.path, 0)) as store,
     ):
         slot, stepper = store.slots[0], SharedOptimizer(store, "adam", 1e-8, 0.9, weight_decay=0.3)
@@ -43,7 +43,9 @@ def test_steps_are_those_of_adamw_and_resting_spans_do_not_decay() -> None:
 @pytest.mark.parametrize("algorithm", ["sac", "td3", "tqc"])
 def test_biases_temperature_and_novelty_are_left_alone(algorithm: str) -> None:
     options = {"algorithm": algorithm, "explore": "rnd", "net": {"hidden": (8,)}, "algo": {"weight_decay": 0.1}}
-    layout, _, parts = store_contents.layout(check_run(run_from_dict({"env": "Pendulum-v1", **options})), UserObjects())
+    layout, _, parts = store_contents.plan_store(
+        check_run(run_from_dict({"env": "Pendulum-v1", **options})), UserObjects()
+    )
     named = {(at, at + np.prod(shape)): name for name, shape, at in parts["pieces"]}
     assert any(name.startswith("novelty") for name in named.values())
     assert [named[span] for span in layout.decaying] == ["torso.layers.0.weight", "pi.weight", "weights.0", "weights.1"]

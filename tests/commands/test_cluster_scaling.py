@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from slipstream.commands.tune.cluster_scaling import Link, Work, predict, scaling, work_of
+from slipstream.commands.tune.cluster_scaling import Link, Work, estimate_costs, predict, predict_scaling
 from slipstream.commands.tune.tuning import Trial
 from slipstream.config.files import run_from_dict
 
@@ -36,11 +36,11 @@ def test_costs_come_from_trials() -> None:
     busy: dict[str, Any] = {"critical_batch": 1.0, "staleness": 0.0, "parameters": 1000}
     one = Trial(1, 5, 1_000, 10, 0.2, shares={"learner_busy_share": 0.3}, bytes_per_second=5e4, **busy)
     two = Trial(2, 5, 1_500, 15, 0.4, shares={"learner_busy_share": 0.6}, bytes_per_second=75e3, **busy)
-    work = work_of(run, [one, two])
+    work = estimate_costs(run, [one, two])
     assert work.samples == 100
     assert work.turn == pytest.approx(0.08)  # ten messages a second by a worker that waits for a fifth of it
     assert (work.hub, work.up, work.down, work.updates) == pytest.approx((0.04, 5e3, 4e3, 1.0))
     lines: list[str] = []
-    found = scaling(run, [one, two], Link(), lines.append)
+    found = predict_scaling(run, [one, two], Link(), lines.append)
     assert "no other node to measure" in lines[1]
     assert [p["workers"] for p in found["predicted"]] == [1, 2, 4, 16, 64, 256, 1024]

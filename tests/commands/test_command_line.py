@@ -255,14 +255,29 @@ def test_rejected(arguments: list[str], words: list[str], here: Path, capfd: pyt
 # -- options ------------------------------------------------------------------------------------------
 
 FLAGS = (
-    "record", "check-reads", "rule.staleness-scaling", "normalize-observations", "normalize-rewards",
-    "watch.tensorboard", "algo.normalize-advantages", "trace", "net.centre", "unit-invariant",
-)  # fmt: skip
+    "record",
+    "check-reads",
+    "rule.staleness-scaling",
+    "normalize-observations",
+    "normalize-rewards",
+    "watch.tensorboard",
+    "algo.normalize-advantages",
+    "trace",
+    "net.centre",
+    "unit-invariant",
+)
 # one takes long, the others are for other algorithms or environments: they are only parsed
 PARSED = (
-    "compile", "split.double-buffer", "agent-id", "replay.moved", "replay.filtered", "hierarchy.frozen",
-    "net.relative-goals", "replay.throttle", "net.orthogonal",
-)  # fmt: skip
+    "compile",
+    "split.double-buffer",
+    "agent-id",
+    "replay.moved",
+    "replay.filtered",
+    "hierarchy.frozen",
+    "net.relative-goals",
+    "replay.throttle",
+    "net.orthogonal",
+)
 
 
 def test_every_flag_is_tried_here() -> None:

@@ -17,10 +17,27 @@ from slipstream.commands import cli
 from slipstream.commands.compare import grid as compare
 from slipstream.commands.compare import report
 from slipstream.commands.compare import statistics as compare_statistics
-from slipstream.commands.compare.grid import Options, directory_of, entries, finished, grid, parse, plan, remembered
+from slipstream.commands.compare.grid import (
+    Options,
+    build_grid,
+    choose_directory,
+    parse,
+    plan,
+    read_finished_run,
+    read_stored_options,
+    split_entries,
+)
 from slipstream.commands.compare.one_run import collect
-from slipstream.commands.compare.statistics import Comparison, Measured, curve, interval, iqm, statistic, statistics
-from slipstream.commands.compare.target import common_target
+from slipstream.commands.compare.statistics import (
+    Comparison,
+    Measured,
+    bootstrap_interval,
+    compute_iqm,
+    compute_iqm_curve,
+    summarize_cell,
+    summarize_runs,
+)
+from slipstream.commands.compare.target import choose_common_target
 from slipstream.commands.train_options import train_options
 from slipstream.errors import ConfigError
 
@@ -43,29 +60,42 @@ from slipstream.errors import ConfigError
     ],
 )
 def test_lists(text: str, found: list[str]) -> None:
-    assert entries("updates", text) == found
+    assert split_entries("updates", text) == found
 
 
 def labels(algos: str, updates: str, compressions: str = "none") -> list[str]:
-    return [c.label for c in grid(algos, updates, compressions)]
+    return [c.label for c in build_grid(algos, updates, compressions)]
 
 
 def test_the_grid_of_the_manual() -> None:
     assert labels("a2c,ppo,a3c", "lock,hogwild,server") == ["a2c", "ppo", "a3c lock", "a3c hogwild", "a3c server"]
-    cells = grid("a2c,ppo,a3c", "lock,hogwild,server,server:quorum=2,sync", "none,topk:0.01")
+    cells = build_grid("a2c,ppo,a3c", "lock,hogwild,server,server:quorum=2,sync", "none,topk:0.01")
     assert [c.label for c in cells] == [
-        "a2c", "ppo", "a3c lock", "a3c hogwild", "a3c server", "a3c server topk:0.01", "a3c server quorum=2",
+        "a2c",
+        "ppo",
+        "a3c lock",
+        "a3c hogwild",
+        "a3c server",
+        "a3c server topk:0.01",
+        "a3c server quorum=2",
         "a3c server quorum=2 topk:0.01",
-    ]  # fmt: skip
-    assert cells[0].arguments() == ["--algorithm", "a3c", "--update", "sync"]  # a3c under sync is a2c: made once
-    assert cells[1].arguments() == ["--algorithm", "ppo", "--update", "sync"]
-    assert cells[-1].arguments() == [
-        "--algorithm", "a3c", "--update", "server", "--rule.quorum", "2", "--compress", "topk:0.01",
-    ]  # fmt: skip
+    ]
+    assert cells[0].build_arguments() == ["--algorithm", "a3c", "--update", "sync"]  # a3c under sync is a2c: made once
+    assert cells[1].build_arguments() == ["--algorithm", "ppo", "--update", "sync"]
+    assert cells[-1].build_arguments() == [
+        "--algorithm",
+        "a3c",
+        "--update",
+        "server",
+        "--rule.quorum",
+        "2",
+        "--compress",
+        "topk:0.01",
+    ]
     assert len({c.slug for c in cells}) == len(cells)
-    split = grid("impala,appo,a3c", "hogwild", "none")  # one learner makes all updates
+    split = build_grid("impala,appo,a3c", "hogwild", "none")  # one learner makes all updates
     assert [c.label for c in split] == ["impala", "appo", "a3c hogwild"]
-    assert split[0].arguments() == ["--algorithm", "impala", "--update", "lock"]
+    assert split[0].build_arguments() == ["--algorithm", "impala", "--update", "lock"]
     assert all(re.fullmatch(r"[\w.=,+-]+", c.slug) for c in cells)
 
 
@@ -78,15 +108,15 @@ def test_the_grid_of_the_manual() -> None:
     ],
 )
 def test_the_grid_in_words(algos: str, updates: str, said: str) -> None:
-    assert compare.described(grid(algos, updates, "none")) == said
+    assert compare.describe_grid(build_grid(algos, updates, "none")) == said
 
 
 def test_exploration_methods_multiply_the_configurations() -> None:
-    cells = grid("ppo,dqn", "lock", "none", "none,rnd")
+    cells = build_grid("ppo,dqn", "lock", "none", "none,rnd")
     assert [c.label for c in cells] == ["ppo explore=none", "ppo explore=rnd", "dqn explore=none", "dqn explore=rnd"]
-    assert cells[1].arguments() == ["--algorithm", "ppo", "--update", "sync", "--explore", "rnd"]
+    assert cells[1].build_arguments() == ["--algorithm", "ppo", "--update", "sync", "--explore", "rnd"]
     with pytest.raises(ConfigError, match=r"explore: .*'rdn'.*Did you mean 'rnd'"):
-        grid("ppo", "lock", "none", "rdn")
+        build_grid("ppo", "lock", "none", "rdn")
 
 
 def test_exploration_methods_alone_are_compared_with_the_preset() -> None:
@@ -98,11 +128,11 @@ def test_exploration_methods_alone_are_compared_with_the_preset() -> None:
 
 
 def test_a_comparison_without_exploring_keeps_its_place() -> None:
-    assert directory_of(Options("CartPole-v1")) == Path("runs/compare-CartPole-v1-88cbaca2")
+    assert choose_directory(Options("CartPole-v1")) == Path("runs/compare-CartPole-v1-88cbaca2")
 
 
 def test_options_of_a_rule_in_any_order_are_one_cell() -> None:
-    assert len(grid("a3c", "server:quorum=2+max-staleness=4,server:max_staleness=4+quorum=2", "none")) == 1
+    assert len(build_grid("a3c", "server:quorum=2+max-staleness=4,server:max_staleness=4+quorum=2", "none")) == 1
 
 
 @pytest.mark.parametrize(
@@ -142,7 +172,7 @@ def test_invalid_requests_of_the_grid(arguments: tuple[str, ...], said: str) -> 
         (["CartPole-v1", "--out", "full"], "full is not empty and holds no comparison"),
         (["CartPole-v1", "--out", "full/file"], "cannot make full/file"),
     ],
-)  # fmt: skip
+)
 def test_invalid_requests_before_anything_starts(
     arguments: list[str], said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -167,56 +197,73 @@ def test_a_missing_extra_is_one_line(
     package: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     find = compare_statistics.importlib.util.find_spec
-    monkeypatch.setattr(
-        compare_statistics.importlib.util, "find_spec", lambda p: None if p == package else find(p)
-    )  # fmt: skip
+    monkeypatch.setattr(compare_statistics.importlib.util, "find_spec", lambda p: None if p == package else find(p))
     assert cli.run(["compare", "CartPole-v1"]) == 2
     assert capsys.readouterr().err == f"slipstream: compare: needs {package}: pip install 'slipstream-rl[compare]'\n"
 
 
 def test_the_plan_goes_seed_by_seed(tmp_path: Path) -> None:
-    options = parse(["CartPole-v1", "--algos", "ppo,a3c", "--updates", "lock", "--seeds", "2", "--target", "-5",
-                     "--workers", "2", "--", "--algo.gamma", "0.9"])  # fmt: skip
+    options = parse(
+        [
+            "CartPole-v1",
+            "--algos",
+            "ppo,a3c",
+            "--updates",
+            "lock",
+            "--seeds",
+            "2",
+            "--target",
+            "-5",
+            "--workers",
+            "2",
+            "--",
+            "--algo.gamma",
+            "0.9",
+        ]
+    )
     jobs = plan(options, tmp_path)
     assert [(j.cell.label, j.seed) for j in jobs] == [("ppo", 0), ("a3c lock", 0), ("ppo", 1), ("a3c lock", 1)]
     assert jobs[1].directory == tmp_path / "a3c-lock-seed0"
     run = compare.check(jobs[1], lambda a: train_options(a)[0])
     assert (run.algorithm, run.update, run.workers, run.target_return, run.algo.gamma) == ("a3c", "lock", 2, -5.0, 0.9)
-    assert compare.command(options).endswith("--seeds 2 --target -5.0 --workers 2 -- --algo.gamma 0.9")
+    assert compare.format_command(options).endswith("--seeds 2 --target -5.0 --workers 2 -- --algo.gamma 0.9")
 
 
 def test_the_same_options_lead_to_the_same_place(tmp_path: Path) -> None:
     a = parse(["CartPole-v1", "--seeds", "3"])
-    assert directory_of(a) == directory_of(parse(["CartPole-v1", "--seeds", "5", "--json"]))
-    assert directory_of(a) != directory_of(parse(["CartPole-v1", "--seeds", "3", "--target", "9"]))
-    assert directory_of(parse(["my.package:A/B-v0"])).name.startswith("compare-A-B-v0-")
+    assert choose_directory(a) == choose_directory(parse(["CartPole-v1", "--seeds", "5", "--json"]))
+    assert choose_directory(a) != choose_directory(parse(["CartPole-v1", "--seeds", "3", "--target", "9"]))
+    assert choose_directory(parse(["my.package:A/B-v0"])).name.startswith("compare-A-B-v0-")
     saved = dataclasses.asdict(dataclasses.replace(a, out="elsewhere"))
     (tmp_path / "plan.json").write_text(json.dumps({"options": saved}))
-    assert remembered(Options(out=str(tmp_path))) == dataclasses.replace(a, out=str(tmp_path))
+    assert read_stored_options(Options(out=str(tmp_path))) == dataclasses.replace(a, out=str(tmp_path))
     with pytest.raises(ConfigError, match="changed with its ENV given too"):
-        remembered(Options(out=str(tmp_path), seeds=9))
+        read_stored_options(Options(out=str(tmp_path), seeds=9))
 
 
 # -- statistics ------------------------------------------------------------------------------------
 
 
 def test_interquartile_means_by_hand() -> None:
-    assert iqm(np.array([1.0, 2, 3, 100])) == 2.5
-    assert iqm(np.array([1.0, 2, 3, 4, 100])) == 3.0
-    assert iqm(np.array([1.0, 2, 6])) == 3.0  # a quarter of three is none
-    assert iqm(np.arange(8.0).reshape(2, 4), axis=1).tolist() == [1.5, 5.5]
+    assert compute_iqm(np.array([1.0, 2, 3, 100])) == 2.5
+    assert compute_iqm(np.array([1.0, 2, 3, 4, 100])) == 3.0
+    assert compute_iqm(np.array([1.0, 2, 6])) == 3.0  # a quarter of three is none
+    assert compute_iqm(np.arange(8.0).reshape(2, 4), axis=1).tolist() == [1.5, 5.5]
 
 
 def test_intervals_are_the_bootstrap_of_scipy() -> None:
     from scipy import stats  # takes seconds
 
     x = np.random.default_rng(3).normal(10, 2, 12)
-    s = statistic(list(x))
+    s = summarize_runs(list(x))
     assert s is not None
     expected = stats.bootstrap(
-        (x,), lambda v, axis: stats.trim_mean(v, 0.25, axis=axis), method="percentile", n_resamples=20_000,
+        (x,),
+        lambda v, axis: stats.trim_mean(v, 0.25, axis=axis),
+        method="percentile",
+        n_resamples=20_000,
         rng=np.random.default_rng(7),
-    ).confidence_interval  # fmt: skip
+    ).confidence_interval
     assert s.median == np.median(x)
     assert s.iqm == pytest.approx(np.sort(x)[3:9].mean())
     assert (s.low, s.high) == pytest.approx((expected.low, expected.high), abs=0.1)
@@ -224,17 +271,17 @@ def test_intervals_are_the_bootstrap_of_scipy() -> None:
 
 
 def test_few_runs_have_what_can_be_known() -> None:
-    assert statistic([]) is None
-    one = statistic([4.0])
+    assert summarize_runs([]) is None
+    one = summarize_runs([4.0])
     assert one is not None
     assert (one.n, one.median, one.iqm, one.low, one.high) == (1, 4.0, 4.0, None, None)
-    below = statistic([-4.0, -2.0, -1.0])
+    below = summarize_runs([-4.0, -2.0, -1.0])
     assert below is not None
     assert (below.open_median, below.open_iqm, below.open_low, below.open_high) == (False,) * 4
-    same = statistic([4.0, 4.0, 4.0])
+    same = summarize_runs([4.0, 4.0, 4.0])
     assert same is not None
     assert (same.low, same.high) == (4.0, 4.0)
-    assert interval(np.array([1.0])) is None
+    assert bootstrap_interval(np.array([1.0])) is None
 
 
 @pytest.mark.parametrize(
@@ -251,7 +298,7 @@ def test_few_runs_have_what_can_be_known() -> None:
 def test_lower_bounds_are_marked(
     values: list[float], censored: list[bool], median: bool, mean: bool, high: bool
 ) -> None:
-    s = statistic(values, censored)
+    s = summarize_runs(values, censored)
     assert s is not None
     assert (s.open_median, s.open_iqm, s.open_high) == (median, mean, high)
     assert s.n == len(values)
@@ -265,9 +312,17 @@ def test_lower_bounds_are_marked(
 def line(steps: int, wall: float, value: float | None, episodes: int = 100, **more: Any) -> dict[str, Any]:
     shares = {f"{k}_share": s for k, s in zip(compare_statistics.PHASES, (0.5, 0.3, 0.05, 0.1, 0.05), strict=True)}
     return {
-        "steps": steps, "updates": steps // 100, "wall": wall, "return": value, "return_episodes": episodes, **shares,
-        "worker_steps_per_second": [1.0, 1.0], "bytes_down": steps * 10, "bytes_up": steps * 5, **more,
-    }  # fmt: skip
+        "steps": steps,
+        "updates": steps // 100,
+        "wall": wall,
+        "return": value,
+        "return_episodes": episodes,
+        **shares,
+        "worker_steps_per_second": [1.0, 1.0],
+        "bytes_down": steps * 10,
+        "bytes_up": steps * 5,
+        **more,
+    }
 
 
 def plant(
@@ -281,17 +336,35 @@ def plant(
     (directory / "metrics.jsonl").write_text("".join(json.dumps(m) + "\n" for m in lines) + '{"steps": 99')
     if code == 0:
         summary = {
-            "steps": 4000, "updates": 40, "seconds": 8.0, "solved_at": solved, "steps_per_second": 500.0,
-            "seconds_to_solved": None if solved is None else 7.0, "wait_share": 0.25, "staleness_mean": 1.5,
-            "staleness_p99": 4.0, "staleness_histogram": [6, 3, 1, 0], "bytes_down": 40_000, "bytes_up": 20_000,
-            "bytes_trajectories": 0, "gradients_dropped_stale": 2,
-            "phases": dict(zip(compare_statistics.PHASES, (6.0, 4.0, 1.0, 4.0, 1.0), strict=True)), **more,
-        }  # fmt: skip
+            "steps": 4000,
+            "updates": 40,
+            "seconds": 8.0,
+            "solved_at": solved,
+            "steps_per_second": 500.0,
+            "seconds_to_solved": None if solved is None else 7.0,
+            "wait_share": 0.25,
+            "staleness_mean": 1.5,
+            "staleness_p99": 4.0,
+            "staleness_histogram": [6, 3, 1, 0],
+            "bytes_down": 40_000,
+            "bytes_up": 20_000,
+            "bytes_trajectories": 0,
+            "gradients_dropped_stale": 2,
+            "phases": dict(zip(compare_statistics.PHASES, (6.0, 4.0, 1.0, 4.0, 1.0), strict=True)),
+            **more,
+        }
         (directory / "summary.json").write_text(json.dumps(summary))
     record = {
-        "cell": cell, "seed": seed, "code": code, "error": error, "wall": 10.0, "cpu_seconds": 15.0, "gpu": None,
-        "peak_memory_mib": 250.0, "machine": {"cores": 2},
-    }  # fmt: skip
+        "cell": cell,
+        "seed": seed,
+        "code": code,
+        "error": error,
+        "wall": 10.0,
+        "cpu_seconds": 15.0,
+        "gpu": None,
+        "peak_memory_mib": 250.0,
+        "machine": {"cores": 2},
+    }
     return collect(directory, record)
 
 
@@ -301,18 +374,33 @@ def test_figures_of_a_run_that_reached_the_target(tmp_path: Path) -> None:
     assert (m.steps, m.seconds, m.updates) == (3000, 7.0, 30)  # updates: halfway between two lines
     assert m.figures == {
         "peak_return": 90.0,  # not the 400 that is a mean of three episodes
-        "success_rate": 0.75, "steps_per_second": 500.0, "bytes_per_update": 1500.0, "bytes_down_per_update": 1000.0,
-        "bytes_up_per_update": 500.0, "bytes_trajectories_per_update": 0.0,
-        "gb_per_hour": pytest.approx(60_000 / 8 * 3600 / 1e9), "gb_down_per_hour": pytest.approx(0.018),
-        "gb_up_per_hour": pytest.approx(0.009), "gb_trajectories_per_hour": 0.0, "peak_memory_mib": 250.0,
-        "cpu": 0.75, "gpu": None, "staleness_mean": 1.5, "staleness_p99": 4.0, "dropped_stale": 2,
-        "wait_share": 0.25, "torn_share": 0.02,
-    }  # fmt: skip
+        "success_rate": 0.75,
+        "steps_per_second": 500.0,
+        "bytes_per_update": 1500.0,
+        "bytes_down_per_update": 1000.0,
+        "bytes_up_per_update": 500.0,
+        "bytes_trajectories_per_update": 0.0,
+        "gb_per_hour": pytest.approx(60_000 / 8 * 3600 / 1e9),
+        "gb_down_per_hour": pytest.approx(0.018),
+        "gb_up_per_hour": pytest.approx(0.009),
+        "gb_trajectories_per_hour": 0.0,
+        "peak_memory_mib": 250.0,
+        "cpu": 0.75,
+        "gpu": None,
+        "staleness_mean": 1.5,
+        "staleness_p99": 4.0,
+        "dropped_stale": 2,
+        "wait_share": 0.25,
+        "torn_share": 0.02,
+    }
     assert tuple(sorted(m.figures)) == tuple(sorted(compare_statistics.FIGURES))
     assert m.curve == {
-        "steps": [1000, 2000, 4000], "wall": [2, 4, 8], "updates": [10, 20, 40], "return": [400, 90, 80],
+        "steps": [1000, 2000, 4000],
+        "wall": [2, 4, 8],
+        "updates": [10, 20, 40],
+        "return": [400, 90, 80],
         "episodes": [3, 100, 100],
-    }  # fmt: skip
+    }
     assert sum(m.phases.values()) == 16.0
 
 
@@ -336,8 +424,17 @@ def test_failures_are_reported_and_known_figures_are_kept(code: int, said: str, 
 
 
 def test_a_run_that_left_nothing(tmp_path: Path) -> None:
-    record = {"cell": "ppo", "seed": 0, "code": 0, "error": None, "wall": 1.0, "cpu_seconds": 1.0, "gpu": 0.5,
-              "peak_memory_mib": 0.0, "machine": {"cores": 2}}  # fmt: skip
+    record = {
+        "cell": "ppo",
+        "seed": 0,
+        "code": 0,
+        "error": None,
+        "wall": 1.0,
+        "cpu_seconds": 1.0,
+        "gpu": 0.5,
+        "peak_memory_mib": 0.0,
+        "machine": {"cores": 2},
+    }
     m = collect(tmp_path / "nothing", record)
     assert (m.reached, m.failure, m.steps, m.seconds) == (False, "it left no summary.json", 0, 0)
     assert m.figures["peak_return"] is None
@@ -346,14 +443,14 @@ def test_a_run_that_left_nothing(tmp_path: Path) -> None:
 
 def test_a_run_of_other_options_is_not_taken_for_ours(tmp_path: Path) -> None:
     job = plan(Options(env="CartPole-v1"), tmp_path)[0]
-    assert finished(job) is None
+    assert read_finished_run(job) is None
     job.directory.mkdir()
-    assert finished(job) is None  # half done
+    assert read_finished_run(job) is None  # half done
     (job.directory / "compare.json").write_text(json.dumps({"arguments": job.arguments, "code": 0}))
-    assert finished(job) == {"arguments": job.arguments, "code": 0}
+    assert read_finished_run(job) == {"arguments": job.arguments, "code": 0}
     (job.directory / "compare.json").write_text(json.dumps({"arguments": ["other"]}))
     with pytest.raises(ConfigError, match="was run with other options"):
-        finished(job)
+        read_finished_run(job)
 
 
 # -- the reports -----------------------------------------------------------------------------------
@@ -378,13 +475,19 @@ def comparison(tmp_path: Path) -> Comparison:
         plant(tmp_path, "a3c hogwild", 2, code=1, error="slipstream: worker 0 | <ended>"),
     ]
     return Comparison(
-        env="CartPole-v1", target=95.0, command="slipstream compare CartPole-v1", directory=str(tmp_path),
-        grid="a2c under sync; a3c under hogwild", cells=["a2c", "a3c hogwild"], runs=runs, machines=[MACHINE],
-    )  # fmt: skip
+        env="CartPole-v1",
+        target=95.0,
+        command="slipstream compare CartPole-v1",
+        directory=str(tmp_path),
+        grid="a2c under sync; a3c under hogwild",
+        cells=["a2c", "a3c hogwild"],
+        runs=runs,
+        machines=[MACHINE],
+    )
 
 
 def test_the_table(comparison: Comparison) -> None:
-    found = dict(report.tables(comparison))
+    found = dict(report.build_tables(comparison))
     head, a2c, hogwild = found["Environment steps to target"]
     assert head == ["", "reached", "failed", "median", "IQM", "95 % interval", "seeds 0, 1, 2"]
     assert a2c == ["a2c", "3/3", "0", "2,000", "2,000", "1,000 to 3,000", "1,000 · 2,000 · 3,000"]
@@ -406,7 +509,7 @@ def test_the_table(comparison: Comparison) -> None:
     assert dict(zip(head, a2c, strict=True))["torn reads at most %"] == "-"
     assert dict(zip(head, hogwild, strict=True))["torn reads at most %"] == "3.00 [2 of 3 runs]"
     assert found["Failures"][1:] == [["a3c hogwild, seed 2", "slipstream: worker 0 | <ended>"]]
-    assert any("written: " in t for t in report.text(comparison))
+    assert any("written: " in t for t in report.format_text(comparison))
 
 
 def learned(returns: list[float], episodes: int = 100, failure: str | None = None) -> Measured:
@@ -425,25 +528,26 @@ def learned(returns: list[float], episodes: int = 100, failure: str | None = Non
 
 def test_a_comparison_without_a_target_finds_one() -> None:
     runs = [learned([9.0, 0.0, 0.5, 0.88, 1.0]), learned([0.0, 0.0, 0.4]), learned([0.0, 0.0, 0.95], failure="killed")]
-    target, found = common_target([*runs, learned([5.0], 3)])
+    target, found = choose_common_target([*runs, learned([5.0], 3)])
     assert target == 0.9  # of the way from 0 to 1; 9 is the luck of three episodes
     assert [(r.reached, r.steps, r.seconds, r.updates) for r in found] == [
-        (True, 50.0, 50.0, 50.0), *((False, 99.0, 98.0, 97.0),) * 3,
-    ]  # fmt: skip
-    assert common_target([learned([0, -1000.0, -150.0])])[0] == -235.0
+        (True, 50.0, 50.0, 50.0),
+        *((False, 99.0, 98.0, 97.0),) * 3,
+    ]
+    assert choose_common_target([learned([0, -1000.0, -150.0])])[0] == -235.0
     for nothing in ([learned([0.0, 0.0, 0.0])], [learned([])], []):
-        assert common_target(nothing) == (None, nothing)
+        assert choose_common_target(nothing) == (None, nothing)
 
 
 def test_without_a_target_there_is_nothing_to_reach(comparison: Comparison) -> None:
     c = dataclasses.replace(comparison, target=None)
-    assert not any("to target" in title for title, _ in report.tables(c))
-    assert statistics(c, "a2c")["steps_to_target"] is None
+    assert not any("to target" in title for title, _ in report.build_tables(c))
+    assert summarize_cell(c, "a2c")["steps_to_target"] is None
     assert csv_rows(c)[0]["steps_to_target_median"] == ""
 
 
 def csv_rows(c: Comparison) -> list[dict[str, str]]:
-    return list(csv.DictReader(io.StringIO(report.csv_text(c))))
+    return list(csv.DictReader(io.StringIO(report.format_csv(c))))
 
 
 def test_the_csv_has_every_figure_of_every_seed(comparison: Comparison) -> None:
@@ -465,17 +569,24 @@ def test_the_files(comparison: Comparison, tmp_path: Path) -> None:
     markdown, page = ((tmp_path / f"comparison.{e}").read_text() for e in ("md", "html"))
     assert markdown.startswith("# CartPole-v1, to a mean return of 95: 2 configurations, 3 seeds each\n")
     found = dataclasses.replace(comparison, target=0.81, target_given=False)
-    assert "from the start of training." in report.notes(found)[-1]
-    assert "start of its workers included." in report.notes(comparison)[-1]
+    assert "from the start of training." in report.list_caveats(found)[-1]
+    assert "start of its workers included." in report.list_caveats(comparison)[-1]
     assert (
-        report.title_of(found)
+        report.format_title(found)
         == "CartPole-v1, to a mean return of 0.81 (90 % of the way to the best): 2 configurations, 3 seeds each"
     )
     assert "| a3c hogwild | 1/3 | 1 | > 4,000 |" in markdown
     assert r"worker 0 \| <ended>" in markdown
     assert page.count("<svg") == page.count("</svg>") == 4
-    for text in ("a3c hogwild", "worker 0 | &lt;ended&gt;", "A &lt;fast&gt; CPU", "environment steps",
-                 "seconds of training", "collect", "staleness (updates)"):  # fmt: skip
+    for text in (
+        "a3c hogwild",
+        "worker 0 | &lt;ended&gt;",
+        "A &lt;fast&gt; CPU",
+        "environment steps",
+        "seconds of training",
+        "collect",
+        "staleness (updates)",
+    ):
         assert text in page
     for outside in ("http", "//", "<script", "<link", "<image", "src=", "@import"):
         assert outside not in page, f"the page refers to something: {outside}"
@@ -487,21 +598,23 @@ def test_the_files(comparison: Comparison, tmp_path: Path) -> None:
 
 
 def test_different_machines_are_reported(comparison: Comparison) -> None:
-    assert not any("NOT" in n for n in report.notes(comparison))
+    assert not any("NOT" in n for n in report.list_caveats(comparison))
     two = dataclasses.replace(comparison, machines=[MACHINE, {**MACHINE, "cores": 4}])
-    assert any("NOT all made with the same machine" in n for n in report.notes(two))
+    assert any("NOT all made with the same machine" in n for n in report.list_caveats(two))
 
 
 def test_curves_are_interquartile_means_with_a_band(comparison: Comparison) -> None:
-    found = curve(comparison.of("a2c"), "steps")
+    found = compute_iqm_curve(comparison.select_runs("a2c"), "steps")
     assert found is not None
     grid, middle, band = found
     assert (grid[0], grid[-1]) == (1000, 4000)
     assert (middle[0], middle[-1]) == (400, 80)
     at = int(np.argmin(abs(grid - 2000)))
     assert band[0][at] < middle[at] < band[1][at]
-    one = comparison.of("a2c")[:1]
-    alone = curve(one, "wall")
+    one = comparison.select_runs("a2c")[:1]
+    alone = compute_iqm_curve(one, "wall")
     assert alone is not None
     assert alone[2] is None
-    assert curve([dataclasses.replace(one[0], curve={"steps": [], "wall": [], "return": []})], "steps") is None
+    assert (
+        compute_iqm_curve([dataclasses.replace(one[0], curve={"steps": [], "wall": [], "return": []})], "steps") is None
+    )

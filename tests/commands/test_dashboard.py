@@ -16,7 +16,7 @@ from harness import Live, command, train, until
 
 from slipstream.commands.report.server import Dashboard, start
 from slipstream.commands.report.write import report
-from slipstream.store.checkpoint import found
+from slipstream.store.checkpoint import list_checkpoints
 
 ENDLESS = {"workers": 1, "total_steps": 10**9, "target_return": None, "watch": {"every": 0.2, "checkpoint_every": 0.0}}
 in_a_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium on PATH: apt-get install chromium")
@@ -49,17 +49,17 @@ def test_a_run_is_steered(tmp_path: Path) -> None:
     def steer(live: Live) -> None:
         with served(tmp_path) as dashboard:
             live.steps_reach(500)
-            assert not found(directory)
+            assert not list_checkpoints(directory)
             assert str(live.pid) in post(dashboard, "checkpoint")
-            (saved,) = until(lambda: found(directory), 60, what="a checkpoint")
+            (saved,) = until(lambda: list_checkpoints(directory), 60, what="a checkpoint")
             live.steps_reach(int(saved.name) + 500)
             assert not (directory / ".save").exists()
-            assert len(found(directory)) == 1  # one for one wish
+            assert len(list_checkpoints(directory)) == 1  # one for one wish
             post(dashboard, "stop")
 
     outcome = train(directory, steer, **ENDLESS)
     assert str(outcome.error).startswith("stopped by SIGTERM at step")
-    assert len(found(directory)) == 2
+    assert len(list_checkpoints(directory)) == 2
 
 
 def test_once(tmp_path: Path) -> None:

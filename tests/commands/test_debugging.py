@@ -23,9 +23,15 @@ from slipstream.store import checkpoint
 from slipstream.store.recording import ENTRY, HEADER, PIECES, Kind, read
 
 SMALL: dict[str, Any] = {
-    "copies": 4, "total_steps": 2_500, "target_return": None, "net": {"hidden": (16, 16)}, "algo.rollout_steps": 4,
-    "watch": {"tensorboard": False}, "backend": "thread", "workers": 2,
-}  # fmt: skip
+    "copies": 4,
+    "total_steps": 2_500,
+    "target_return": None,
+    "net": {"hidden": (16, 16)},
+    "algo.rollout_steps": 4,
+    "watch": {"tensorboard": False},
+    "backend": "thread",
+    "workers": 2,
+}
 
 
 @pytest.fixture(scope="module")
@@ -55,8 +61,10 @@ def test_a_workers_computation_is_dumped(recorded: Path, tmp_path: Path) -> None
     assert told == done.looked_at
     mine = [e for e in read(recorded / "schedule.bin") if e["worker"] == worker and e["version"] <= 30][-1]
     assert (told["rollout"], told["update"], told["computed_from"]["tick"]) == (
-        mine["rollout"], mine["version"], mine["pulled"],
-    )  # fmt: skip
+        mine["rollout"],
+        mine["version"],
+        mine["pulled"],
+    )
     assert told["recorded"] == {"loss": mine["loss"], "gradient_norm": mine["norm"]}
     assert told["loss"]["loss"] == mine["loss"]
     arrays = np.load(tmp_path / "there.npz")  # no pickle: refused by default
@@ -95,7 +103,7 @@ def test_requests_that_cannot_be_met(recorded: Path) -> None:
         ({"worker": 5}, "those that have: 0, 1"),
         ({"worker": 1, "until_update": -1}, "had made nothing"),
         ({"begin": "17"}, "has no checkpoint 17; it has 0000"),
-        ({"begin": checkpoint.found(recorded)[-1], "worker": 0}, "was before"),
+        ({"begin": checkpoint.list_checkpoints(recorded)[-1], "worker": 0}, "was before"),
     ):
         with pytest.raises(ss.ConfigError, match=words):
             ss.replay(recorded, **options)  # type: ignore[arg-type]
@@ -104,23 +112,29 @@ def test_requests_that_cannot_be_met(recorded: Path) -> None:
 def test_a_worker_without_a_saved_state_is_not_begun_with_a_checkpoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("slipstream.envs.core.sync_vector.HISTORY", 3)  # as if its episodes were too long to be saved
+    monkeypatch.setattr(
+        "slipstream.envs.core.sync_vector.MAX_HISTORY_STEPS", 3
+    )  # as if its episodes were too long to be saved
     slow = tmp_path / "slow"
     slow.touch()
 
     def wait(live: Live) -> bool:
-        until(lambda: checkpoint.found(live.directory))
+        until(lambda: checkpoint.list_checkpoints(live.directory))
         live.steps_reach(live.steps + 100)
         slow.unlink()
         return False
 
     kept = {"checkpoint_every": 0.1, "keep_checkpoints": 1000, "tensorboard": False}
     run = train(
-        tmp_path / "r", wait, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)},
-        **{**SMALL, "watch": kept, "total_steps": 1_500}, algorithm="a3c",
-    )  # fmt: skip
+        tmp_path / "r",
+        wait,
+        env="bad_envs:Bad-v0",
+        env_kwargs={"slow": str(slow)},
+        **{**SMALL, "watch": kept, "total_steps": 1_500},
+        algorithm="a3c",
+    )
     assert run.error is None
-    there = checkpoint.found(run.directory)
+    there = checkpoint.list_checkpoints(run.directory)
     assert len(there) > 1
     with pytest.raises(ss.ConfigError, match=r"cannot be put back .* replay the run from its beginning"):
         ss.replay(run.directory, begin=there[0].name)
@@ -155,9 +169,10 @@ def test_two_runs_of_one_seed(recorded: Path, copied: Path, capsys: pytest.Captu
     raw = bytearray(file.read_bytes())
     entries = np.frombuffer(raw, ENTRY, -1, HEADER)
     at = next(  # two workers, of which the second had its weights before the first changed them
-        i for i in range(40, len(entries) - 1)
+        i
+        for i in range(40, len(entries) - 1)
         if entries["worker"][i] != entries["worker"][i + 1] and entries["pulled"][i + 1] < entries["tick"][i]
-    )  # fmt: skip
+    )
     for name in ("worker", "rollout", "pulled", "loss", "norm", "fingerprint"):  # they come the other way round
         entries[name][[at, at + 1]] = entries[name][[at + 1, at]]
     file.write_bytes(raw)

@@ -16,7 +16,7 @@ from random_runs import Arm, Choice, Parts, run_of
 
 import slipstream as ss
 from slipstream.commands import cli
-from slipstream.commands.export.verify import differences
+from slipstream.commands.export.verify import measure_differences
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 
@@ -88,9 +88,9 @@ def test_a_wrong_choice_is_found() -> None:
     """As from an action that is not counted from its start; equal choices may go either way."""
     head = Head("multi", (2, 3))
     one = {"parameters": np.array([[[0.0, 0.5, 1.0, 1.0, 0.2]]], np.float32), "action": np.array([[[1, 0]]])}
-    assert differences(head, one, {"action": np.array([[[1, 1]]])})["action"] == 0
-    assert differences(head, one, {"action": np.array([[[0, 0]]])})["action"] == 0.5
-    assert differences(head, one, {"action": np.array([[1, 0]])})["action"] == np.inf  # without its row
+    assert measure_differences(head, one, {"action": np.array([[[1, 1]]])})["action"] == 0
+    assert measure_differences(head, one, {"action": np.array([[[0, 0]]])})["action"] == 0.5
+    assert measure_differences(head, one, {"action": np.array([[1, 0]])})["action"] == np.inf  # without its row
 
 
 @pytest.mark.parametrize(

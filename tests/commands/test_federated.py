@@ -15,11 +15,17 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.commands.federate.local_learner import averageable, learn, local, mergeable, opened
+from slipstream.commands.federate.local_learner import (
+    learn,
+    make_local_run,
+    open_store,
+    to_averageable_moments,
+    to_mergeable_moments,
+)
 from slipstream.commands.federate.settings import from_flower
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run, UserObjects
-from slipstream.store.running_stats import merge_each, stats_of
+from slipstream.store.running_stats import compute_moments, merge_each
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "federated"
 
@@ -27,22 +33,22 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "federated"
 def test_averages_of_running_statistics_are_those_of_all_rows() -> None:
     rng = np.random.default_rng(0)
     sizes, rows = (7, 3), [rng.normal(i, 1 + i, (50, 4)) for i in range(3)]
-    each = [np.concatenate([stats_of(r[:, :3]), stats_of(r[:, 3:])]) for r in rows]
+    each = [np.concatenate([compute_moments(r[:, :3]), compute_moments(r[:, 3:])]) for r in rows]
     whole = each[0].copy()
     for other in each[1:]:
         merge_each(whole, other, sizes)
-    mean = mergeable(np.mean([averageable(m, sizes) for m in each], 0), sizes)
+    mean = to_mergeable_moments(np.mean([to_averageable_moments(m, sizes) for m in each], 0), sizes)
     np.testing.assert_allclose(mean * np.array([3, 1, 1, 1, 3, 3, 3, 3, 1, 3]), whole)
 
 
 def run_of(**options: Any) -> Run:
-    return local(run_from_dict({"env": "CartPole-v1", "copies": 2, "total_steps": 10_000, **options}))
+    return make_local_run(run_from_dict({"env": "CartPole-v1", "copies": 2, "total_steps": 10_000, **options}))
 
 
 @pytest.mark.parametrize("options", [{}, {"algorithm": "ppo", "normalize_observations": True}])
 def test_a_round_on_one_device(options: dict[str, Any]) -> None:
     run = run_of(**options)
-    with opened(run, UserObjects()) as (_, first, parts):
+    with open_store(run, UserObjects()) as (_, first, parts):
         assert sum(parts["moment_sizes"]) == len(first["moments"])
     rounds = [learn(run, UserObjects(), first, {}, 500, device=0, turn=0, proximal=mu) for mu in (0.0, 0.0, 100.0)]
     assert 500 <= rounds[0].steps < 800
@@ -78,9 +84,16 @@ def test_a_federation_continues_without_a_device_that_fails(tmp_path: Path) -> N
     pytest.importorskip("ray")
     said: list[str] = []
     found = ss.federate(
-        "slipstream/CartPoleVaried-v1", clients=3, rounds=2, local_steps=500, evaluate=2, run=tmp_path / "r",
-        client_env_kwargs=[{"length": 0.3}, {"length": 0.8}, {"length": -1.0}], copies=2, say=said.append,
-    )  # fmt: skip
+        "slipstream/CartPoleVaried-v1",
+        clients=3,
+        rounds=2,
+        local_steps=500,
+        evaluate=2,
+        run=tmp_path / "r",
+        client_env_kwargs=[{"length": 0.3}, {"length": 0.8}, {"length": -1.0}],
+        copies=2,
+        say=said.append,
+    )
     assert found.rounds == 2
     assert found.steps >= 2000
     assert sorted(found.devices) == ["0", "1"]
@@ -125,9 +138,14 @@ def test_real_devices_on_loopback(tmp_path: Path) -> None:
         wait_for(port)
         asked = ["--run-config", "rounds=2 local-steps=500 evaluate=2", "--stream"]
         done = subprocess.run(
-            ["flwr", "run", str(EXAMPLE), "here", *asked], env=environment, cwd=tmp_path, text=True, timeout=280,
-            capture_output=True, check=False,
-        )  # fmt: skip
+            ["flwr", "run", str(EXAMPLE), "here", *asked],
+            env=environment,
+            cwd=tmp_path,
+            text=True,
+            timeout=280,
+            capture_output=True,
+            check=False,
+        )
         assert "round 2/2" in done.stdout + done.stderr, done.stdout + done.stderr
     finally:
         for process in reversed(started):

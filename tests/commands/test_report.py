@@ -22,13 +22,13 @@ import pytest
 from slipstream.commands.report import charts, control, server
 from slipstream.commands.report.listing import find
 from slipstream.commands.report.metrics_file import Metrics, sample
-from slipstream.commands.report.page import content, document, duration, number
-from slipstream.commands.report.run_files import commands, groups, read_run
+from slipstream.commands.report.page import format_duration, format_number, render_content, render_document
+from slipstream.commands.report.run_files import group_runs, list_commands, read_run
 from slipstream.commands.report.write import report
 from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config, run_from_dict, save_config
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError
 
 HOSTILE = "</script><img src=http://example.com/x onerror=alert(1)>&amp;"
@@ -50,7 +50,7 @@ def make(
 ) -> Path:
     """A run directory as a finished run leaves it; `options` over the preset."""
     directory.mkdir(parents=True)
-    base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1", (options or {}).get("algorithm"))})
+    base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1", (options or {}).get("algorithm"))})
     save_config(check_run(run_from_dict({"workers": 2, **(options or {})}, base).as_new()), directory / "config.yaml")
     (directory / "metrics.jsonl").write_text("".join(line(100 * i, float(i)) for i in range(1, lines + 1)))
     (directory / "summary.json").write_text(json.dumps({"steps": 100 * lines, "solved_at": None}))
@@ -103,11 +103,11 @@ def test_metrics_are_read_incrementally(tmp_path: Path) -> None:
     metrics = Metrics(file)
     assert list(metrics["steps"]) == [100]  # the last line is being written
     file.write_text(line(100, 1.0) + "no json\n[1]\n" + line(200, 2.0, kl=3) + line(300, 4.0, entropy=None))
-    metrics.more()
+    metrics.read_new_lines()
     assert list(metrics["steps"]) == [100, 200, 300]
     np.testing.assert_array_equal(metrics["kl"], [math.nan, 3, math.nan])
     np.testing.assert_array_equal(metrics["entropy"], [1, 1, math.nan])
-    assert metrics.last("entropy") == 1
+    assert metrics.get_last("entropy") == 1
     assert metrics.worker_steps == [40, 80]  # rates times seconds
     assert metrics.staleness == [6, 3]
     assert np.isnan(metrics["nothing"]).all()
@@ -120,7 +120,7 @@ def test_metrics_of_a_resumed_run(tmp_path: Path) -> None:
     file.write_text(old + line(300, 3.0))
     metrics = Metrics(file)
     file.write_text(old + line(250, 0.5) + line(400, 1.5) + line(500, 2.5))
-    metrics.more()
+    metrics.read_new_lines()
     for found in (metrics, Metrics(file)):
         assert list(found["steps"]) == [100, 200, 250, 400, 500]
         assert list(found["elapsed"]) == [1, 2, 2.5, 3.5, 4.5]
@@ -143,7 +143,7 @@ def test_thinning_keeps_ends_and_extremes() -> None:
     x = np.arange(100_000.0)
     y = np.sin(x / 5000)
     y[77_777], y[33_333], y[5] = 40, -50, math.nan
-    a, b = charts.thin(x, y, 200)
+    a, b = charts.downsample_curve(x, y, 200)
     assert len(a) <= 202
     assert (a[0], a[-1]) == (0, 99_999)
     assert {(77_777.0, 40.0), (33_333.0, -50.0)} <= set(zip(a.tolist(), b.tolist(), strict=True))
@@ -152,7 +152,7 @@ def test_thinning_keeps_ends_and_extremes() -> None:
 
 def test_band_over_seeds() -> None:
     x = np.array([0.0, 10.0])
-    grid, middle, low, high = charts.band([(x, x + k) for k in range(4)] + [(x / 2, x / 2 + 1.5)])
+    grid, middle, low, high = charts.compute_iqm_band([(x, x + k) for k in range(4)] + [(x / 2, x / 2 + 1.5)])
     assert (grid[0], grid[-1]) == (0, 10)
     assert middle[0] == pytest.approx(1.5)
     assert (low <= middle).all()
@@ -161,10 +161,10 @@ def test_band_over_seeds() -> None:
 
 
 def test_numbers_as_people_read_them() -> None:
-    found = [number(v) for v in (0, 12345.6, 0.0012345, -1.5, None, math.nan, True, "x")]
+    found = [format_number(v) for v in (0, 12345.6, 0.0012345, -1.5, None, math.nan, True, "x")]
     dash = "\N{EN DASH}"
     assert found == ["0", "12,346", "0.001234", "\N{MINUS SIGN}1.5", dash, dash, dash, dash]
-    assert [duration(s) for s in (41.24, 750, 11_100, None)] == ["41.2 s", "12 min 30 s", "3 h 5 min", dash]
+    assert [format_duration(s) for s in (41.24, 750, 11_100, None)] == ["41.2 s", "12 min 30 s", "3 h 5 min", dash]
 
 
 # -- the run -----------------------------------------------------------------------------------------
@@ -203,24 +203,25 @@ def test_a_killed_run_is_no_finished_one(tmp_path: Path) -> None:
 )
 def test_the_command_trains_the_same(tmp_path: Path, options: dict[str, Any]) -> None:
     run = make(tmp_path / "run", options)
-    words = shlex.split(dict(commands(read_run(run)))["Train the same again"])
+    words = shlex.split(dict(list_commands(read_run(run)))["Train the same again"])
     assert words[:2] == ["slipstream", "train"]
     assert check_run(train_options(words[2:])[0]) == load_config(run / "config.yaml")
 
 
 def test_what_every_new_run_has_was_not_chosen_for_it(tmp_path: Path) -> None:
     run = make(tmp_path / "run", {"net": {"parts": True, "background": True, "sparse": True, "fast_lstm": False}})
-    words = shlex.split(dict(commands(read_run(run)))["Train the same again"])
+    words = shlex.split(dict(list_commands(read_run(run)))["Train the same again"])
     assert [word for word in words if word.startswith("--net")] == ["--net.fast-lstm"]
 
 
 def test_runs_are_grouped_by_configuration(tmp_path: Path) -> None:
     runs = [make(tmp_path / f"{u}{s}", {"update": u, "seed": s}) for u in ("lock", "sync") for s in range(2)]
-    found = groups([read_run(r) for r in runs])
+    found = group_runs([read_run(r) for r in runs])
     assert {name: [r.name for r in g] for name, g in found.items()} == {
-        "lock": ["lock0", "lock1"], "sync": ["sync0", "sync1"],
-    }  # fmt: skip
-    page = content([read_run(r) for r in runs])
+        "lock": ["lock0", "lock1"],
+        "sync": ["sync0", "sync1"],
+    }
+    page = render_content([read_run(r) for r in runs])
     (one, two) = page.charts["return-steps"]["series"]
     assert one["low"][5] <= one["y"][5] <= one["high"][5]
     assert (one["name"], one["hue"], two["hue"]) == ("lock", 0, 1)
@@ -275,16 +276,16 @@ def test_whatever_is_there_makes_a_page(tmp_path: Path, name: str, what: bytes |
     (run / name).unlink(missing_ok=True)
     if what is not None:
         (run / name).write_bytes(what)
-    Page(document(content([read_run(run)])))
+    Page(render_document(render_content([read_run(run)])))
 
 
 def test_a_run_of_another_version(tmp_path: Path) -> None:
     run = make(tmp_path / "run")
     (run / "config.yaml").write_text("env: Gone-v9\nalgorithm: forgotten\nquantum: {flux: 3}\n")
-    page = Page(document(content([read_run(run)])))
+    page = Page(render_document(render_content([read_run(run)])))
     assert "quantum.flux" in page.text
     (run / "config.yaml").write_text("env: [")
-    Page(document(content([read_run(run)])))
+    Page(render_document(render_content([read_run(run)])))
 
 
 def test_what_is_no_run_is_rejected(tmp_path: Path) -> None:
@@ -358,14 +359,17 @@ def test_requests_need_the_token_and_the_right_host(dashboard: server.Dashboard)
     port = dashboard.server_port
     here = f"http://127.0.0.1:{port}"
     refused = [
-        ask(dashboard, "/", token=None), ask(dashboard, "/", token="x"), ask(dashboard, "/?token=%C3%A9", token=None),
-        ask(dashboard, "/", Host=f"evil.example:{port}"), ask(dashboard, "/", Host=""),
+        ask(dashboard, "/", token=None),
+        ask(dashboard, "/", token="x"),
+        ask(dashboard, "/?token=%C3%A9", token=None),
+        ask(dashboard, "/", Host=f"evil.example:{port}"),
+        ask(dashboard, "/", Host=""),
         ask(dashboard, "/", Host=f"10.0.0.7:{port}"),
         ask(dashboard, f"/run/first/stop?token={dashboard.token}", "POST", token=None),
         ask(dashboard, "/run/first/stop", "POST", Origin="http://evil.example"),
         ask(dashboard, "/run/first/stop", "POST", Origin="null"),
         ask(dashboard, "/run/first/stop", "POST", Sec_Fetch_Site="cross-site"),
-    ]  # fmt: skip
+    ]
     assert [code for code, *_ in refused] == [403] * len(refused)
     assert not [text for _, text, _ in refused if dashboard.token in text]
     assert ask(dashboard, "/", Sec_Fetch_Site="cross-site")[0] == 200  # a link in a mail, token included
@@ -377,9 +381,19 @@ def test_requests_need_the_token_and_the_right_host(dashboard: server.Dashboard)
 
 @pytest.mark.parametrize(
     "path",
-    ["/run/../secret", "/run/%2e%2e/secret", "/run/first/../../secret", "/run//etc", "/run/", "/run/none", "/run/%00",
-     "/etc/passwd", "/run/..%2fsecret", "/live/run/%2e%2e%2fsecret"],
-)  # fmt: skip
+    [
+        "/run/../secret",
+        "/run/%2e%2e/secret",
+        "/run/first/../../secret",
+        "/run//etc",
+        "/run/",
+        "/run/none",
+        "/run/%00",
+        "/etc/passwd",
+        "/run/..%2fsecret",
+        "/live/run/%2e%2e%2fsecret",
+    ],
+)
 def test_no_way_out_of_the_directory(dashboard: server.Dashboard, path: str) -> None:
     code, text, _ = ask(dashboard, path)
     assert code == 404, text
@@ -390,8 +404,8 @@ def test_no_way_out_of_the_directory(dashboard: server.Dashboard, path: str) -> 
 def test_from_other_machines_it_is_asked_by_number_or_name(tmp_path: Path) -> None:
     with server.start(tmp_path, "0.0.0.0", 0) as dashboard:
         assert dashboard.open_to_all
-        assert dashboard.answers_to("192.168.1.5:6007")
-        assert not dashboard.answers_to("evil.example:6007")
+        assert dashboard.accepts_host("192.168.1.5:6007")
+        assert not dashboard.accepts_host("evil.example:6007")
         with pytest.raises(ConfigError, match="--port 0"):
             server.start(tmp_path, "0.0.0.0", dashboard.server_port)
 
@@ -438,7 +452,7 @@ def test_the_holder_of_the_lock_is_the_trainer(tmp_path: Path) -> None:
     file = tmp_path / ".lock"
     file.write_text(str(os.getpid()))
     with file.open("r+") as held:
-        assert control.trainer(tmp_path) is None  # open is not locked
+        assert control.find_trainer(tmp_path) is None  # open is not locked
         fcntl.flock(held, fcntl.LOCK_EX)
-        assert control.trainer(tmp_path) == os.getpid()
-    assert control.trainer(tmp_path) is None
+        assert control.find_trainer(tmp_path) == os.getpid()
+    assert control.find_trainer(tmp_path) is None

@@ -16,10 +16,10 @@ import optuna
 import pytest
 from harness import command, finish, start
 
-from slipstream.commands.search.metrics import Metric, metric_of
+from slipstream.commands.search.metrics import Metric, parse_metric
 from slipstream.commands.search.study import Search, open_study
 from slipstream.config.files import load_config, run_from_dict
-from slipstream.config.search_ranges import Choice, Range, parsed, ranges_of
+from slipstream.config.search_ranges import Choice, Range, get_search_space, parse_range
 
 QUICK = ["--total-steps", 1500, "--check", 1, "--check-seeds", 1, "--jobs", 2]
 
@@ -72,7 +72,9 @@ def test_trials_are_pruned_in_their_second_half_and_the_preset_never(tmp_path: P
 def instant(directory: Path, trained: Any = None) -> Search:
     """A search as a new process opens it, whose trials take no time."""
     base, metric = run_from_dict({"total_steps": 100}), Metric()
-    work = Search(open_study(directory, {}, metric), base, ranges_of(base, {}), metric, directory, lambda line: None)
+    work = Search(
+        open_study(directory, {}, metric), base, get_search_space(base, {}), metric, directory, lambda line: None
+    )
     result = SimpleNamespace(mean_return=1.0, seconds=1.0, steps=100)
     work.runner.train = lambda t, *_: (trained and trained(work, t.directory.name, t.should_stop), result)[1]
     return work
@@ -159,7 +161,7 @@ def test_failures_are_kept_and_end_a_hopeless_search(tmp_path: Path) -> None:
         (["--out", "damaged"], "search.journal: cannot be read"),
         (["--algo", "a3"], "Did you mean 'a3c'"),
     ],
-)  # fmt: skip
+)
 def test_an_invalid_request_is_one_line(tmp_path: Path, given: list[str], said: str) -> None:
     (tmp_path / "mine.yaml").write_text("env: CartPole-v1\n")
     (tmp_path / "damaged").mkdir()
@@ -175,29 +177,29 @@ def test_metrics() -> None:
     result = SimpleNamespace(mean_return=300.0, seconds=10.0, summary={"seconds_to_solved": 7.0})
     late = SimpleNamespace(mean_return=300.0, seconds=10.0, summary={"seconds_to_solved": None})
     worse = SimpleNamespace(mean_return=20.0, seconds=10.0, summary={"seconds_to_solved": None})
-    score = metric_of("wall-time-to 475")
-    assert metric_of("return").of(result) == 300.0
-    assert score.of(result) == 7.0 < score.of(late) < score.of(worse)
+    score = parse_metric("wall-time-to 475")
+    assert parse_metric("return").score_run(result) == 300.0
+    assert score.score_run(result) == 7.0 < score.score_run(late) < score.score_run(worse)
 
 
 def test_ranges() -> None:
     """As algorithms state them they hold what the preset has; what users give is taken as it is."""
-    assert parsed("x", "1e-5 .. 1e-2") == Range(1e-5, 1e-2)
-    assert parsed("x", "2..8").whole
+    assert parse_range("x", "1e-5 .. 1e-2") == Range(1e-5, 1e-2)
+    assert parse_range("x", "2..8").whole
     run = run_from_dict({"algorithm": "a3c", "algo": {"entropy": 0.0, "rollout_steps": 7, "learning_rate": 0.5}})
-    found = ranges_of(run, {})
+    found = get_search_space(run, {})
     assert found["algo.entropy"] == Range(1e-5, 0.03), "0 has no size"
     assert found["algo.learning_rate"].high == 0.5
     assert 7 in found["algo.rollout_steps"].values
-    whole = ranges_of(run, {"value_coefficient": "0..1", "rollout_steps": "4..1e2", "gamma": ["9e-1"]})
+    whole = get_search_space(run, {"value_coefficient": "0..1", "rollout_steps": "4..1e2", "gamma": ["9e-1"]})
     assert not whole["algo.value_coefficient"].whole
     assert whole["algo.rollout_steps"].whole
     assert whole["algo.gamma"] == Choice((0.9,))
-    assert ranges_of(run, {"copies": [4, 8]}) == {"copies": Choice((4, 8))}
+    assert get_search_space(run, {"copies": [4, 8]}) == {"copies": Choice((4, 8))}
 
 
 def test_every_algorithm_states_ranges_that_fit() -> None:
     from slipstream.config.registry import names
 
     for name in names("algorithm"):
-        assert len(ranges_of(run_from_dict({"algorithm": name}), {})) >= 4, name
+        assert len(get_search_space(run_from_dict({"algorithm": name}), {})) >= 4, name

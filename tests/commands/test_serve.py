@@ -74,7 +74,7 @@ def test_bad_clients_harm_nobody_and_a_stopped_run_continues(tmp_path: Path) -> 
         bad.socket.sendall((odd + b"\r\n") * 50 + b'{"obs": [0')
         bad.socket.shutdown(socket.SHUT_WR)
         assert [next(iter(json.loads(line))) for line in bad.lines] == ["action"] * 50 + ["error"]
-        crowd = [Client(port) for _ in range(tcp.MOST_CLIENTS)]
+        crowd = [Client(port) for _ in range(tcp.MAX_CLIENTS)]
         assert b"limit of 256" in crowd[-1].lines.readline()
         play(good, env)
         server.terminate()

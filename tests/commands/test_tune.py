@@ -13,12 +13,12 @@ import pytest
 from slipstream.commands.tune import tuning
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.session import worker_trials
-from slipstream.training.session.worker_trials import Trial, choose_workers, read_trial, recommend, worker_counts
+from slipstream.training.session.worker_trials import Trial, choose_workers, list_worker_counts, read_trial, recommend
 
-RUN = check_run(run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")}))
+RUN = check_run(run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")}))
 
 
 def a_trial(workers: int = 1, copies: int = 8, steps: float = 1000.0, updates: float = 10.0, **more: Any) -> Trial:
@@ -29,16 +29,24 @@ def a_trial(workers: int = 1, copies: int = 8, steps: float = 1000.0, updates: f
 
 def line(wall: float, steps: int, updates: int, rates: list[float], **more: Any) -> dict[str, Any]:
     return {
-        "wall": wall, "steps": steps, "updates": updates, "worker_steps_per_second": rates, "wait_share": 0.1,
-        "collect_share": 0.6, "clipped_share": 1.0, "staleness_mean": 1.0, "cores_busy": 1.5, **more,
-    }  # fmt: skip
+        "wall": wall,
+        "steps": steps,
+        "updates": updates,
+        "worker_steps_per_second": rates,
+        "wait_share": 0.1,
+        "collect_share": 0.6,
+        "clipped_share": 1.0,
+        "staleness_mean": 1.0,
+        "cores_busy": 1.5,
+        **more,
+    }
 
 
 # -- the quick form ----------------------------------------------------------------------------------
 
 
 def test_quick_form_takes_fewer_workers_where_they_are_as_fast(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker_trials, "usable_cores", lambda: 8)
+    monkeypatch.setattr(worker_trials, "count_usable_cores", lambda: 8)
     asked: list[tuple[int, float]] = []
 
     def measure(train: None, run: Any, seconds: float, critical_batch: float) -> Trial:
@@ -58,12 +66,17 @@ def test_quick_form_takes_fewer_workers_where_they_are_as_fast(monkeypatch: pyte
 @pytest.mark.parametrize(
     ("most", "cores", "counts"),
     [
-        (0, 1, [1, 2]), (0, 2, [1, 2, 3]), (0, 4, [1, 2, 3, 4, 6]), (0, 16, [1, 2, 4, 8, 15, 16, 24]),
-        (3, 8, [1, 2, 3]), (1, 2, [1]), (12, 8, [1, 2, 4, 7, 8, 12]),
+        (0, 1, [1, 2]),
+        (0, 2, [1, 2, 3]),
+        (0, 4, [1, 2, 3, 4, 6]),
+        (0, 16, [1, 2, 4, 8, 15, 16, 24]),
+        (3, 8, [1, 2, 3]),
+        (1, 2, [1]),
+        (12, 8, [1, 2, 4, 7, 8, 12]),
     ],
-)  # fmt: skip
+)
 def test_numbers_of_workers(most: int, cores: int, counts: list[int]) -> None:
-    assert worker_counts(most, cores) == counts
+    assert list_worker_counts(most, cores) == counts
 
 
 # -- reading a trial ---------------------------------------------------------------------------------
@@ -114,8 +127,12 @@ def test_the_proxy() -> None:
 
 def test_the_smallest_of_those_as_good_is_recommended() -> None:
     trials = [
-        a_trial(1, 8, 900), a_trial(1, 16, 960), a_trial(2, 8, 1000), a_trial(2, 4, 970), a_trial(3, 1, 985),
-    ]  # fmt: skip
+        a_trial(1, 8, 900),
+        a_trial(1, 16, 960),
+        a_trial(2, 8, 1000),
+        a_trial(2, 4, 970),
+        a_trial(3, 1, 985),
+    ]
     trials = [Trial(**{**vars(t), "updates_per_second": t.steps_per_second / 100}) for t in trials]
     assert (recommend(trials).workers, recommend(trials).copies) == (1, 16)
     assert (recommend(trials[2:]).workers, recommend(trials[2:]).copies) == (2, 4)
@@ -123,14 +140,14 @@ def test_the_smallest_of_those_as_good_is_recommended() -> None:
 
 def test_repeats_are_their_median() -> None:
     times = [a_trial(steps=s, wait_share=w, shares={"x": s}) for s, w in ((1, 0.5), (9, 0.1), (2, 0.3))]
-    t = tuning.middle(times)
+    t = tuning.compute_median_trial(times)
     assert (t.steps_per_second, t.wait_share, t.shares) == (2, 0.3, {"x": 2})
 
 
 def test_table_and_curve() -> None:
     trials = [a_trial(1, 8, 500, 5), a_trial(2, 16, 1000, 10)]
-    assert len(tuning.row(trials[0])) == len(tuning.HEAD)
-    lines = tuning.curve(trials)
+    assert len(tuning.format_row(trials[0])) == len(tuning.HEAD)
+    lines = tuning.draw_curve(trials)
     assert lines[1] == "   2 x 16   " + "#" * 20 + "." * 20
     assert lines[0] == "   1 x 8    " + "#" * 10 + "." * 10
     said = tuning.explain(trials, "lock")
@@ -181,11 +198,11 @@ def test_the_command_says_and_returns_the_same() -> None:
     options, rest = tuning.parse(["CartPole-v1", "--max-workers", "2", "--copies", "4", "8", "--update", "sync"])
     assert rest == ["CartPole-v1", "--update", "sync"]
     said: list[str] = []
-    found = tuning.command(options, Fake(), RUN, said.append)
+    found = tuning.run_command(options, Fake(), RUN, said.append)
     assert said[-1] == f"recommended: {found['options']}"
     assert found["options"] == "--workers {workers} --copies {copies}".format(**found["recommended"])
     assert [t["workers"] for t in found["trials"]] == [1, 1, 2, 2]
-    assert found["critical_batch"] == tuning.critical_batch_of(RUN)
+    assert found["critical_batch"] == tuning.estimate_critical_batch(RUN)
     json.dumps(found, allow_nan=False)
 
 
@@ -208,9 +225,15 @@ def test_an_interruption_names_no_directory_that_is_gone() -> None:
 
 @pytest.mark.parametrize(
     ("settings", "named"),
-    [({"workers": [0]}, "workers"), ({"copies": [0]}, "copies"), ({"repeats": 0}, "repeats"),
-     ({"seconds": 0.0}, "seconds"), ({"critical_batch": 0.0}, "critical_batch"), ({"copies": []}, "copies")],
-)  # fmt: skip
+    [
+        ({"workers": [0]}, "workers"),
+        ({"copies": [0]}, "copies"),
+        ({"repeats": 0}, "repeats"),
+        ({"seconds": 0.0}, "seconds"),
+        ({"critical_batch": 0.0}, "critical_batch"),
+        ({"copies": []}, "copies"),
+    ],
+)
 def test_invalid_options(settings: dict[str, Any], named: str) -> None:
     with pytest.raises(ConfigError, match=f"^{named}:"):
         tuning.tune(Fake(), RUN, **{"workers": [1], **settings})
@@ -218,9 +241,13 @@ def test_invalid_options(settings: dict[str, Any], named: str) -> None:
 
 @pytest.mark.parametrize(
     ("arguments", "named"),
-    [([], "which environment"), (["--seconds", "1"], "which environment"),
-     (["CartPole-v1", "--workers", "3"], "--workers"), (["CartPole-v1", "--run=x"], "--run")],
-)  # fmt: skip
+    [
+        ([], "which environment"),
+        (["--seconds", "1"], "which environment"),
+        (["CartPole-v1", "--workers", "3"], "--workers"),
+        (["CartPole-v1", "--run=x"], "--run"),
+    ],
+)
 def test_options_that_have_no_meaning(arguments: list[str], named: str) -> None:
     with pytest.raises(ConfigError, match=named):
         tuning.parse(arguments)

@@ -39,9 +39,21 @@ def test_table_curve_and_recommendation(tmp_path: Path, monkeypatch: pytest.Monk
 def test_json_is_all_there_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     environment(tmp_path, monkeypatch)
     done = command(
-        "tune-workers", "Acrobot-v1", "--seconds", 0.4, "--copies", 2, "--max-workers", 1, "--json",
-        "--critical-batch", 64, "--update", "server", cwd=tmp_path,
-    )  # fmt: skip
+        "tune-workers",
+        "Acrobot-v1",
+        "--seconds",
+        0.4,
+        "--copies",
+        2,
+        "--max-workers",
+        1,
+        "--json",
+        "--critical-batch",
+        64,
+        "--update",
+        "server",
+        cwd=tmp_path,
+    )
     assert done.code == 0, done.err
     assert done.json["recommended"] == {"workers": 1, "copies": 2}
     assert done.json["options"] == "--workers 1 --copies 2"

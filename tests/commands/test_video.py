@@ -339,9 +339,13 @@ def test_no_window_without_a_display(cartpole: Path, monkeypatch: pytest.MonkeyP
     ],
 )
 def test_rejected(
-    arguments: list[str], words: list[str], cartpole: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    arguments: list[str],
+    words: list[str],
+    cartpole: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
-) -> None:  # fmt: skip
+) -> None:
     monkeypatch.chdir(tmp_path)
     Path("here.mp4").mkdir()
     Path("file").write_text("")
@@ -399,7 +403,7 @@ def test_images_of_every_kind(shape: tuple[int, ...]) -> None:
         def render(self) -> Any:
             return np.full(shape, 7, np.uint8)
 
-    assert np.array_equal(stage.picture(Env(), "x"), np.full((6, 5, 3), 7))
+    assert np.array_equal(stage.to_rgb_frame(Env(), "x"), np.full((6, 5, 3), 7))
 
 
 @pytest.mark.parametrize("drawn", [None, "text", np.zeros((4, 4, 2)), []])
@@ -409,7 +413,7 @@ def test_a_frame_that_is_not_an_image(drawn: Any) -> None:
             return drawn
 
     with pytest.raises(ss.ConfigError, match="not an image"):
-        stage.picture(Env(), "x")
+        stage.to_rgb_frame(Env(), "x")
 
 
 @pytest.mark.parametrize("suffix", ["mp4", "gif"])
@@ -417,7 +421,7 @@ def test_frames_are_written_as_they_come(suffix: str, tmp_path: Path) -> None:
     """The file grows while a video is made; it has another name until the end."""
     rng, name = np.random.default_rng(0), f"a.{suffix}"
     deadline = time.monotonic() + 60
-    with encoder.written(tmp_path / name, 25) as strip:
+    with encoder.open_video(tmp_path / name, 25) as strip:
         while not any(file.stat().st_size for file in tmp_path.iterdir()):
             strip.add(rng.integers(0, 256, (200, 200, 3), dtype=np.uint8))
             assert time.monotonic() < deadline

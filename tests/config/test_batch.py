@@ -30,7 +30,7 @@ def any_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Presets are for patterns and for packages that may be missing; nothing is opened here."""
     monkeypatch.setattr(registry, "find", lambda env: env)
     monkeypatch.setattr(registry, "is_python", lambda env: False)
-    monkeypatch.setattr(planning, "usable_cores", lambda: 2)
+    monkeypatch.setattr(planning, "count_usable_cores", lambda: 2)
 
 
 def updates(run: Run) -> tuple[Fraction | float, Fraction | int]:
@@ -51,7 +51,7 @@ def derived(facts: Facts = SMALL, **options: Any) -> Plan:
 
 def all_presets() -> list[tuple[str, str]]:
     found = []
-    for pattern, options in presets._presets().items():
+    for pattern, options in presets._load_presets().items():
         named = {options.get("algorithm", Run.algorithm), *(name for name in names("algorithm") if name in options)}
         env = pattern.replace("*", "x")
         found += [(env, algorithm) for algorithm in sorted(named) if presets.has_preset(env, algorithm)]
@@ -62,7 +62,7 @@ def all_presets() -> list[tuple[str, str]]:
 def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -> None:
     for algorithm in (algorithm for name, algorithm in all_presets() if name == env):
         made = plan_for(env, {"algorithm": algorithm})
-        tuned = presets.preset_for(env, algorithm)
+        tuned = presets.find_preset(env, algorithm)
         on_two = resolve_again(made, cores=2).run
         assert (on_two.workers, on_two.copies) == (tuned.get("workers") or 2, tuned.get("copies", Run.copies))
         assert vars(on_two.algo).items() >= tuned.get("algo", {}).items()
@@ -130,7 +130,7 @@ def test_the_default_is_asynchronous_where_that_is_faster() -> None:
     def schedule(made: Plan, cores: int) -> str | None:
         return resolve_again(made, cores=cores).run.split.schedule
 
-    assert [schedule(derived(), cores) for cores in (1, 2)] == [None, "rounds" if library.loaded() else None]
+    assert [schedule(derived(), cores) for cores in (1, 2)] == [None, "rounds" if library.get_library() else None]
     assert schedule(derived(replace(SMALL, waits=True)), 1) == "independent"
     assert schedule(derived(replace(SMALL, waits=True), waits=False), 1) is None
     assert schedule(derived(**{"net.hidden": (512, 512)}), 2) is None

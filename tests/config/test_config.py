@@ -21,13 +21,13 @@ from slipstream.commands.train_options import train_options
 from slipstream.config import checks
 from slipstream.config import presets as preset
 from slipstream.config.checks import check_run
-from slipstream.config.files import differences, load_config, run_from_dict, run_to_dict, save_config
+from slipstream.config.files import list_differences, load_config, run_from_dict, run_to_dict, save_config
 from slipstream.config.options import Limits, Net, Watch
-from slipstream.config.presets import preset_for, preset_under
+from slipstream.config.presets import find_preset, find_preset_for_options
 from slipstream.config.registry import PACKAGE, find_rule, hyperparameters, names
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
-from slipstream.config.values import nested
+from slipstream.config.values import nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.envs.board_games import rows as board_games
 from slipstream.envs.gym import find
@@ -88,22 +88,22 @@ def test_a_configuration_is_replaced_whole(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("name", "value"), FIELDS, ids=[n for n, _ in FIELDS])
 def test_every_option_survives_yaml(tmp_path, name, value):
-    run = run_from_dict(nested({name: value}))
+    run = run_from_dict(nest_options({name: value}))
     assert get(run, name) == value
     assert type(get(run, name)) is type(value)
     assert get(run_from_dict({}), name) != value
     save_config(run, tmp_path / "run.yaml")
     assert load_config(tmp_path / "run.yaml") == run
-    assert [line.split(":")[0] for line in differences(run_from_dict({}), run)] == [name]
+    assert [line.split(":")[0] for line in list_differences(run_from_dict({}), run)] == [name]
 
 
 def test_all_options_at_once_survive_yaml(tmp_path):
     assert len(FIELDS) > 40
-    run = run_from_dict(nested(dict(FIELDS)))
+    run = run_from_dict(nest_options(dict(FIELDS)))
     save_config(run, tmp_path / "run.yaml")
     assert load_config(tmp_path / "run.yaml") == run
-    assert len(differences(run_from_dict({}), run)) == len(FIELDS)
-    assert differences(run, run) == []
+    assert len(list_differences(run_from_dict({}), run)) == len(FIELDS)
+    assert list_differences(run, run) == []
     assert run_from_dict(run_to_dict(run)) == run
 
 
@@ -128,7 +128,7 @@ def test_a_part_of_a_file_is_laid_over_the_base():
     base = run_from_dict({"seed": 5, "algo": {"gamma": 0.5}})
     run = run_from_dict({"algo": {"entropy": 0.25}}, base)
     assert (run.seed, run.algo.gamma, run.algo.entropy) == (5, 0.5, 0.25)
-    assert differences(base, run) == ["algo.entropy: 0.01 -> 0.25"]
+    assert list_differences(base, run) == ["algo.entropy: 0.01 -> 0.25"]
     assert base.algo.entropy == 0.01
 
 
@@ -159,24 +159,44 @@ def test_an_unknown_name_is_rejected_with_the_nearest(values, said):
 @pytest.mark.parametrize("name", [n for n, _ in FIELDS if not n.endswith("env_kwargs")])
 def test_a_value_of_the_wrong_type_is_rejected_by_name(name):
     with pytest.raises(ConfigError, match=name.replace(".", r"\.")):
-        run_from_dict(nested({name: ["x", {}]}))
+        run_from_dict(nest_options({name: ["x", {}]}))
     with pytest.raises(ConfigError, match=name.replace(".", r"\.")):
-        run_from_dict(nested({name: {"a": 1}}))
+        run_from_dict(nest_options({name: {"a": 1}}))
 
 
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("seed", 1.5), ("seed", True), ("seed", "1"), ("seed", None), ("total_steps", float("inf")),
-        ("total_steps", float("nan")), ("record", 1), ("record", "false"), ("record", None), ("algo.gamma", "x"),
-        ("algo.gamma", True), ("algo.gamma", None), ("env", 3), ("env", None), ("env_kwargs", [1]),
-        ("env_kwargs", "a"), ("net", "mlp"), ("algo", None), ("net.hidden", 64), ("net.hidden", "64"),
-        ("net.hidden", [1.5]), ("target_return", "high"), ("algorithm", 3), ("algorithm", ["a3c"]), ("workers", True),
+        ("seed", 1.5),
+        ("seed", True),
+        ("seed", "1"),
+        ("seed", None),
+        ("total_steps", float("inf")),
+        ("total_steps", float("nan")),
+        ("record", 1),
+        ("record", "false"),
+        ("record", None),
+        ("algo.gamma", "x"),
+        ("algo.gamma", True),
+        ("algo.gamma", None),
+        ("env", 3),
+        ("env", None),
+        ("env_kwargs", [1]),
+        ("env_kwargs", "a"),
+        ("net", "mlp"),
+        ("algo", None),
+        ("net.hidden", 64),
+        ("net.hidden", "64"),
+        ("net.hidden", [1.5]),
+        ("target_return", "high"),
+        ("algorithm", 3),
+        ("algorithm", ["a3c"]),
+        ("workers", True),
     ],
-)  # fmt: skip
+)
 def test_nothing_is_converted_by_accident(name, value):
     with pytest.raises(ConfigError, match=name.split(".")[-1]):
-        run_from_dict(nested({name: value}))
+        run_from_dict(nest_options({name: value}))
 
 
 @pytest.mark.parametrize(
@@ -193,7 +213,7 @@ def test_nothing_is_converted_by_accident(name, value):
     ],
 )
 def test_what_yaml_writes_otherwise_is_understood(name, given_, got):
-    value = get(run_from_dict(nested({name: given_})), name)
+    value = get(run_from_dict(nest_options({name: given_})), name)
     assert value == got
     assert type(value) is type(got)
 
@@ -235,13 +255,13 @@ def test_dashes_are_underscores():
 )
 def test_contradictions_and_ranges_are_checked_in_one_place(values, said):
     with pytest.raises(ConfigError) as e:
-        check_run(run_from_dict(nested(values)))
+        check_run(run_from_dict(nest_options(values)))
     for word in said:
         assert word in str(e.value)
 
 
 def test_a_checked_run_knows_its_number_of_workers(monkeypatch):
-    monkeypatch.setattr(checks, "usable_cores", lambda: 3)
+    monkeypatch.setattr(checks, "count_usable_cores", lambda: 3)
     assert check_run(run_from_dict({})).workers == 3
     assert check_run(run_from_dict({"workers": 5})).workers == 5
     assert check_run(run_from_dict({"workers": "auto"})).workers == "auto"
@@ -250,8 +270,8 @@ def test_a_checked_run_knows_its_number_of_workers(monkeypatch):
 
 @pytest.mark.parametrize(("cores", "options", "learners"), [(8, {}, 2), (1, {}, 1), (8, {"population": 2}, 1)])
 def test_a_checked_run_knows_its_number_of_learners(monkeypatch, cores, options, learners):
-    monkeypatch.setattr(checks, "usable_cores", lambda: cores)
-    sac = run_from_dict({"env": "Pendulum-v1", **preset_for("Pendulum-v1", "sac"), **options})
+    monkeypatch.setattr(checks, "count_usable_cores", lambda: cores)
+    sac = run_from_dict({"env": "Pendulum-v1", **find_preset("Pendulum-v1", "sac"), **options})
     assert sac.replay.learners == 0
     assert check_run(sac).replay.learners == learners
     chosen = run_from_dict({"replay": {"learners": 3}}, sac)
@@ -259,14 +279,14 @@ def test_a_checked_run_knows_its_number_of_learners(monkeypatch, cores, options,
 
 
 def test_dotted_names_become_nested():
-    assert nested({"a": 1, "algo.gamma": 0.9, "algo.entropy": 0.1}) == {
+    assert nest_options({"a": 1, "algo.gamma": 0.9, "algo.entropy": 0.1}) == {
         "a": 1,
         "algo": {"gamma": 0.9, "entropy": 0.1},
     }
-    assert nested({"algo": {"gamma": 0.9}, "algo.entropy": 0.1}) == {"algo": {"gamma": 0.9, "entropy": 0.1}}
-    assert nested({"algo.entropy": 0.1, "algo": {"gamma": 0.9}}) == {"algo": {"gamma": 0.9, "entropy": 0.1}}
-    assert nested({"env_kwargs": {"a.b": 1}}) == {"env_kwargs": {"a.b": 1}}  # the environment's own names
-    assert nested({"env_kwargs.map": "4x4"}) == {"env_kwargs": {"map": "4x4"}}
+    assert nest_options({"algo": {"gamma": 0.9}, "algo.entropy": 0.1}) == {"algo": {"gamma": 0.9, "entropy": 0.1}}
+    assert nest_options({"algo.entropy": 0.1, "algo": {"gamma": 0.9}}) == {"algo": {"gamma": 0.9, "entropy": 0.1}}
+    assert nest_options({"env_kwargs": {"a.b": 1}}) == {"env_kwargs": {"a.b": 1}}  # the environment's own names
+    assert nest_options({"env_kwargs.map": "4x4"}) == {"env_kwargs": {"map": "4x4"}}
 
 
 def presets() -> list[str]:
@@ -276,9 +296,9 @@ def presets() -> list[str]:
 
 def test_the_bonus_of_a_preset_is_for_its_own_exploration_method():
     grid = "MiniGrid-DoorKey-8x8-v0"
-    assert preset_for(grid)["explore_bonus"] == preset_for(grid, explore="counts")["explore_bonus"] == 0.02
+    assert find_preset(grid)["explore_bonus"] == find_preset(grid, explore="counts")["explore_bonus"] == 0.02
     for way in ("rnd", "none"):
-        assert "explore_bonus" not in preset_for(grid, explore=way)
+        assert "explore_bonus" not in find_preset(grid, explore=way)
         assert train_options([grid, "--explore", way])[0].explore_bonus == 0
 
 
@@ -286,7 +306,7 @@ def test_a2c_is_a3c_under_sync():
     asked = [
         train_options(["CartPole-v1", "--algo", "a2c"])[0],
         train_options(["CartPole-v1", "--algorithm=a2c", "--update", "sync"])[0],
-        run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1"), "algorithm": "a2c"}),
+        run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1"), "algorithm": "a2c"}),
     ]
     assert [(run.algorithm, run.update) for run in asked] == [("a3c", "sync")] * 3
     assert expand_aliases({"algo": "a2c"}) == {"algorithm": "a3c", "update": "sync"}
@@ -302,28 +322,34 @@ def test_a2c_is_a3c_under_sync():
 def test_the_discount_of_a_preset_is_for_its_own_turns(monkeypatch):
     monkeypatch.setattr("slipstream.envs.registry.find", str)  # the mazes need not be installed
     maze = "PointMaze_Large-v3"
-    own = preset_for(maze)
+    own = find_preset(maze)
     gamma, every = own["algo"]["gamma"], own["hierarchy"]["every"]
-    assert train_options([maze])[0].algo.gamma == preset_for(maze, every=every)["algo"]["gamma"] == gamma
-    assert preset_for(maze, every=2 * every)["algo"]["gamma"] == pytest.approx(gamma**2, abs=1e-4)
+    assert train_options([maze])[0].algo.gamma == find_preset(maze, every=every)["algo"]["gamma"] == gamma
+    assert find_preset(maze, every=2 * every)["algo"]["gamma"] == pytest.approx(gamma**2, abs=1e-4)
     for each in ({"hierarchy": {"every": 0}}, {"hierarchy.every": 0}, {"hierarchy.every": 1}):  # each step is a turn
-        assert preset_under(maze, None, each)["algo"]["gamma"] == pytest.approx(gamma ** (1 / every), abs=1e-4)
+        assert find_preset_for_options(maze, None, each)["algo"]["gamma"] == pytest.approx(
+            gamma ** (1 / every), abs=1e-4
+        )
     assert train_options([maze, "--hierarchy.every", str(2 * every)])[0].algo.gamma < gamma
     assert train_options([maze, "--hierarchy.every=0", "--algo.gamma", "0.5"])[0].algo.gamma == 0.5
-    assert preset_for("CartPole-v1", every=10) == preset_for("CartPole-v1")
+    assert find_preset("CartPole-v1", every=10) == find_preset("CartPole-v1")
 
 
 @pytest.mark.parametrize("env", presets())
 def test_presets_load_check_and_name_environments_that_exist(env):
-    run = check_run(run_from_dict({"env": env, **preset_for(env)}))
+    run = check_run(run_from_dict({"env": env, **find_preset(env)}))
     assert run.env == env
-    assert differences(run_from_dict({"env": env}), run)
+    assert list_differences(run_from_dict({"env": env}), run)
     if "*" in env:
         find("ALE/Pong-v5")  # registers the games
         families = {
-            "Fetch": "gymnasium_robotics", "PointMaze": "gymnasium_robotics", "AntMaze": "gymnasium_robotics",
-            "Panda": "panda_gym", "MiniGrid": "minigrid", "BabyAI": "minigrid",
-        }  # fmt: skip
+            "Fetch": "gymnasium_robotics",
+            "PointMaze": "gymnasium_robotics",
+            "AntMaze": "gymnasium_robotics",
+            "Panda": "panda_gym",
+            "MiniGrid": "minigrid",
+            "BabyAI": "minigrid",
+        }
         for start, package in families.items():
             if env.startswith(start):
                 pytest.importorskip(package)
@@ -341,23 +367,23 @@ def test_presets_load_check_and_name_environments_that_exist(env):
         return
     else:
         gym.spec(env)
-    assert preset_for(f"module:{env}") == preset_for(env)
+    assert find_preset(f"module:{env}") == find_preset(env)
 
 
 def test_a_preset_of_one_environment_goes_before_that_of_a_pattern(monkeypatch):
-    monkeypatch.setattr(preset, "_presets", lambda: {"A*": {"seed": 1}, "Ab": {"seed": 2}})
-    assert [preset_for(name) for name in ("Ab", "Ac", "b")] == [{"seed": 2}, {"seed": 1}, {}]
-    assert preset_for("module:Ac") == {"seed": 1}
+    monkeypatch.setattr(preset, "_load_presets", lambda: {"A*": {"seed": 1}, "Ab": {"seed": 2}})
+    assert [find_preset(name) for name in ("Ab", "Ac", "b")] == [{"seed": 2}, {"seed": 1}, {}]
+    assert find_preset("module:Ac") == {"seed": 1}
 
 
 def test_nan_in_an_argument_is_no_difference():
     a, b = (Run(env_kwargs={"missing": [float("nan")]}) for _ in range(2))
-    assert differences(a, b) == []
+    assert list_differences(a, b) == []
 
 
 def test_no_preset_is_no_options():
     assert len(presets()) == len(set(presets())) > 0
-    assert preset_for("NoSuchEnv-v1") == {}
+    assert find_preset("NoSuchEnv-v1") == {}
 
 
 @pytest.mark.parametrize(
@@ -416,7 +442,7 @@ def test_any_name_gets_an_answer(name, valid):
 
 def test_a_group_given_as_a_value_is_rejected_by_name():
     with pytest.raises(ConfigError, match=r"algo\.gamma: algo is given as 3 too"):
-        nested({"algo": 3, "algo.gamma": 1})
+        nest_options({"algo": 3, "algo.gamma": 1})
 
 
 @pytest.mark.parametrize("algorithm", [None, *names("algorithm")])
@@ -425,26 +451,26 @@ def test_every_preset_is_valid_for_every_algorithm(algorithm):
     environments = [e for file in files for ids in yaml.safe_load(file.read_text()) for e in ids.split()]
     assert "LunarLander-v3" in environments
     for env in environments:
-        made = run_from_dict({"env": env, **preset_for(env, algorithm)})
+        made = run_from_dict({"env": env, **find_preset(env, algorithm)})
         check_run(made)
         assert algorithm in (None, made.algorithm)
 
 
 def test_value_based_algorithms_do_not_inherit_a_centralized_critic():
     env = "pettingzoo:mpe/simple_spread_v4"
-    critics = [preset_for(env, name)["net"].get("critic") for name in ("a3c", "dqn", "nstep_q")]
+    critics = [find_preset(env, name)["net"].get("critic") for name in ("a3c", "dqn", "nstep_q")]
     assert critics == ["central", None, None]
 
 
 def test_a_preset_says_what_is_different_for_an_algorithm():
-    a3c, ppo = (run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1", a)}) for a in (None, "ppo"))
+    a3c, ppo = (run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1", a)}) for a in (None, "ppo"))
     assert (a3c.algorithm, a3c.algo.rollout_steps, a3c.copies) == ("a3c", 16, 8)
     assert (ppo.algorithm, ppo.algo.rollout_steps, ppo.copies, ppo.update) == ("ppo", 32, 4, "sync")
     assert ppo.target_return == a3c.target_return  # what is not different is the same
     assert a3c.reward_scale != ppo.reward_scale == 1  # but for what belongs to hyper-parameters
-    other = run_from_dict({"env": "LunarLander-v3", **preset_for("LunarLander-v3", "a3c")})
+    other = run_from_dict({"env": "LunarLander-v3", **find_preset("LunarLander-v3", "a3c")})
     assert (other.algorithm, other.update, other.normalize_rewards) == ("a3c", "lock", True)
-    assert preset_for("NoSuchEnv-v1", "ppo") == {"algorithm": "ppo"}
+    assert find_preset("NoSuchEnv-v1", "ppo") == {"algorithm": "ppo"}
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from plans import plan_for
 
 import slipstream as ss
 from slipstream.commands import cli
-from slipstream.commands.train_options import BOOLEANS, asked_for, options_of, train_options
+from slipstream.commands.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
 from slipstream.config import hints
 from slipstream.config.checks import check_run
 from slipstream.config.facts import Facts
@@ -24,7 +24,7 @@ from slipstream.config.plan import Source, list_values
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import hyperparameters, names
 from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
-from slipstream.config.values import ALIASES, nested
+from slipstream.config.values import ALIASES, nest_options
 from slipstream.nets.kernels import library
 
 SMALL = Facts("gaussian", features=4, dimensions=1)
@@ -81,7 +81,7 @@ def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, ca
     aliased = {aliases.get(name, name): value for name, value in options.items()}
     expected = load_config(ss.train(env, run=tmp_path / "run", show="none", **aliased).directory / "config.yaml")
     spellings = [["--config", str(tmp_path / "run" / "config.yaml")]]
-    for index, form in enumerate([options, aliased, nested(options)]):
+    for index, form in enumerate([options, aliased, nest_options(options)]):
         (tmp_path / f"{index}.yaml").write_text(yaml.safe_dump(form))
         spellings.append(["--config", str(tmp_path / f"{index}.yaml")])
     for form in (options, aliased):
@@ -104,7 +104,7 @@ def test_each_value_has_its_source(tmp_path: Path) -> None:
     assert plan.describe()[0] == "configuration: ppo, from the preset of MountainCarContinuous-v0"
 
 
-@pytest.mark.skipif(library.loaded() is None, reason="PPO gets a learner only with the kernels")
+@pytest.mark.skipif(library.get_library() is None, reason="PPO gets a learner only with the kernels")
 def test_only_a_choice_of_the_rule_takes_the_learner_away() -> None:
     def find_topology(**options: object) -> Topology:
         return check_run(plan_for("mine", {"workers": 2, **options}, SMALL).run).processes.topology
@@ -152,12 +152,14 @@ def test_a_hint_names_an_option_that_the_algorithm_takes(algorithm: str) -> None
 
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_every_boolean_flag_works_without_a_value(algorithm: str) -> None:
-    kinds = options_of(ss.Run) | options_of(hyperparameters(algorithm), "algo.")
+    kinds = list_option_types(ss.Run) | list_option_types(hyperparameters(algorithm), "algo.")
     flags = [name for name, kind in kinds.items() if kind in BOOLEANS]
     assert {"exclusive", "waits", "kernels", "trace"} <= set(flags)
     negated = ["{}{}no-{}".format(*name.rpartition(".")) for name in flags]
     for spelled, value in ((flags, True), (negated, False)):
-        settings = asked_for([*(f"--{name}" for name in spelled), "CartPole-v1", "--algo", algorithm]).settings
+        settings = parse_train_arguments(
+            [*(f"--{name}" for name in spelled), "CartPole-v1", "--algo", algorithm]
+        ).settings
         assert settings == {name.replace("-", "_"): value for name in flags} | {"algorithm": algorithm}
 
 

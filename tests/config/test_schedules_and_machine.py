@@ -16,7 +16,7 @@ from slipstream.errors import ConfigError
 from slipstream.schedule import scheduled
 from slipstream.store import recording
 from slipstream.store.recording import ENTRY, HEADER, Recorder
-from slipstream.watch.iqm import bootstrap, iqm
+from slipstream.watch.iqm import bootstrap, compute_iqm
 
 # -- schedules -------------------------------------------------------------------------------------
 
@@ -24,11 +24,20 @@ from slipstream.watch.iqm import bootstrap, iqm
 @pytest.mark.parametrize(
     ("shape", "steps", "value"),
     [
-        ("constant", 0, 0.8), ("constant", 10**9, 0.8), ("linear", 0, 0.8), ("linear", 25, 0.6), ("linear", 50, 0.4),
-        ("linear", 100, 0.0), ("linear", 101, 0.0), ("cosine", 0, 0.8), ("cosine", 50, 0.4), ("cosine", 25, 0.68284),
-        ("cosine", 100, 0.0), ("cosine", 500, 0.0),
+        ("constant", 0, 0.8),
+        ("constant", 10**9, 0.8),
+        ("linear", 0, 0.8),
+        ("linear", 25, 0.6),
+        ("linear", 50, 0.4),
+        ("linear", 100, 0.0),
+        ("linear", 101, 0.0),
+        ("cosine", 0, 0.8),
+        ("cosine", 50, 0.4),
+        ("cosine", 25, 0.68284),
+        ("cosine", 100, 0.0),
+        ("cosine", 500, 0.0),
     ],
-)  # fmt: skip
+)
 def test_schedules_by_hand(shape, steps, value):
     assert scheduled(0.8, shape, steps, 100) == pytest.approx(value, abs=1e-5)
 
@@ -62,7 +71,7 @@ def test_schedules_fall_and_keep_no_state(shape, a, b, horizon):
     ],
 )
 def test_quotas_of_both_versions_of_cgroups(v2, v1, period, limit):
-    assert machine.quota(v2, v1, period) == limit
+    assert machine.parse_cpu_quota(v2, v1, period) == limit
 
 
 @pytest.mark.parametrize(
@@ -91,7 +100,7 @@ def test_quotas_of_both_versions_of_cgroups(v2, v1, period, limit):
 def test_the_least_of_affinity_and_every_group_above(monkeypatch, files, affinity, usable):
     monkeypatch.setattr(machine, "_read", files.get)
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(affinity)), raising=False)
-    assert machine.usable_cores() == usable
+    assert machine.count_usable_cores() == usable
 
 
 MIB = 2**20
@@ -138,13 +147,13 @@ def test_memory_limits_as_docker_and_slurm_set_them(monkeypatch, files, environ,
     monkeypatch.setattr(machine, "_read", files.get)
     for name in ("SLURM_MEM_PER_NODE", "SLURM_MEM_PER_CPU", "SLURM_CPUS_ON_NODE"):
         monkeypatch.setenv(name, environ.get(name, ""))
-    assert machine.free_memory() == free
+    assert machine.measure_free_memory() == free
 
 
 @pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="affinity is Linux's")
 def test_a_process_pinned_to_one_core_uses_one():
     code = "import os; os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])\n"
-    code += "from slipstream.config.machine import usable_cores; print(usable_cores())"
+    code += "from slipstream.config.machine import count_usable_cores; print(count_usable_cores())"
     out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert out.stdout == "1\n"
 
@@ -241,23 +250,23 @@ def test_a_damaged_record_is_named(file):
     ],
 )
 def test_interquartile_mean_by_hand(x, value):
-    assert iqm(np.array(x, float)) == value
+    assert compute_iqm(np.array(x, float)) == value
 
 
 @given(st.lists(st.floats(-1e6, 1e6), min_size=1, max_size=30))
 def test_interquartile_mean_is_the_mean_of_the_middle(x):
     a = np.array(x)
-    assert a.min() <= iqm(a) + 1e-6
-    assert iqm(a) <= a.max() + 1e-6
-    assert iqm(a) == pytest.approx(iqm(a[::-1]))
-    assert iqm(2 * a + 1) == pytest.approx(2 * iqm(a) + 1, rel=1e-6, abs=1e-3)
+    assert a.min() <= compute_iqm(a) + 1e-6
+    assert compute_iqm(a) <= a.max() + 1e-6
+    assert compute_iqm(a) == pytest.approx(compute_iqm(a[::-1]))
+    assert compute_iqm(2 * a + 1) == pytest.approx(2 * compute_iqm(a) + 1, rel=1e-6, abs=1e-3)
 
 
 def test_bootstrap_interval():
     assert bootstrap(np.full(20, 7.0)) == (7.0, 7.0)
     x = np.random.default_rng(0).normal(10, 2, 100)
     low, high = bootstrap(x)
-    assert low < iqm(x) < high
+    assert low < compute_iqm(x) < high
     assert bootstrap(x) == (low, high)  # the same numbers every time
     # the middle half of a normal has a standard error of about 1.1 sigma / sqrt(n)
     assert (high - low) / (2 * 1.96) == pytest.approx(1.1 * x.std() / 10, rel=0.25)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from slipstream.commands import cli
 from slipstream.config.files import read_config
-from slipstream.config.yaml_files import MOST_BYTES, MOST_DEPTH, parse_yaml, read_yaml
+from slipstream.config.yaml_files import MAX_BYTES, MAX_DEPTH, parse_yaml, read_yaml
 from slipstream.errors import ConfigError
 
 
@@ -23,7 +23,7 @@ def chain(item: str, levels: int) -> str:
 
 
 PAST = {
-    "size": ("a: [" + "1," * MOST_BYTES + "]", "larger than 1 MiB"),
+    "size": ("a: [" + "1," * MAX_BYTES + "]", "larger than 1 MiB"),
     "nesting": ("a: " + "[" * 5000 + "]" * 5000, "line 1: nesting is deeper than 50"),
     "nesting by aliases": (chain("[@]", 100), "line 50: nesting is deeper than 50"),
     "aliases that multiply": (chain("[@, @, @, @, @, @, @, @, @]", 10), "aliases expand to more than"),
@@ -56,13 +56,13 @@ def test_the_command_line_has_the_same_limits(capsys: pytest.CaptureFixture[str]
 
 
 def test_at_the_limit_of_nesting() -> None:
-    assert parse_yaml("[" * MOST_DEPTH + "]" * MOST_DEPTH, "text")
+    assert parse_yaml("[" * MAX_DEPTH + "]" * MAX_DEPTH, "text")
 
 
 def test_the_configuration_of_a_stored_run_may_be_larger(tmp_path: Path) -> None:
-    (tmp_path / "config.yaml").write_text(f"env_kwargs: {{map: {'x' * MOST_BYTES}}}")
+    (tmp_path / "config.yaml").write_text(f"env_kwargs: {{map: {'x' * MAX_BYTES}}}")
     (tmp_path / "log.jsonl").touch()
-    assert len(read_config(tmp_path / "config.yaml")["env_kwargs"]["map"]) == MOST_BYTES
+    assert len(read_config(tmp_path / "config.yaml")["env_kwargs"]["map"]) == MAX_BYTES
 
 
 @given(

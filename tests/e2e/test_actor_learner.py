@@ -55,9 +55,13 @@ def test_killed_and_stopped_actors_and_learners_are_replaced_and_nothing_is_lost
         return True
 
     run = train(
-        tmp_path / "r", script, **SPLIT, total_steps=10**9, env_kwargs={"slow": str(slow)},
+        tmp_path / "r",
+        script,
+        **SPLIT,
+        total_steps=10**9,
+        env_kwargs={"slow": str(slow)},
         limits={"lock_seconds": 1.0, "hang_seconds": 2.0, "max_restarts": 20},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.Interrupted)
     assert max(times) < 5.0 * slack()
     assert run.summary["restarts"] >= 10
@@ -107,9 +111,12 @@ def test_checkpoints_in_the_middle_leave_nothing_in_flight(tmp_path: Path) -> No
         return True
 
     run = train(
-        tmp_path / "r", script, **{**SPLIT, "split": {"batch": 2, "queue": 3}}, total_steps=10**9,
+        tmp_path / "r",
+        script,
+        **{**SPLIT, "split": {"batch": 2, "queue": 3}},
+        total_steps=10**9,
         watch={"checkpoint_every": 0.3},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.Interrupted)
     assert run.summary["rollouts_dropped"] == 0  # at the end neither
     assert sum(run.summary["worker_steps"]) == run.summary["steps"]
@@ -123,9 +130,19 @@ def test_checkpoints_in_the_middle_leave_nothing_in_flight(tmp_path: Path) -> No
 @pytest.mark.quiet
 def test_ctrl_c_and_resume_from_the_command_line(tmp_path: Path) -> None:
     process = start(
-        "train", "CartPole-v1", "--algo", "appo", "--workers", 2, "--total-steps", 10**9, "--run", tmp_path / "r",
-        "--target-return", 1e9,
-    )  # fmt: skip
+        "train",
+        "CartPole-v1",
+        "--algo",
+        "appo",
+        "--workers",
+        2,
+        "--total-steps",
+        10**9,
+        "--run",
+        tmp_path / "r",
+        "--target-return",
+        1e9,
+    )
     live = Live(process.pid, tmp_path / "r")
     live.steps_reach(2_000)
     begun = time.monotonic()
@@ -158,9 +175,12 @@ def test_experience_that_is_not_finite_is_dropped_kept_and_counted(fault: str, t
     weights = ss.load(run.directory)
     assert weights is not None
     always = train(
-        tmp_path / "always", None, **{**SPLIT, "limits": {"max_nonfinite": 3}},
-        env_kwargs={"fault": fault, "at": 1}, total_steps=3_000,
-    )  # fmt: skip
+        tmp_path / "always",
+        None,
+        **{**SPLIT, "limits": {"max_nonfinite": 3}},
+        env_kwargs={"fault": fault, "at": 1},
+        total_steps=3_000,
+    )
     assert isinstance(always.error, ss.RunFailed)
     assert "not finite" in str(always.error)
 
@@ -198,9 +218,16 @@ def test_threads_do_the_same(tmp_path: Path) -> None:
 def test_pixels_with_double_buffering_and_two_threads(split: dict[str, Any], tmp_path: Path) -> None:
     pytest.importorskip("ale_py")
     run = train(
-        tmp_path / "r", env="ALE/Pong-v5", algorithm="impala", workers=1, copies=4, total_steps=600,
-        algo={"rollout_steps": 10}, net={"torso": "a3c"}, split=split,
-    )  # fmt: skip
+        tmp_path / "r",
+        env="ALE/Pong-v5",
+        algorithm="impala",
+        workers=1,
+        copies=4,
+        total_steps=600,
+        algo={"rollout_steps": 10},
+        net={"torso": "a3c"},
+        split=split,
+    )
     assert run.error is None
     assert 600 <= run.summary["steps"] <= 700
 
@@ -228,8 +255,12 @@ def test_a_hub_killed_in_a_checkpoint_is_replaced_there(settings: dict[str, Any]
         return True
 
     run = train(
-        tmp_path / "r", script, **settings, total_steps=10**9, watch={"checkpoint_every": 0.1},
+        tmp_path / "r",
+        script,
+        **settings,
+        total_steps=10**9,
+        watch={"checkpoint_every": 0.1},
         limits={"max_restarts": 20},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.Interrupted), run.error
     assert not run.log("did not come to the checkpoint")

@@ -14,17 +14,23 @@ import pytest
 from harness import Live, Outcome, command, resume, train
 
 import slipstream as ss
-from slipstream.store.checkpoint import newest
+from slipstream.store.checkpoint import load_newest
 from slipstream.store.recording import ENTRY, HEADER, read
 
 SMALL: dict[str, Any] = {
-    "copies": 4, "total_steps": 6000, "target_return": None, "net": {"hidden": (32, 32)}, "algo.rollout_steps": 8,
+    "copies": 4,
+    "total_steps": 6000,
+    "target_return": None,
+    "net": {"hidden": (32, 32)},
+    "algo.rollout_steps": 8,
     "watch": {"tensorboard": False},
-}  # fmt: skip
+}
 MEMORY: dict[str, Any] = {
-    "net": {"hidden": (32,), "core": "lstm", "core_size": 16}, "normalize_observations": True,
-    "normalize_rewards": True, "algo.optimizer": "rmsprop",
-}  # fmt: skip
+    "net": {"hidden": (32,), "core": "lstm", "core_size": 16},
+    "normalize_observations": True,
+    "normalize_rewards": True,
+    "algo.optimizer": "rmsprop",
+}
 
 
 def assert_identical(run: Outcome) -> ss.Replay:
@@ -106,9 +112,15 @@ def test_processes_with_workers_killed(rule: str, workers: int, tmp_path: Path) 
         return False
 
     run = train(
-        tmp_path / "r", kill, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)},
-        **SMALL, algorithm="ppo", update=rule, workers=workers,
-    )  # fmt: skip
+        tmp_path / "r",
+        kill,
+        env="bad_envs:Bad-v0",
+        env_kwargs={"slow": str(slow)},
+        **SMALL,
+        algorithm="ppo",
+        update=rule,
+        workers=workers,
+    )
     assert run.error is None
     assert run.summary["restarts"] == 2
     entries = read(run.directory / "schedule.bin")
@@ -125,7 +137,7 @@ def test_actors_and_a_learner(algorithm: str, tmp_path: Path) -> None:
     run = train(tmp_path / "r", **{**settings, "total_steps": 1_000})
     assert run.error is None
     assert assert_identical(run).rollouts > 10
-    middle = newest(run.directory)
+    middle = load_newest(run.directory)
     again = resume(run.directory, total_steps=2_000, watch={"keep_checkpoints": 1})
     assert again.error is None
     whole = assert_identical(again)
@@ -154,9 +166,14 @@ def test_actors_and_learners_killed(algorithm: str, tmp_path: Path) -> None:
         return False
 
     run = train(
-        tmp_path / "r", kill, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)},
-        **{**SMALL, **LEARNERS[algorithm], "total_steps": 3_000}, algorithm=algorithm.split("-")[0], workers=2,
-    )  # fmt: skip
+        tmp_path / "r",
+        kill,
+        env="bad_envs:Bad-v0",
+        env_kwargs={"slow": str(slow)},
+        **{**SMALL, **LEARNERS[algorithm], "total_steps": 3_000},
+        algorithm=algorithm.split("-")[0],
+        workers=2,
+    )
     assert run.error is None
     assert run.summary["restarts"] == 4
     entries = read(run.directory / "schedule.bin")

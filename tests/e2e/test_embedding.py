@@ -70,9 +70,15 @@ def test_script_without_a_guard(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_script_on_standard_input(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-"], input=STANDARD_INPUT, capture_output=True, text=True, cwd=tmp_path, env=environment(),
-        check=False, timeout=120,
-    )  # fmt: skip
+        [sys.executable, "-"],
+        input=STANDARD_INPUT,
+        capture_output=True,
+        text=True,
+        cwd=tmp_path,
+        env=environment(),
+        check=False,
+        timeout=120,
+    )
     assert done.returncode == 0, done
     assert done.stderr == ""
     begins, ended = done.stdout.splitlines()

@@ -62,9 +62,14 @@ def test_what_is_wrong_in_a_file_is_named_by_its_line(
 
 @pytest.mark.parametrize(
     ("given", "meant"),
-    [("--run-dir", "--run"), ("--steps", "--total-steps"), ("--lr", "--algo.learning-rate"),
-     ("--worker", "--workers"), ("--gamma", "--algo.gamma")],
-)  # fmt: skip
+    [
+        ("--run-dir", "--run"),
+        ("--steps", "--total-steps"),
+        ("--lr", "--algo.learning-rate"),
+        ("--worker", "--workers"),
+        ("--gamma", "--algo.gamma"),
+    ],
+)
 def test_options_of_other_libraries_get_a_suggestion(
     given: str, meant: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

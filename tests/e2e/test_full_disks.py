@@ -87,10 +87,28 @@ def test_disk_full(disk: SmallDisk, tmp_path: Path) -> None:
     seen, slow = disk.seen / "r", tmp_path / "slow"
     slow.touch()  # few updates to replay
     train = [
-        *COMMAND, "train", "bad_envs:Bad-v0", "--env-kwargs", f"{{slow: {slow}}}", "--copies", "2",
-        "--algo.rollout-steps", "5", "--workers", "2", "--total-steps", "1_000_000_000",
-        "--run", str(place), "--watch.checkpoint-every", "0.5", "--watch.every", "0.2", "--show", "plain",
-    ]  # fmt: skip
+        *COMMAND,
+        "train",
+        "bad_envs:Bad-v0",
+        "--env-kwargs",
+        f"{{slow: {slow}}}",
+        "--copies",
+        "2",
+        "--algo.rollout-steps",
+        "5",
+        "--workers",
+        "2",
+        "--total-steps",
+        "1_000_000_000",
+        "--run",
+        str(place),
+        "--watch.checkpoint-every",
+        "0.5",
+        "--watch.every",
+        "0.2",
+        "--show",
+        "plain",
+    ]
     process = start(*train, program=disk.inside, cwd=tmp_path, ready=False)
     live = Live(process.pid, place)
     saved = lambda: sorted(p.name for p in (seen / "checkpoints").glob("[0-9]*"))  # noqa: E731
@@ -133,8 +151,12 @@ def test_no_room_at_all(disk: SmallDisk, tmp_path: Path) -> None:
     disk.fill()
     done = subprocess.run(
         [*disk.inside, *COMMAND, "train", "CartPole-v1", "--run", str(tmp_path / "disk" / "r")],
-        capture_output=True, text=True, env=environment(ready=False), check=False, timeout=60,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        env=environment(ready=False),
+        check=False,
+        timeout=60,
+    )
     assert done.returncode in (1, 2), done
     assert "Traceback" not in done.stderr
     assert "No space left" in done.stderr

@@ -37,10 +37,14 @@ def best_move(policy: ss.Policy, count: int) -> int:
 @pytest.mark.parametrize(
     ("game", "options"),
     [
-        (Race, {}), (DeclaredRace, {}), (Race, DQN), (Race, {"algorithm": "impala"}), (Race, {"algorithm": "nstep_q"}),
+        (Race, {}),
+        (DeclaredRace, {}),
+        (Race, DQN),
+        (Race, {"algorithm": "impala"}),
+        (Race, {"algorithm": "nstep_q"}),
         (Race, {"net.core": "lstm"}),
     ],
-)  # fmt: skip
+)
 def test_it_learns_to_move_twice_and_win(game: type, options: dict[str, Any], tmp_path: Path) -> None:
     policy = ss.load(ss.train(game, total_steps=8_000, run=tmp_path / "r", **QUICK, **options))
     assert [best_move(policy, count) for count in (2, 3)] == [2, 2]  # any other move lets the opponent win

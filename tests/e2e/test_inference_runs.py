@@ -45,9 +45,13 @@ def test_killed_and_stopped_servers_and_actors_block_no_one(tmp_path: Path) -> N
         return True
 
     run = train(
-        tmp_path / "r", script, **ASKING, total_steps=10**9, watch={"checkpoint_every": 0.5},
+        tmp_path / "r",
+        script,
+        **ASKING,
+        total_steps=10**9,
+        watch={"checkpoint_every": 0.5},
         limits={"lock_seconds": 0.5, "max_restarts": 20},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.Interrupted), run.error
     assert run.summary["restarts"] >= 7
     assert_every_rollout_counts_once(run, run.summary["restarts"])
@@ -66,9 +70,15 @@ def test_cartpole_is_learned_with_an_inference_server(tmp_path: Path) -> None:
     reached = []
     for seed in (1, 2):
         run = train(
-            tmp_path / str(seed), None, algorithm="impala", workers=2, seed=seed, total_steps=150_000,
-            target_return=300, split={"inference": "server"},
-        )  # fmt: skip
+            tmp_path / str(seed),
+            None,
+            algorithm="impala",
+            workers=2,
+            seed=seed,
+            total_steps=150_000,
+            target_return=300,
+            split={"inference": "server"},
+        )
         reached.append(run.summary["mean_return"])
         if run.summary["solved_at"] is not None:
             assert run.summary["inference_away_share"] < 0.01  # it was waited for, but for a start on a busy machine

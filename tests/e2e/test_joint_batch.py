@@ -33,7 +33,7 @@ def same_experience(monkeypatch: pytest.MonkeyPatch) -> None:
 def trained(place: Path, workers: int, **options: Any) -> tuple[np.ndarray, int]:
     settings = {"algorithm": "ppo", "update": "sync", "algo": ALGO, "backend": "thread", "show": "none"} | options
     done = ss.train(Drift, run=place, workers=workers, copies=4 // workers, total_steps=384, waits=False, **settings)
-    return checkpoint.newest(place).arrays["weights"], done.updates
+    return checkpoint.load_newest(place).arrays["weights"], done.updates
 
 
 @pytest.mark.usefixtures("same_experience")

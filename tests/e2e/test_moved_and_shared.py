@@ -16,7 +16,7 @@ from plants import Match
 import slipstream as ss
 from benchmarks.common.clients import play
 from slipstream.commands import cli
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.store import run_lock
 from slipstream.training.session import requeue
@@ -66,7 +66,7 @@ def test_a_run_on_another_node_is_not_cleared(tmp_path: Path, monkeypatch: pytes
 
 def test_slurm_limits_the_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SLURM_CPUS_PER_TASK", "1")
-    assert usable_cores() == 1
+    assert count_usable_cores() == 1
 
 
 def test_a_short_program_that_is_terminated_trains_at_its_next_start(tmp_path: Path) -> None:

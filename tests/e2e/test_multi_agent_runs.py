@@ -54,8 +54,13 @@ class Band:
 
 RETURNS = {"horn": 4.0, "drum_0": 10.0, "drum_1": 18.0}
 SMALL: dict[str, Any] = {
-    "workers": 2, "copies": 2, "total_steps": 600, "backend": "thread", "show": "none", "watch": {"tensorboard": False},
-}  # fmt: skip
+    "workers": 2,
+    "copies": 2,
+    "total_steps": 600,
+    "backend": "thread",
+    "show": "none",
+    "watch": {"tensorboard": False},
+}
 
 
 @pytest.mark.parametrize("algorithm", ["a3c", "ppo", "nstep_q", "impala", "appo", "dqn"])
@@ -72,9 +77,13 @@ def test_every_algorithm_with_networks_that_differ(algorithm: str, tmp_path: Pat
 def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None:
     """With a memory, statistics and a critic of everything, under the server."""
     settings = {
-        "policies": "per-agent", "agent_id": True, "normalize_observations": True, "normalize_rewards": True,
-        "net": {"core": "lstm", "core_size": 8, "hidden": (8,), "critic": "central"}, "update": "server",
-    }  # fmt: skip
+        "policies": "per-agent",
+        "agent_id": True,
+        "normalize_observations": True,
+        "normalize_rewards": True,
+        "net": {"core": "lstm", "core_size": 8, "hidden": (8,), "critic": "central"},
+        "update": "server",
+    }
     run = ss.train(Band, run=tmp_path / "r", **SMALL, **settings)
     parts = json.loads((tmp_path / "r" / "parts.json").read_text())[0]["parts"]
     assert parts["networks"] == {"horn": ["horn"], "drum_0": ["drum_0"], "drum_1": ["drum_1"]}

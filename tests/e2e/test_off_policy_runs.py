@@ -20,9 +20,12 @@ from slipstream.store.counters import Counter
 
 LEARNER = 2  # its seat, after two actors
 SMALL: dict[str, Any] = {
-    **BAD, "workers": 2, "algorithm": "dqn", "algo": {"rollout_steps": 5, "n_step": 3, "target_every": 10},
+    **BAD,
+    "workers": 2,
+    "algorithm": "dqn",
+    "algo": {"rollout_steps": 5, "n_step": 3, "target_every": 10},
     "replay": {"start": 100, "batch": 16, "samples_per_insert": 4.0, "capacity": 2_000},
-}  # fmt: skip
+}
 
 
 def opened(disk: Path) -> set[str]:
@@ -54,9 +57,13 @@ def test_killed_actors_and_learners_are_replaced_and_every_step_counts_once(lear
 
     options = {**SMALL, "replay": {**SMALL["replay"], "place": str(disk), "learners": learners}}
     run = train(
-        tmp_path / "r", script, **options, total_steps=10**9, env_kwargs={"slow": str(slow)},
+        tmp_path / "r",
+        script,
+        **options,
+        total_steps=10**9,
+        env_kwargs={"slow": str(slow)},
         limits={"max_restarts": 20},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.Interrupted)
     assert run.summary["restarts"] >= 6
     sent = sum(run.summary["worker_steps"])
@@ -74,7 +81,7 @@ def test_a_budget_is_kept_and_a_resumed_run_keeps_its_replay_buffer(kind: str, t
     wanted = (first.summary["steps"] - 100) * 4.0 / 16
     assert first.summary["updates"] == pytest.approx(wanted, abs=2 * 5 * 4 * 4 * 4 / 16 + 8)
     assert first.summary["replay_size"] > 900
-    saved = checkpoint.newest(tmp_path / "r")
+    saved = checkpoint.load_newest(tmp_path / "r")
     _, arrays = checkpoint.read_part(saved.workers[LEARNER])
     kept = int(arrays["memory.heads"].sum())
     second = resume(tmp_path / "r", total_steps=2_000, replay={"place": str(tmp_path)})  # now on a disk
@@ -83,7 +90,7 @@ def test_a_budget_is_kept_and_a_resumed_run_keeps_its_replay_buffer(kind: str, t
     assert not second.log("replay buffer starts empty")
     gc.collect()  # what was mapped goes with the last view of it
     assert not opened(tmp_path)
-    _, arrays = checkpoint.read_part(checkpoint.newest(tmp_path / "r").workers[LEARNER])
+    _, arrays = checkpoint.read_part(checkpoint.load_newest(tmp_path / "r").workers[LEARNER])
     assert int(arrays["memory.heads"].sum()) > kept + 400  # rows of two columns
     third = resume(tmp_path / "r", total_steps=3_000, replay={"batch": 8})
     assert "replay.batch: 8 differs from the run's 16" in str(third.error)
@@ -115,7 +122,7 @@ def test_several_learners_share_the_updates(tmp_path: Path) -> None:
     options = {**SMALL, "replay": {**SMALL["replay"], "learners": 2}, "normalize_observations": True}
     run = train(tmp_path / "r", script, **options, total_steps=10**9)
     assert isinstance(run.error, ss.Interrupted)
-    loaded = checkpoint.newest(tmp_path / "r")
+    loaded = checkpoint.load_newest(tmp_path / "r")
     steps = run.summary["steps"]
     assert steps == sum(run.summary["worker_steps"])
     # one a row, also one of which nothing is learned
@@ -129,7 +136,7 @@ def test_several_learners_share_the_updates(tmp_path: Path) -> None:
     assert again.summary["steps"] >= steps + 500
     assert ss.replay(tmp_path / "r").identical
     with pytest.raises(ConfigError, match="only the first learner"):
-        ss.replay(tmp_path / "r", begin=checkpoint.newest(tmp_path / "r").path)
+        ss.replay(tmp_path / "r", begin=checkpoint.load_newest(tmp_path / "r").path)
 
 
 def test_a_replay_buffer_too_large_to_save_starts_empty_with_a_warning(tmp_path: Path) -> None:

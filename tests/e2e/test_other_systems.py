@@ -25,9 +25,14 @@ def like_macos(directory: Path, *arguments: object) -> subprocess.Popen[str]:
     (directory / "tmp").mkdir(exist_ok=True)
     environ = {**os.environ, "PYTHONPATH": str(HERE / "like_macos"), "TMPDIR": f"{directory}/tmp"}
     return subprocess.Popen(
-        [sys.executable, "-m", "slipstream", *map(str, arguments)], env=environ, cwd=directory, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0,
-    )  # fmt: skip
+        [sys.executable, "-m", "slipstream", *map(str, arguments)],
+        env=environ,
+        cwd=directory,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        process_group=0,
+    )
 
 
 @pytest.mark.quiet
@@ -81,7 +86,7 @@ def test_without_proc_a_program_that_trains_in_a_thread_gets_no_sigterm(
     monkeypatch.setattr(control.signal, "SIGTERM", 0)  # harmless, should the test fail
     live = ss.start("CartPole-v1", run=tmp_path, workers=1, total_steps=10**9, target_return=None, backend="thread")
     try:
-        until(lambda: run_lock.trainer(tmp_path))
+        until(lambda: run_lock.find_trainer(tmp_path))
         with pytest.raises(ss.ConfigError, match="SIGTERM would end"):
             control.stop(tmp_path)
     finally:

@@ -98,9 +98,16 @@ def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, 
     kwargs = {"folder": tmp_path, **options.get("env_kwargs", {})}
     found: list[int] = []
     run = ss.train(
-        Robot, workers=1, copies=1, total_steps=1200 if options else 4000, evaluate_every=500, evaluate_episodes=2,
-        show="none", on_evaluation=lambda _, e: found.append(e["steps"]), **{**options, "env_kwargs": kwargs},
-    )  # fmt: skip
+        Robot,
+        workers=1,
+        copies=1,
+        total_steps=1200 if options else 4000,
+        evaluate_every=500,
+        evaluate_episodes=2,
+        show="none",
+        on_evaluation=lambda _, e: found.append(e["steps"]),
+        **{**options, "env_kwargs": kwargs},
+    )
     assert len(found) >= 2
     assert run.steps >= 1200
     assert load_config(run.directory / "config.yaml").has_learner  # so acting does not wait for gradients
@@ -114,9 +121,16 @@ def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, 
 def test_open_environments_have_different_indices(tmp_path: Path) -> None:
     (folder := tmp_path / "devices").mkdir()
     ss.train(
-        Device, env_kwargs={"folder": folder, "goals": True}, workers=2, copies=2, total_steps=1100, show="none",
-        evaluate_every=300, evaluate_episodes=3, replay={"learners": 1},
-    )  # fmt: skip
+        Device,
+        env_kwargs={"folder": folder, "goals": True},
+        workers=2,
+        copies=2,
+        total_steps=1100,
+        show="none",
+        evaluate_every=300,
+        evaluate_episodes=3,
+        replay={"learners": 1},
+    )
     assert sorted(p.name for p in folder.iterdir()) == [*map(str, range(4 + 1 + 3))]  # actors, learner, evaluation
 
 

@@ -195,15 +195,27 @@ def test_custom_sampler_and_compression_from_files(tmp_path: Path, monkeypatch: 
     for name, text in (("few", REPLAYED), ("even", SAMPLER), ("half", COMPRESSION)):
         Path(f"{name}.py").write_text(text)
     run = ss.train(
-        "CartPole-v1", algorithm="./few.py", replay={"kind": "./even.py", "start": 200}, workers=1, total_steps=2_000,
-        run="r", show="none", backend="thread",
-    )  # fmt: skip
+        "CartPole-v1",
+        algorithm="./few.py",
+        replay={"kind": "./even.py", "start": 200},
+        workers=1,
+        total_steps=2_000,
+        run="r",
+        show="none",
+        backend="thread",
+    )
     assert run.updates > 0
     assert ss.replay(run).identical
     run = ss.train(
-        "CartPole-v1", update="server", compress="./half.py", workers=1, total_steps=2_000, run="s", show="none",
+        "CartPole-v1",
+        update="server",
+        compress="./half.py",
+        workers=1,
+        total_steps=2_000,
+        run="s",
+        show="none",
         backend="thread",
-    )  # fmt: skip
+    )
     assert ss.replay(run).identical
 
 

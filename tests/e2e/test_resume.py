@@ -17,9 +17,14 @@ from slipstream.store.recording import read
 
 STEPS = 4000
 SMALL: dict[str, Any] = {
-    "workers": 1, "copies": 4, "total_steps": STEPS, "target_return": None, "net": {"hidden": (32, 32)},
-    "algo.rollout_steps": 8, "watch": {"every": 0.1, "histograms_every": 0.2},
-}  # fmt: skip
+    "workers": 1,
+    "copies": 4,
+    "total_steps": STEPS,
+    "target_return": None,
+    "net": {"hidden": (32, 32)},
+    "algo.rollout_steps": 8,
+    "watch": {"every": 0.1, "histograms_every": 0.2},
+}
 
 
 def lines(run: Outcome) -> list[dict[str, Any]]:
@@ -135,10 +140,27 @@ def test_killed_outright(tmp_path: Path) -> None:
     """kill -9 of the whole run: it goes on from its last checkpoint, and record and curves are cut back to that."""
     run = tmp_path / "r"
     process = start(
-        "train", "CartPole-v1", "--workers", 2, "--copies", 4, "--total-steps", 10**9, "--run", run,
-        "--target-return", "None", "--watch.checkpoint-every", 0.4, "--watch.every", 0.05,
-        "--watch.histograms-every", 0.1, "--show", "none",
-    )  # fmt: skip
+        "train",
+        "CartPole-v1",
+        "--workers",
+        2,
+        "--copies",
+        4,
+        "--total-steps",
+        10**9,
+        "--run",
+        run,
+        "--target-return",
+        "None",
+        "--watch.checkpoint-every",
+        0.4,
+        "--watch.every",
+        0.05,
+        "--watch.histograms-every",
+        0.1,
+        "--show",
+        "none",
+    )
     live = Live(process.pid, run)
     room = run / "checkpoints"
     until(lambda: len(list(room.glob("[0-9]*"))) >= 2, what="two checkpoints")
@@ -206,9 +228,14 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
         return True
 
     run = train(
-        directory, script=wait, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow)}, backend="thread",
-        **{**SMALL, "total_steps": 10**9, "watch": {"checkpoint_every": 0.2}}, algorithm="a3c",
-    )  # fmt: skip
+        directory,
+        script=wait,
+        env="bad_envs:Bad-v0",
+        env_kwargs={"slow": str(slow)},
+        backend="thread",
+        **{**SMALL, "total_steps": 10**9, "watch": {"checkpoint_every": 0.2}},
+        algorithm="a3c",
+    )
     assert isinstance(run.error, ss.Interrupted)
     slow.unlink()
     return directory
@@ -238,9 +265,21 @@ def test_run_in_use(tmp_path: Path) -> None:
     """Two processes never train in one directory."""
     run = tmp_path / "r"
     process = start(
-        "train", "CartPole-v1", "--workers", 1, "--total-steps", 10**9, "--run", run, "--target-return", "None",
-        "--watch.checkpoint-every", 0.2, "--show", "none",
-    )  # fmt: skip
+        "train",
+        "CartPole-v1",
+        "--workers",
+        1,
+        "--total-steps",
+        10**9,
+        "--run",
+        run,
+        "--target-return",
+        "None",
+        "--watch.checkpoint-every",
+        0.2,
+        "--show",
+        "none",
+    )
     until(lambda: list((run / "checkpoints").glob("[0-9]*")), what="a checkpoint")
     done = command("resume", run)
     assert done.code == 2, done

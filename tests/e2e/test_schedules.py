@@ -24,7 +24,7 @@ SHORT: dict[str, Any] = {"show": "none", "env_kwargs": {"length": 25}}
 
 
 def weights(run: Path) -> bytes:
-    return checkpoint.newest(run).arrays["weights"].tobytes()
+    return checkpoint.load_newest(run).arrays["weights"].tobytes()
 
 
 def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_path: Path) -> None:
@@ -35,7 +35,7 @@ def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_pa
     second = ss.train(Drift, run=tmp_path / "b", watch={"checkpoint_every": 0.1, "keep_checkpoints": 99}, **options)
     assert (weights(tmp_path / "a"), first.episodes) == (weights(tmp_path / "b"), second.episodes)
     assert first.summary["policy_lag_max"] == 2 * 40  # learning overlaps two rounds of collection
-    kept = checkpoint.found(tmp_path / "b")
+    kept = checkpoint.list_checkpoints(tmp_path / "b")
     again = ss.replay(tmp_path / "b", begin=kept[0])
     assert (again.begun, again.checkpoints > 1) == (0, True)
 
@@ -89,7 +89,7 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
     entries = recording.read(tmp_path / "r" / "schedule.bin")
     assert set(entries["worker"][entries["kind"] == recording.Kind.TAKEN].tolist()) == {1, 2, 3}
     assert done.steps >= 1500
-    assert len(checkpoint.found(tmp_path / "r")) > 1
+    assert len(checkpoint.list_checkpoints(tmp_path / "r")) > 1
     assert "did not" not in (tmp_path / "r" / "log.jsonl").read_text()
 
 

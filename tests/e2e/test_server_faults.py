@@ -50,9 +50,13 @@ def test_a_killed_and_a_stopped_server_is_replaced_and_nothing_is_lost(slow: Pat
         return True
 
     run = train_slowly(
-        slow, script, "server", net={"hidden": (256, 128)}, compress="topk:0.1",
+        slow,
+        script,
+        "server",
+        net={"hidden": (256, 128)},
+        compress="topk:0.1",
         limits={"lock_seconds": 1.0, "max_restarts": 20},
-    )  # fmt: skip
+    )
     assert max(times) < 5.0 * slack()
     assert run.summary["restarts"] >= 10
     assert_acknowledged(run)
@@ -67,9 +71,13 @@ def test_a_server_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) -> 
             os.kill(pid, signal.SIGKILL)
 
     run = train(
-        tmp_path / "r", script, **{**BAD, "workers": 2}, update="server", total_steps=10**9,
+        tmp_path / "r",
+        script,
+        **{**BAD, "workers": 2},
+        update="server",
+        total_steps=10**9,
         limits={"max_restarts": 2},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.RunFailed)
     assert "server" in str(run.error)
     assert "max_restarts" in str(run.error)
@@ -86,9 +94,18 @@ def test_the_parent_is_killed_and_the_server_or_learner_goes_too(options: tuple[
     from harness import assert_nothing_left
 
     process = start(
-        "train", "CartPole-v1", *options, "--workers", 2, "--total-steps", 10**9, "--run", tmp_path / "r",
-        "--target-return", 1e9,
-    )  # fmt: skip
+        "train",
+        "CartPole-v1",
+        *options,
+        "--workers",
+        2,
+        "--total-steps",
+        10**9,
+        "--run",
+        tmp_path / "r",
+        "--target-return",
+        1e9,
+    )
     live = Live(process.pid, tmp_path / "r")
     live.steps_reach(1000)
     os.kill(process.pid, signal.SIGKILL)
@@ -126,7 +143,7 @@ def test_with_one_worker_resuming_is_not_having_stopped(way: dict[str, Any], tmp
     train(tmp_path / "parts", total_steps=2_000, **settings)
     parts = resume(tmp_path / "parts", total_steps=4_000)
     assert whole.state["version"] == parts.state["version"]
-    a, b = (checkpoint.newest(o.directory).arrays for o in (whole, parts))
+    a, b = (checkpoint.load_newest(o.directory).arrays for o in (whole, parts))
     assert a.keys() == b.keys()
     for name in a:
         assert np.array_equal(a[name], b[name]), name

@@ -21,10 +21,31 @@ MIB = 1024  # KiB
 def test_memory_is_flat(tmp_path: Path) -> None:
     """Updates and episodes, with everything written that can be written."""
     process = start(
-        "train", "CartPole-v1", "--workers", 1, "--copies", 1, "--algo.rollout-steps", 5, "--total-steps", 10**9,
-        "--target-return", "None", "--run", tmp_path / "r", "--watch.every", 0.05, "--watch.histograms-every", 0.2,
-        "--watch.checkpoint-every", 1, "--normalize-observations", "--normalize-rewards", "--show", "plain",
-    )  # fmt: skip
+        "train",
+        "CartPole-v1",
+        "--workers",
+        1,
+        "--copies",
+        1,
+        "--algo.rollout-steps",
+        5,
+        "--total-steps",
+        10**9,
+        "--target-return",
+        "None",
+        "--run",
+        tmp_path / "r",
+        "--watch.every",
+        0.05,
+        "--watch.histograms-every",
+        0.2,
+        "--watch.checkpoint-every",
+        1,
+        "--normalize-observations",
+        "--normalize-rewards",
+        "--show",
+        "plain",
+    )
     live = Live(process.pid, tmp_path / "r")
     worker = live.worker(0)
     updates = lambda: live.store.progress()[0]  # noqa: E731
@@ -70,10 +91,18 @@ def test_threads_and_descriptors(tmp_path: Path) -> None:
         return True
 
     run = train(
-        tmp_path / "r", script, env="bad_envs:Bad-v0", env_kwargs={"slow": str(slow), "fault": "report"},
-        launcher=launcher, algorithm="a3c", workers=4, copies=2, total_steps=10**9, limits={"max_restarts": 10},
+        tmp_path / "r",
+        script,
+        env="bad_envs:Bad-v0",
+        env_kwargs={"slow": str(slow), "fault": "report"},
+        launcher=launcher,
+        algorithm="a3c",
+        workers=4,
+        copies=2,
+        total_steps=10**9,
+        limits={"max_restarts": 10},
         **{"algo.rollout_steps": 5},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.Interrupted)
     assert run.summary["restarts"] == 3
     reports = run.log("torch threads: ")

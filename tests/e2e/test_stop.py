@@ -23,9 +23,20 @@ LIMIT = 10.0  # seconds a stop may take
 
 def begin(directory: Path, *options: object, env: tuple[Any, ...] = ("CartPole-v1",)) -> subprocess.Popen[str]:
     return start(
-        "train", *env, "--run", directory, "--total-steps", ENDLESS, "--target-return", "None", "--workers", 2,
-        "--show", "plain", *options,
-    )  # fmt: skip
+        "train",
+        *env,
+        "--run",
+        directory,
+        "--total-steps",
+        ENDLESS,
+        "--target-return",
+        "None",
+        "--workers",
+        2,
+        "--show",
+        "plain",
+        *options,
+    )
 
 
 def stop(process: subprocess.Popen[str], number: signal.Signals, times: int = 1, group: bool = True) -> Done:
@@ -68,8 +79,11 @@ def test_while_starting(tmp_path: Path) -> None:
 
 
 KINDS = [
-    (signal.SIGINT, 1, True), (signal.SIGTERM, 1, False), (signal.SIGINT, 2, False), (signal.SIGTERM, 2, True),
-]  # fmt: skip
+    (signal.SIGINT, 1, True),
+    (signal.SIGTERM, 1, False),
+    (signal.SIGINT, 2, False),
+    (signal.SIGTERM, 2, True),
+]
 
 
 def test_while_training(tmp_path: Path) -> None:

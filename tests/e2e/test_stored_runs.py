@@ -76,7 +76,7 @@ def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: st
         recorded = stored if found["replays"] else tmp_path / name
         ss.resume(
             recorded,
-            total_steps=checkpoint.newest(recorded).state["steps"] + 300,
+            total_steps=checkpoint.load_newest(recorded).state["steps"] + 300,
             show="none",
             watch={"keep_checkpoints": 9},
         )
@@ -91,7 +91,7 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     # another CPU may change an action, and with it a whole episode
     assert ss.evaluate(stored, episodes=20).mean == pytest.approx(then["mean"], abs=then["std"] / 2 + 1e-3)
     before = load_config(stored / "config.yaml")
-    steps = checkpoint.newest(stored).state["steps"]
+    steps = checkpoint.load_newest(stored).state["steps"]
     assert ss.resume(stored, total_steps=steps + 300, show="none").steps >= steps + 300
     assert f"format: {FORMAT}" in (stored / "config.yaml").read_text()
     after = load_config(stored / "config.yaml")

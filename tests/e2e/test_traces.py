@@ -18,14 +18,14 @@ import slipstream as ss
 from slipstream.commands.trace import write
 from slipstream.store.counters import Counter
 from slipstream.watch import log
-from slipstream.watch.budget import budget, traced
+from slipstream.watch.budget import budget, read_traces
 
 ROUNDED = 1e-6  # clocks in the log have microseconds
 
 
 def assert_causal(directory: Path, kills: int) -> None:
     """All tracks and the log tell one story: nobody sees a version before it is made, and updates come one by one."""
-    tracks = {(w, i): s for w, lives in traced(directory).items() for i, (s, _) in lives.items()}
+    tracks = {(w, i): s for w, lives in read_traces(directory).items() for i, (s, _) in lives.items()}
     applied = np.sort(np.concatenate([s[s["what"] == Counter.T_APPLY] for s in tracks.values()]), order="begun")
     made = dict(zip(applied["version"].tolist(), applied["begun"].tolist(), strict=True))
     assert (applied["begun"][1:] >= applied["ended"][:-1]).all()  # the lock
@@ -61,12 +61,17 @@ def test_traces_the_log_and_the_summary_agree(tmp_path: Path) -> None:
         return True
 
     run = train(
-        tmp_path / "r", script, **{**BAD, "workers": 3}, total_steps=10**9, trace=True,
-        env_kwargs={"fault": "raise", "at": 19}, limits={"max_env_failures": 10**9},
-    )  # fmt: skip
+        tmp_path / "r",
+        script,
+        **{**BAD, "workers": 3},
+        total_steps=10**9,
+        trace=True,
+        env_kwargs={"fault": "raise", "at": 19},
+        limits={"max_env_failures": 10**9},
+    )
     assert isinstance(run.error, ss.Interrupted)
     assert_causal(run.directory, kills=1)
-    assert {w: set(lives) for w, lives in traced(run.directory).items()} == {0: {0}, 1: {0, 1}, 2: {0}}
+    assert {w: set(lives) for w, lives in read_traces(run.directory).items()} == {0: {0}, 1: {0, 1}, 2: {0}}
 
     said = command("trace", run.directory, "--json").json
     assert said["source"] == "trace"
@@ -114,9 +119,15 @@ KINDS: list[tuple[dict[str, Any], set[str], set[str]]] = [  # options, and what 
 @pytest.mark.parametrize(("options", "workers", "hub"), KINDS, ids=[next(iter(k[0].values())) for k in KINDS])
 def test_every_rule_and_topology_can_be_seen(tmp_path: Path, options: Any, workers: set[str], hub: set[str]) -> None:
     run = train(
-        tmp_path / "r", workers=2, copies=4, total_steps=1500, trace=True, backend="thread",
-        watch={"tensorboard": False}, **options,
-    )  # fmt: skip
+        tmp_path / "r",
+        workers=2,
+        copies=4,
+        total_steps=1500,
+        trace=True,
+        backend="thread",
+        watch={"tensorboard": False},
+        **options,
+    )
     assert run.error is None
     found = budget(run.directory)
     seconds = [{kind for kind, share in w["shares"].items() if share} for w in found["workers"]]
@@ -139,7 +150,11 @@ def test_a_healthy_run_raises_no_alarm(tmp_path: Path, algorithm: str) -> None:
         return bool(until(lambda: len(lines.read_text().splitlines()) > 40, 60))
 
     run = train(
-        tmp_path / "r", script, algorithm=algorithm, total_steps=10**9, target_return=None,
+        tmp_path / "r",
+        script,
+        algorithm=algorithm,
+        total_steps=10**9,
+        target_return=None,
         watch={"every": 0.05, "tensorboard": False},
-    )  # fmt: skip
+    )
     assert [line for line in run.log() if "alarm" in line] == []

@@ -54,9 +54,14 @@ def slow(tmp_path: Path) -> Path:
 def train_slowly(slow: Path, script: Any, rule: str, **settings: Any) -> Outcome:
     """A run of two workers that lasts until its script ends; its replay is identical."""
     run = train(
-        slow.with_name("r"), script, **{**BAD, "workers": 2}, update=rule, total_steps=ENDLESS,
-        env_kwargs={"slow": str(slow)}, **settings,
-    )  # fmt: skip
+        slow.with_name("r"),
+        script,
+        **{**BAD, "workers": 2},
+        update=rule,
+        total_steps=ENDLESS,
+        env_kwargs={"slow": str(slow)},
+        **settings,
+    )
     slow.unlink()
     assert isinstance(run.error, ss.Interrupted)
     assert ss.replay(run.directory).identical
@@ -125,9 +130,12 @@ def test_killed_and_stopped_workers_are_replaced_and_nothing_is_lost(rule: str, 
         return True
 
     run = train_slowly(
-        slow, script, rule, net={"hidden": (512, 256)},
+        slow,
+        script,
+        rule,
+        net={"hidden": (512, 256)},
         limits={"lock_seconds": 1.0, "hang_seconds": 2.5, "max_restarts": 20},
-    )  # fmt: skip
+    )
     assert max(times) < 2.0 * slack()
     assert len(run.log("held the lock for")) == 2  # killed, and ended because of it
     assert len(run.log("gave no heartbeat for")) >= 4
@@ -140,9 +148,22 @@ def test_killed_and_stopped_workers_are_replaced_and_nothing_is_lost(rule: str, 
 def test_whole_run_stopped_and_continued_loses_no_worker(slow: Path) -> None:
     """Ctrl-Z and fg: the time in between is nobody's fault."""
     process = start(
-        "train", "bad_envs:Bad-v0", "--env-kwargs", f"{{slow: {slow}}}", "--workers", 2, "--total-steps", ENDLESS,
-        "--run", slow.with_name("r"), "--limits.hang-seconds", 1.5, "--limits.lock-seconds", 0.5, "--json",
-    )  # fmt: skip
+        "train",
+        "bad_envs:Bad-v0",
+        "--env-kwargs",
+        f"{{slow: {slow}}}",
+        "--workers",
+        2,
+        "--total-steps",
+        ENDLESS,
+        "--run",
+        slow.with_name("r"),
+        "--limits.hang-seconds",
+        1.5,
+        "--limits.lock-seconds",
+        0.5,
+        "--json",
+    )
     live = Live(process.pid, slow.with_name("r"))
     live.steps_reach(100)
     for _ in range(2):
@@ -168,9 +189,12 @@ def test_whole_run_stopped_and_continued_loses_no_worker(slow: Path) -> None:
 @pytest.mark.quiet
 def test_hanging_environment(tmp_path: Path) -> None:
     run = train(
-        tmp_path / "r", **BAD, env_kwargs={"fault": "hang"}, total_steps=10_000,
+        tmp_path / "r",
+        **BAD,
+        env_kwargs={"fault": "hang"},
+        total_steps=10_000,
         limits={"hang_seconds": 2.0, "max_restarts": 1},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.RunFailed)
     text = str(run.error)
     assert "worker 0 ended 2 times" in text
@@ -185,9 +209,12 @@ def test_hanging_environment(tmp_path: Path) -> None:
 @pytest.mark.quiet
 def test_hanging_construction(tmp_path: Path) -> None:
     run = train(
-        tmp_path / "r", **BAD, env_kwargs={"fault": "hang in construction"}, total_steps=10_000,
+        tmp_path / "r",
+        **BAD,
+        env_kwargs={"fault": "hang in construction"},
+        total_steps=10_000,
         limits={"hang_seconds": 2.0},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.RunFailed)
     assert "bad_envs.py" in str(run.error)
 
@@ -202,9 +229,13 @@ def test_hanging_construction(tmp_path: Path) -> None:
 )
 def test_exception_is_named(fault: str, words: list[str], tmp_path: Path) -> None:
     run = train(
-        tmp_path / "r", **BAD, env_kwargs={"fault": fault}, total_steps=10_000, backend="thread",
+        tmp_path / "r",
+        **BAD,
+        env_kwargs={"fault": fault},
+        total_steps=10_000,
+        backend="thread",
         limits={"max_restarts": 1, "max_env_failures": 3},
-    )  # fmt: skip
+    )
     assert isinstance(run.error, ss.RunFailed), run
     for word in words:
         assert word in str(run.error)
@@ -212,9 +243,18 @@ def test_exception_is_named(fault: str, words: list[str], tmp_path: Path) -> Non
 
 def test_exception_reaches_the_terminal(tmp_path: Path) -> None:
     done = command(
-        "train", "bad_envs:Bad-v0", "--env-kwargs", "{fault: raise}", "--limits.max-env-failures", 2, "--workers", 2,
-        "--run", tmp_path / "r", "--json",
-    )  # fmt: skip
+        "train",
+        "bad_envs:Bad-v0",
+        "--env-kwargs",
+        "{fault: raise}",
+        "--limits.max-env-failures",
+        2,
+        "--workers",
+        2,
+        "--run",
+        tmp_path / "r",
+        "--json",
+    )
     assert done.code == 1
     assert done.out == ""
     for word in ("worker ", "copy ", "step 7", "boom at step 7", "bad_envs.py"):
@@ -226,9 +266,13 @@ def test_exception_reaches_the_terminal(tmp_path: Path) -> None:
 def test_ends_of_the_process_are_named(tmp_path: Path) -> None:
     """A library calls exit(3), then exit(0), then crashes: each is an end that was not asked for."""
     run = train(
-        tmp_path / "r", **BAD, env_kwargs={"fault": "exit, exit well, segfault", "marker": str(tmp_path / "m")},
-        total_steps=10_000, limits={"max_restarts": 2}, **WHOLE,
-    )  # fmt: skip
+        tmp_path / "r",
+        **BAD,
+        env_kwargs={"fault": "exit, exit well, segfault", "marker": str(tmp_path / "m")},
+        total_steps=10_000,
+        limits={"max_restarts": 2},
+        **WHOLE,
+    )
     assert isinstance(run.error, ss.RunFailed), run
     messages = [line["message"] for line in run.log("worker 0 ended")]
     assert "exit code 3" in messages[0]
@@ -292,9 +336,13 @@ def test_not_finite_once(fault: str, tmp_path: Path) -> None:
 
 def test_not_finite_for_ever(tmp_path: Path) -> None:
     run = train(
-        tmp_path / "r", **{**BAD, "workers": 2}, env_kwargs={"fault": "nan reward", "at": 1},
-        total_steps=10_000, limits={"max_nonfinite": 5}, backend="thread",
-    )  # fmt: skip
+        tmp_path / "r",
+        **{**BAD, "workers": 2},
+        env_kwargs={"fault": "nan reward", "at": 1},
+        total_steps=10_000,
+        limits={"max_nonfinite": 5},
+        backend="thread",
+    )
     assert isinstance(run.error, ss.RunFailed)
     assert run.error.exit_code == 1
     text = str(run.error)

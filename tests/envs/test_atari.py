@@ -402,7 +402,7 @@ def test_what_only_one_form_can_do():
     assert not np.array_equal(*[[e.step(nothing).obs for _ in range(10)][-1] for e in (plain, fired)])  # a ball
     easy, hard = (rows(PONG, 1, wrappers=True, noop_max=0, difficulty=d) for d in (0, 1))
     assert not np.array_equal(play(easy, 60)[1][-1].obs, play(hard, 60)[1][-1].obs)
-    pictured = rows(PONG, 1, **atari.drawn({"threads": 2, "stack": 2}, "rgb_array"))
+    pictured = rows(PONG, 1, **atari.make_render_kwargs({"threads": 2, "stack": 2}, "rgb_array"))
     pictured.reset()
     assert pictured.shape == (2, 84, 84)
     assert pictured.envs[0].render().shape == (210, 160, 3)
@@ -427,10 +427,13 @@ def test_names_that_are_not(name):
 @pytest.mark.parametrize(
     ("name", "near"),
     [
-        ("ALE/Pongg-v5", "ALE/Pong-v5"), ("ALE/breakout-v5", "ALE/Breakout-v5"), ("Breakout-v5", "ALE/Breakout-v5"),
-        ("BreakoutNoFrameskip", "BreakoutNoFrameskip-v4"), ("KaboomNoFrameskip-v4", "ALE/Kaboom-v5"),
+        ("ALE/Pongg-v5", "ALE/Pong-v5"),
+        ("ALE/breakout-v5", "ALE/Breakout-v5"),
+        ("Breakout-v5", "ALE/Breakout-v5"),
+        ("BreakoutNoFrameskip", "BreakoutNoFrameskip-v4"),
+        ("KaboomNoFrameskip-v4", "ALE/Kaboom-v5"),
     ],
-)  # fmt: skip
+)
 def test_an_unknown_game_names_near_ones(name, near, capsys, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert cli.run(["train", name]) == 2
@@ -456,19 +459,19 @@ def test_without_ale_py_one_line_says_what_to_install(name, monkeypatch, capsys,
     assert said == f"slipstream: env: {name} needs ale-py. Install it with: pip install 'slipstream-rl[atari]'\n"
     with pytest.raises(ConfigError, match="no environment 'CartPoll-v1'"):
         find("CartPoll-v1")
-    monkeypatch.setattr(doctor, "installed", lambda package: package != "ale_py")
-    monkeypatch.setattr(catalogue, "installed", lambda package: package != "ale_py")
-    (line,) = [e for e in catalogue.environments() if e["id"].startswith("ALE/")]
+    monkeypatch.setattr(doctor, "is_installed", lambda package: package != "ale_py")
+    monkeypatch.setattr(catalogue, "is_installed", lambda package: package != "ale_py")
+    (line,) = [e for e in catalogue.list_environments() if e["id"].startswith("ALE/")]
     assert "slipstream-rl[atari]" in line["needs"]
     (check,) = [c for c in doctor.examine() if c["name"] == "extra atari"]
     assert not check["ok"]
     assert "slipstream-rl[atari]" in check["text"]
-    assert catalogue.envs_command(["ale/pong"]) == 0
+    assert catalogue.run_envs_command(["ale/pong"]) == 0
     assert "slipstream-rl[atari]" in capsys.readouterr().out
 
 
 def test_games_are_listed():
-    found = {e["id"]: e for e in catalogue.environments()}
+    found = {e["id"]: e for e in catalogue.list_environments()}
     for name in ("ALE/Pong-v5", PONG):
         assert found[name]["vector"]
         assert not found[name]["needs"]
@@ -496,10 +499,16 @@ def test_returns_are_of_the_game_and_rewards_learned_from_are_clipped():
     logits = np.zeros((1, env.head.outputs), np.float32)
     zero, none = np.zeros(1, np.float32), np.zeros((1, 0), np.float32)
     c = Collector(
-        env, 1500, act=lambda o, s, b: (logits, none), value=lambda o, s, b: (zero, none),
-        selector=ActionSelector(partial(sample, env.head)), rng=np.random.Generator(np.random.PCG64(0)), state_size=0,
-        normalizer=Normalizer(env.shape, False, False, 0.99), row=np.zeros(ROW),
-    )  # fmt: skip
+        env,
+        1500,
+        act=lambda o, s, b: (logits, none),
+        value=lambda o, s, b: (zero, none),
+        selector=ActionSelector(partial(sample, env.head)),
+        rng=np.random.Generator(np.random.PCG64(0)),
+        state_size=0,
+        normalizer=Normalizer(env.shape, False, False, 0.99),
+        row=np.zeros(ROW),
+    )
     r = c.collect(0, lambda: False)
     assert r is not None
     lives, games = int(r.terminated.sum()), len(r.episodes)

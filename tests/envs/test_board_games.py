@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
 from slipstream.envs.board_games.rows import Boards, load, make, owns
 from slipstream.errors import ConfigError
@@ -63,9 +63,15 @@ def follow(env: Boards, mask, steps: int, rng):
     for _ in range(steps):
         step = env.step(at_random(env, mask, rng))
         mask = step.mask
-        out.append((*(np.array(step._asdict()[k]) for k in
-                      ("obs", "reward", "terminated", "truncated", "valid", "starts", "flip", "mask")),
-                    env.player.copy()))  # fmt: skip
+        out.append(
+            (
+                *(
+                    np.array(step._asdict()[k])
+                    for k in ("obs", "reward", "terminated", "truncated", "valid", "starts", "flip", "mask")
+                ),
+                env.player.copy(),
+            )
+        )
     return out, mask
 
 
@@ -130,7 +136,7 @@ def test_the_step_after_an_end_resets_and_is_invalid(name):
     for move in same_columns:
         last = env.step(np.array([move, len(env.positions[1].history())]))
     assert last.terminated.tolist() == [True, False]
-    step = env.step(np.array([-99, env.positions[1].legal()[0]]))  # the action of the ended row is ignored
+    step = env.step(np.array([-99, env.positions[1].list_legal_actions()[0]]))  # the action of the ended row is ignored
     assert step.valid.tolist() == [False, True]
     assert step.starts.tolist() == [True, False]
     assert step.flip.tolist() == [False, True]
@@ -139,7 +145,7 @@ def test_the_step_after_an_end_resets_and_is_invalid(name):
     assert env.player[0] == 0
     assert step.mask[0].all()
     np.testing.assert_array_equal(step.obs[0], first[0])
-    step = env.step(np.array([0, env.positions[1].legal()[0]]))
+    step = env.step(np.array([0, env.positions[1].list_legal_actions()[0]]))
     assert step.valid.tolist() == [True, True]
     assert not step.starts.any()
 
@@ -220,8 +226,8 @@ def test_the_movers_stones_come_first(name):
 def test_other_observations_are_openspiels_and_who_moves(name):
     """Planes keep their shape; vectors and other ranks are flat."""
     one, rng = game(name), np.random.default_rng(3)
-    p = one.new()
-    p.chance(rng)
+    p = one.make_position()
+    p.sample_chance(rng)
     sees = one.spiel.observation_tensor_shape()
     assert one.shape == ((sees[0] + 1, *sees[1:]) if len(sees) == 3 else (np.prod(sees) + 1,))
     for _ in range(40):
@@ -229,8 +235,8 @@ def test_other_observations_are_openspiels_and_who_moves(name):
         np.testing.assert_array_equal(seen(p)[:-1].ravel(), np.float32(p.state.observation_tensor(p.mover)))
         if p.over:
             break
-        p.apply(int(rng.choice(p.legal())))
-        p.chance(rng)
+        p.apply(int(rng.choice(p.list_legal_actions())))
+        p.sample_chance(rng)
 
 
 def test_what_was_seen_is_not_changed_by_the_next_step():
@@ -277,19 +283,19 @@ def test_an_action_that_is_not_allowed_is_an_error_and_no_game_moves():
 
 @pytest.mark.parametrize("name", [TTT, "pettingzoo:classic/tictactoe_v3"])
 def test_a_position_by_itself(name):
-    p = game(name).new()
+    p = game(name).make_position()
     assert (p.mover, p.over, p.returns()) == (0, False, (0, 0))
     for move in X_WINS:
-        assert p.legal() == allowed(p) == p.state.legal_actions()
+        assert p.list_legal_actions() == allowed(p) == p.state.legal_actions()
         p.apply(move)
     assert (p.mover, p.over, p.returns()) == (1, True, (1, -1))
-    assert p.legal() == []
+    assert p.list_legal_actions() == []
     assert allowed(p) == list(range(9))
     assert p.history() == X_WINS
     assert p.text().split() == ["xxx", "oo.", "..."]
     with pytest.raises(ValueError, match="action 8 is not allowed here; allowed are none: the game is over"):
         p.apply(8)
-    q = p.game.new([0, 3, 1, 4, 5, 6, 7])
+    q = p.game.make_position([0, 3, 1, 4, 5, 6, 7])
     with pytest.raises(ValueError, match="action 3 is not allowed here; allowed are 2, 8"):
         q.apply(3)
     assert q.history() == [0, 3, 1, 4, 5, 6, 7]
@@ -302,12 +308,12 @@ def test_what_may_follow_is_looked_at_without_moving(name):
     game, rng = load(name), np.random.default_rng(0)
 
     def shown(p):
-        return p.history(), p.text(), p.mover, p.over, p.returns(), p.legal(), str(p.state)
+        return p.history(), p.text(), p.mover, p.over, p.returns(), p.list_legal_actions(), str(p.state)
 
     for _ in range(20):
-        position = game.new()
+        position = game.make_position()
         while not position.over:
-            before, action = shown(position), int(rng.choice(position.legal()))
+            before, action = shown(position), int(rng.choice(position.list_legal_actions()))
             following = position.after(action)
             assert shown(position) == before
             position.play(action)
@@ -333,13 +339,13 @@ def test_dice_are_sampled_by_the_generator_of_the_rows(name):
 
 def test_chance_samples_outcomes_as_often_as_it_should():
     """The die of pig."""
-    rng, first = np.random.default_rng(0), game("openspiel:pig").new([0])
+    rng, first = np.random.default_rng(0), game("openspiel:pig").make_position([0])
     assert first.state.is_chance_node()
     outcomes = dict(first.state.chance_outcomes())
     drawn = []
     for _ in range(3000):
-        p = first.game.new([0])
-        p.chance(rng)
+        p = first.game.make_position([0])
+        p.sample_chance(rng)
         drawn.append(p.history()[1])
     for outcome, share in outcomes.items():
         assert drawn.count(outcome) / 3000 == pytest.approx(share, abs=0.03)
@@ -428,7 +434,7 @@ def test_pettingzoo_is_what_its_own_interface_shows(name):
     results = set()
     for _ in range(25):
         own.reset()
-        p, twin = one.new(), load(ZOO[name]).new()
+        p, twin = one.make_position(), load(ZOO[name]).make_position()
         agents = list(own.possible_agents)
         while True:
             observed, _, terminated, truncated, _ = own.last()
@@ -438,14 +444,14 @@ def test_pettingzoo_is_what_its_own_interface_shows(name):
             assert (seen(p)[-1] == p.mover).all()
             assert p.text().split() == twin.text().split()
             assert (p.mover, p.over, p.returns()) == (twin.mover, twin.over, twin.returns())
-            assert p.legal() == twin.legal()
+            assert p.list_legal_actions() == twin.list_legal_actions()
             assert str(p.state) == str(twin.state)
             assert p.history() == twin.history()
             assert tuple(own.rewards[a] for a in agents) == p.returns()
             if p.over:
                 break
-            assert np.flatnonzero(observed["action_mask"]).tolist() == p.legal() == allowed(p)
-            move = int(rng.choice(p.legal()))
+            assert np.flatnonzero(observed["action_mask"]).tolist() == p.list_legal_actions() == allowed(p)
+            move = int(rng.choice(p.list_legal_actions()))
             own.step(move)
             p.apply(move)
             twin.apply(move)
@@ -508,9 +514,13 @@ def test_parameters_belong_in_the_name():
         make(next(iter(ZOO)), 1, np.random.SeedSequence(0), {"render_mode": "human"}, 1)
 
 
-@pytest.mark.parametrize(("module", "name", "package"), [
-    ("pyspiel", TTT, "OpenSpiel"), ("pettingzoo.classic.tictactoe_v3", "pettingzoo:classic/tictactoe_v3", "PettingZoo"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("module", "name", "package"),
+    [
+        ("pyspiel", TTT, "OpenSpiel"),
+        ("pettingzoo.classic.tictactoe_v3", "pettingzoo:classic/tictactoe_v3", "PettingZoo"),
+    ],
+)
 def test_a_package_that_is_not_installed_is_named(monkeypatch, module, name, package):
     monkeypatch.setitem(sys.modules, module, None)
     extra = rf"pip install 'slipstream-rl\[{package.lower()}\]'"
@@ -578,6 +588,6 @@ def test_a_collector_plays(name):
 @pytest.mark.parametrize("algorithm", ["dqn", "a3c"])
 def test_connect_four_gets_the_layers_that_its_preset_names(algorithm: str) -> None:
     """Its board is as large as a small picture, whose convolutions take several times as long."""
-    run = check_run(run_from_dict({"env": FOUR, **preset_for(FOUR, algorithm)}).as_new())
+    run = check_run(run_from_dict({"env": FOUR, **find_preset(FOUR, algorithm)}).as_new())
     policy = make_network(run, UserObjects(), make_environment(run, UserObjects(), 1, np.random.SeedSequence(0)))
     assert [layer.out_features for layer in policy.torso.layers] == list(run.net.hidden)

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from gymnasium.utils.env_checker import check_env
 
-from slipstream.envs.builtin.catch import COLUMNS, ROWS, SIZE, Catch, CatchVector, pictures
+from slipstream.envs.builtin.catch import COLUMNS, ROWS, SIZE, Catch, CatchVector, draw_all_boards
 
 
 def cells(image: np.ndarray) -> np.ndarray:
@@ -17,7 +17,7 @@ def cells(image: np.ndarray) -> np.ndarray:
 
 
 def test_images_are_boards_enlarged():
-    shown = pictures()
+    shown = draw_all_boards()
     assert shown.shape == (ROWS * COLUMNS + 1, COLUMNS, 1, SIZE, SIZE)
     for ball, paddle in ((0, 2), (7, 0), (46, 4), (ROWS * COLUMNS, 1)):
         board = np.zeros((ROWS, COLUMNS), bool)

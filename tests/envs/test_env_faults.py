@@ -40,8 +40,11 @@ class Alien:
 
 
 for name, maker in {
-    "OldStep": lambda: Old("step"), "OldReset": lambda: Old("reset"), "Older": lambda: Older("reset"), "Alien": Alien,
-}.items():  # fmt: skip
+    "OldStep": lambda: Old("step"),
+    "OldReset": lambda: Old("reset"),
+    "Older": lambda: Older("reset"),
+    "Alien": Alien,
+}.items():
     gym.register(f"tests/{name}-v0", entry_point=maker, max_episode_steps=9)
 
 
@@ -52,8 +55,13 @@ def test_an_environment_of_the_old_gym_api_is_told_what_wraps_it(name, direct):
     """Also where a wrapper or Python itself meets it first; it is not replaced again and again."""
 
     def run():
-        env = make(gym.spec(f"tests/{name}-v0").entry_point if direct else f"tests/{name}-v0", 2,
-                   np.random.SeedSequence(0), {}, 3)  # fmt: skip
+        env = make(
+            gym.spec(f"tests/{name}-v0").entry_point if direct else f"tests/{name}-v0",
+            2,
+            np.random.SeedSequence(0),
+            {},
+            3,
+        )
         env.reset()
         env.step(np.zeros(2, np.int64))
 

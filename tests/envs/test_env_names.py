@@ -34,25 +34,30 @@ def test_an_id_that_is_not_there_is_answered_with_the_nearest(package: str, give
 
 
 def test_what_is_installed_is_listed() -> None:
-    found = {e["id"]: e["needs"] for e in catalogue.environments()}
-    examples = {"ale_py": "ALE/Pong-v5", "gymnasium_robotics": "FetchReach-v4", "panda_gym": "PandaReach-v3",
-                "minigrid": "BabyAI-GoToObj-v0", "pyspiel": "openspiel:tic_tac_toe"}  # fmt: skip
+    found = {e["id"]: e["needs"] for e in catalogue.list_environments()}
+    examples = {
+        "ale_py": "ALE/Pong-v5",
+        "gymnasium_robotics": "FetchReach-v4",
+        "panda_gym": "PandaReach-v3",
+        "minigrid": "BabyAI-GoToObj-v0",
+        "pyspiel": "openspiel:tic_tac_toe",
+    }
     assert set(examples) == {*families.FAMILIES.values(), "pyspiel"}
     for package, name in examples.items():
-        assert (found.get(name) == "") == catalogue.installed(package), name
+        assert (found.get(name) == "") == catalogue.is_installed(package), name
 
 
 def test_what_is_not_installed_is_listed_with_its_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (catalogue, families, spiel):
         monkeypatch.setattr(module, "installed", lambda _: False)
-    found = {e["id"]: e["needs"] for e in catalogue.environments()}
+    found = {e["id"]: e["needs"] for e in catalogue.list_environments()}
     assert found["Fetch*"] == "needs gymnasium_robotics: pip install 'slipstream-rl[robotics]'"
     assert found["openspiel:*"] == "needs OpenSpiel: pip install 'slipstream-rl[openspiel]'"
 
 
 def test_listed_games_can_be_loaded() -> None:
     pytest.importorskip("pyspiel")
-    names = spiel.names()
+    names = spiel.list_names()
     assert {"openspiel:chess", "openspiel:connect_four", "openspiel:kuhn_poker"} <= set(names)
     assert "openspiel:goofspiel" not in names
     for name in names:
@@ -66,7 +71,7 @@ def test_a_broken_package_keeps_nobody_from_the_others(monkeypatch: pytest.Monke
     monkeypatch.setattr(families, "load", load)
     with pytest.raises(ConfigError, match="Did you mean CartPole-v1"):
         find("CartPoll-v1")
-    assert any(e["id"] == "CartPole-v1" for e in catalogue.environments())
+    assert any(e["id"] == "CartPole-v1" for e in catalogue.list_environments())
 
 
 def test_an_old_id_of_atari_loads_no_other_package() -> None:
@@ -76,8 +81,8 @@ def test_an_old_id_of_atari_loads_no_other_package() -> None:
 
 
 def test_ids_of_a_family_are_known_whatever_their_case() -> None:
-    assert families.package_of("fetchPush") == "gymnasium_robotics"
-    assert families.package_of("CartPole-v1") == ""
+    assert families.find_package("fetchPush") == "gymnasium_robotics"
+    assert families.find_package("CartPole-v1") == ""
 
 
 def test_robotics_says_nothing_of_its_adroit_hands_to_others() -> None:

@@ -8,7 +8,7 @@ import pytest
 from gymnasium import spaces
 from helpers import KINDS, CounterEnv, collect, collector, each, rows
 
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError, RunFailed
 
@@ -28,27 +28,34 @@ OBSERVED = {
     "discrete from -1": (spaces.Discrete(3, start=-1), -1, [1, 0, 0]),
     "multi-discrete": (spaces.MultiDiscrete([2, 3]), np.array([1, 0]), [0, 1, 1, 0, 0]),
     "multi-discrete of rank 2": (
-        spaces.MultiDiscrete([[2, 2], [3, 2]], start=[[0, 1], [5, 0]]), np.array([[1, 1], [7, 0]]),
+        spaces.MultiDiscrete([[2, 2], [3, 2]], start=[[0, 1], [5, 0]]),
+        np.array([[1, 1], [7, 0]]),
         [0, 1, 1, 0, 0, 0, 1, 1, 0],
     ),
     "multi-binary": (spaces.MultiBinary(3), np.array([1, 0, 1], np.int8), [1, 0, 1]),
     "multi-binary of rank 2": (spaces.MultiBinary([2, 2]), np.array([[1, 0], [0, 1]], np.int8), [1, 0, 0, 1]),
     "dict": (
-        spaces.Dict({"b": BOX(-9, 9, (2,), F), "a": spaces.Discrete(2)}), {"b": np.array([5, 6], F), "a": 1},
+        spaces.Dict({"b": BOX(-9, 9, (2,), F), "a": spaces.Discrete(2)}),
+        {"b": np.array([5, 6], F), "a": 1},
         [0, 1, 5, 6],
     ),
     "tuple": (spaces.Tuple((spaces.Discrete(2), BOX(-9, 9, (), F))), (1, np.array(7, F)), [0, 1, 7]),
     "nested": (
-        spaces.Dict({"z": spaces.Tuple((BOX(-9, 9, (1, 2), F), spaces.Dict({"q": spaces.MultiBinary(2)}))),
-                     "c": spaces.MultiDiscrete([2])}),
+        spaces.Dict(
+            {
+                "z": spaces.Tuple((BOX(-9, 9, (1, 2), F), spaces.Dict({"q": spaces.MultiBinary(2)}))),
+                "c": spaces.MultiDiscrete([2]),
+            }
+        ),
         {"c": np.array([0]), "z": (np.array([[3, 4]], F), {"q": np.array([0, 1], np.int8)})},
         [1, 0, 3, 4, 0, 1],
     ),
     "image in a dict": (
         spaces.Dict({"image": BOX(0, 255, (1, 2), np.uint8), "x": BOX(0, 255, (1,), F)}),
-        {"image": np.array([[0, 255]], np.uint8), "x": np.array([255], F)}, [0, 1, 255],
+        {"image": np.array([[0, 255]], np.uint8), "x": np.array([255], F)},
+        [0, 1, 255],
     ),
-}  # fmt: skip
+}
 
 
 class Shows(gym.Env):
@@ -102,11 +109,11 @@ def test_images_stay_8_bit_up_to_the_network(kind):
 
 
 def test_float_images_are_not_divided():
-    encoder = observations(BOX(0, 1, (2, 2), F))
+    encoder = make_observation_encoder(BOX(0, 1, (2, 2), F))
     assert encoder.dtype == np.float32
     np.testing.assert_array_equal(encoder.encode(np.full((2, 2), 0.5, F)), np.full((2, 2), 0.5, F))
     partial = BOX(np.array([0, 1], np.uint8), np.array([255, 255], np.uint8), dtype=np.uint8)
-    assert observations(partial).dtype == np.float32
+    assert make_observation_encoder(partial).dtype == np.float32
 
 
 def test_the_order_of_parts_is_the_spaces_not_the_observations():
@@ -131,7 +138,8 @@ ACTED = {
     "discrete from 5": (spaces.Discrete(3, start=5), [2, 0], [7, 5]),
     "multi-discrete": (spaces.MultiDiscrete([2, 3]), [[1, 2], [0, 1]], [[1, 2], [0, 1]]),
     "multi-discrete of rank 2": (
-        spaces.MultiDiscrete([[2, 3], [4, 2]], start=[[0, 10], [0, -1]]), [[1, 2, 3, 0], [0, 0, 0, 1]],
+        spaces.MultiDiscrete([[2, 3], [4, 2]], start=[[0, 10], [0, -1]]),
+        [[1, 2, 3, 0], [0, 0, 0, 1]],
         [[[1, 12], [3, -1]], [[0, 10], [0, 0]]],
     ),
     "box": (BOX(-2, 2, (1,), F), [[0], [0.5]], [[0], [1]]),
@@ -140,11 +148,13 @@ ACTED = {
     "float64": (BOX(-2, 2, (1,), np.float64), [[0.5], [7]], [[1], [2]]),
     "no bounds": (BOX(-INF, INF, (2,), F), [[3, -40], [0, 0.5]], [[3, -40], [0, 0.5]]),
     "bounded on one side": (
-        BOX(np.array([0, -INF], F), np.array([INF, 1], F)), [[-3, -40], [7, 9]], [[0, -40], [7, 1]],
+        BOX(np.array([0, -INF], F), np.array([INF, 1], F)),
+        [[-3, -40], [7, 9]],
+        [[0, -40], [7, 1]],
     ),
     "0-d": (BOX(-2, 2, (), F), [[0.5], [-9]], [1, -2]),
     "matrix": (BOX(-2, 2, (2, 1), F), [[0.5, 0], [1, -1]], [[[1], [0]], [[2], [-2]]]),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", ACTED.values(), ids=ACTED)
@@ -202,7 +212,7 @@ def test_an_action_space_that_is_not_supported_is_named(space, said):
     with pytest.raises(ConfigError, match=r"action space .*not supported") as e:
         Copies(lambda: Shows(action_space=space), 1, np.random.SeedSequence(0), 1)
     assert said in str(e.value)
-    assert actions(spaces.Discrete(2)).head.kind == "categorical"
+    assert make_action_decoder(spaces.Discrete(2)).head.kind == "categorical"
 
 
 # -- action masks ----------------------------------------------------------------------------------
@@ -285,7 +295,7 @@ def test_environments_without_masks_have_none():
     "space", [BOX(-2, 1, (1,), np.int8), BOX(252, 255, (1,), np.uint8), BOX(0, 1, (1,), bool)], ids=str
 )
 def test_every_value_of_a_box_of_integers_has_the_same_width(space):
-    decoder = actions(space)
+    decoder = make_action_decoder(space)
     decoded = decoder.decode(np.linspace(-1, 1, 801, dtype=np.float32)[:, None])
     values, counts = np.unique(decoded, return_counts=True)
     assert (decoded.dtype, values.tolist()) == (space.dtype, list(range(int(space.low[0]), int(space.high[0]) + 1)))

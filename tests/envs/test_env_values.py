@@ -22,8 +22,8 @@ import slipstream as ss
 from slipstream.config import arguments
 from slipstream.config.yaml_files import to_yaml
 from slipstream.envs.core import infos
-from slipstream.envs.core.goals import goals_in, info_needed
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.goals import find_needed_info, make_goals
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.envs.description import space_from_dict, space_to_dict
 from slipstream.nets import images, torsos
 
@@ -60,8 +60,8 @@ def test_a_table_comes_back_equal(rows: int, tmp_path: Path) -> None:
     for path, data in arguments.files(kwargs, outside, tmp_path).items():
         path.parent.mkdir(exist_ok=True)
         path.write_bytes(data)
-    kwargs = arguments.decode(json.loads(json.dumps(arguments.stored_form(kwargs))))
-    again = arguments.joined(kwargs, arguments.read(tmp_path, kwargs))
+    kwargs = arguments.decode(json.loads(json.dumps(arguments.to_stored_form(kwargs))))
+    again = arguments.join_arguments(kwargs, arguments.read(tmp_path, kwargs))
     pd.testing.assert_frame_equal(again["table"], table)
     pd.testing.assert_series_equal(again["column"], table["price"])
 
@@ -98,12 +98,12 @@ def test_the_names_of_image_torsos_are_known_without_torch() -> None:
 )
 def test_an_observation_that_cannot_be_of_its_space_is_rejected(space: Any, obs: Any, message: str) -> None:
     with pytest.raises(ss.ConfigError, match=message):
-        observations(space).encode(obs)
+        make_observation_encoder(space).encode(obs)
 
 
 def test_the_largest_float_as_a_bound_means_unbounded() -> None:
     most = np.finfo(np.float32).max
-    decoder = actions(spaces.Box(np.float32([-most, 0]), np.float32([most, 10])))
+    decoder = make_action_decoder(spaces.Box(np.float32([-most, 0]), np.float32([most, 10])))
     assert decoder.decode(np.float32([[2.5, 0.0]])).tolist() == [[2.5, 5.0]]
 
 
@@ -118,7 +118,7 @@ def test_the_largest_float_as_a_bound_means_unbounded() -> None:
     ],
 )
 def test_masks_in_gymnasiums_forms(space: Any, mask: Any, flat: list[int]) -> None:
-    assert infos.whole(mask, actions(space).head, space).astype(int).tolist() == flat
+    assert infos.to_full_mask(mask, make_action_decoder(space).head, space).astype(int).tolist() == flat
 
 
 @pytest.mark.parametrize(
@@ -131,12 +131,12 @@ def test_the_outermost_compute_reward_gets_goals_as_they_were_observed(goal: Any
             return float(np.array_equal(spaces.flatten(goal, achieved), spaces.flatten(goal, desired)))
 
     space = spaces.Dict({"observation": spaces.Box(0, 1, (2,)), "achieved_goal": goal, "desired_goal": goal}, seed=1)
-    encoder, seen = observations(space, apart), [space.sample() for _ in range(6)]
-    goals, rows = goals_in(encoder, Outer(Reach())), np.stack([encoder.encode(obs) for obs in seen])
-    goals.want(rows, np.arange(3), goals.reached(rows)[:3])
+    encoder, seen = make_observation_encoder(space, apart), [space.sample() for _ in range(6)]
+    goals, rows = make_goals(encoder, Outer(Reach())), np.stack([encoder.encode(obs) for obs in seen])
+    goals.set_desired(rows, np.arange(3), goals.get_achieved(rows)[:3])
     assert np.array_equal(rows[0], encoder.encode({**seen[0], "desired_goal": seen[0]["achieved_goal"]}))
     expected = [1.0] * 3 + [Outer.compute_reward(None, o["achieved_goal"], o["desired_goal"], {}) for o in seen[3:]]
-    assert goals.rewards(goals.reached(rows), goals.wanted(rows)).tolist() == expected
+    assert goals.compute_rewards(goals.get_achieved(rows), goals.get_desired(rows)).tolist() == expected
 
 
 def test_relabelled_rewards_use_the_info_of_their_own_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,11 +146,11 @@ def test_relabelled_rewards_use_the_info_of_their_own_step(tmp_path: Path, monke
 
     def checked(self: Hindsight, batch: Any, *rest: Any) -> None:
         give(self, batch, *rest)
-        apart = self.goals.reached(batch.following) - self.goals.wanted(batch.following)
+        apart = self.goals.get_achieved(batch.following) - self.goals.get_desired(batch.following)
         errors.append(np.abs(batch.reward + np.linalg.norm(apart, axis=1) + (batch.action**2).sum(1)).max())
 
     monkeypatch.setattr(Hindsight, "give", checked)
-    assert info_needed(Reach()) == {"effort": ()}
+    assert find_needed_info(Reach()) == {"effort": ()}
     ss.train(Reach, total_steps=1050, backend="thread", replay={"learners": 1}, run=tmp_path / "r", show="none")
     assert errors
     assert max(errors) < 1e-5

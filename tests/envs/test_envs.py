@@ -17,7 +17,7 @@ from helpers import KINDS, CounterEnv, NoiseEnv, collect, collector, each, never
 
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import EnvFactory, make
@@ -152,8 +152,9 @@ def test_an_actor_resets_its_hidden_state_exactly_at_episode_starts(kind):
         seen.append((obs[:, 0].copy(), state[:, 0].copy()))
         return np.zeros((len(obs), 2), np.float32), state.astype(np.float32)
 
-    c = collector(rows(kind, each(lambda: CounterEnv(3), lambda: CounterEnv(4), lambda: CounterEnv(1)), 3), 6, act,
-                  state_size=1)  # fmt: skip
+    c = collector(
+        rows(kind, each(lambda: CounterEnv(3), lambda: CounterEnv(4), lambda: CounterEnv(1)), 3), 6, act, state_size=1
+    )
     for rollout, _ in collect(c, 5):
         assert rollout.starts[:-1].any()
         np.testing.assert_array_equal(rollout.starts, rollout.obs[..., 0] == 0)
@@ -249,8 +250,10 @@ class Reusing(CounterEnv):
         box = spaces.Box(-np.inf, np.inf, (1,), np.float32)
         self.form, self.array = form, np.zeros(1, np.float32)
         self.observation_space = {
-            "flat": box, "dict": spaces.Dict({"a": box}), "tuple in dict": spaces.Dict({"a": spaces.Tuple((box,))}),
-        }[form]  # fmt: skip
+            "flat": box,
+            "dict": spaces.Dict({"a": box}),
+            "tuple in dict": spaces.Dict({"a": spaces.Tuple((box,))}),
+        }[form]
 
     def seen(self):
         self.array[:] = self.n
@@ -309,7 +312,7 @@ def test_a_vectorized_environment_that_reuses_its_arrays():
 def experience(run, worker, incarnation=0):
     """First observations and actions of a worker's collector."""
     given = UserObjects(env=NoiseEnv)
-    env = make_environment(run, given, 8, seeds(run, Role.ENVIRONMENT, worker, incarnation))
+    env = make_environment(run, given, 8, derive_seeds(run, Role.ENVIRONMENT, worker, incarnation))
     context = WorkerContext(run, given, worker, incarnation, np.zeros(ROW), print, Path())
     c = make_collector(context, PolicyCopy(run, given, env, learns=False), env)
     r = c.collect(0, never)

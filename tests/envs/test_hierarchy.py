@@ -20,7 +20,7 @@ import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.envs.wrappers.hierarchy import LOWER, UPPER, Levels, TwoLevels, make
 from slipstream.store import checkpoint
-from slipstream.training.assembly.exploration import epsilons
+from slipstream.training.assembly.exploration import compute_epsilons
 
 Floats = np.ndarray[Any, np.dtype[np.float32]]
 FEW = {"updates_per_step": 0.05, "batch": 32}
@@ -126,10 +126,10 @@ def test_levels_take_turns() -> None:
 def test_the_low_level_does_not_act_at_random_later() -> None:
     run = run_from_dict({"algorithm": "td3", "hierarchy": {"every": 5}, "algo": {"random_share": 0.25}})
     rows, begun = np.arange(4), run.algo.random_steps
-    assert epsilons(run, 0, rows, 4).tolist() == [1, 1, 1, 1]
-    assert epsilons(run, begun, rows, 4).tolist() == [0.25, 0, 0.25, 0]
+    assert compute_epsilons(run, 0, rows, 4).tolist() == [1, 1, 1, 1]
+    assert compute_epsilons(run, begun, rows, 4).tolist() == [0.25, 0, 0.25, 0]
     alone = replace(run, hierarchy=replace(run.hierarchy, every=0))
-    assert epsilons(alone, begun, rows, 4).tolist() == [0.25] * 4
+    assert compute_epsilons(alone, begun, rows, 4).tolist() == [0.25] * 4
 
 
 def test_steps_of_a_waiting_agent_are_not_counted() -> None:
@@ -139,9 +139,13 @@ def test_steps_of_a_waiting_agent_are_not_counted() -> None:
     steps = [env.step(np.zeros((4, 2), np.float32)) for _ in range(6)]
     upper = [(bool(s.valid[0]), bool(s.starts[0]), bool(s.truncated[0])) for s in steps]
     assert upper == [
-        (True, False, False), (False, False, False), (False, False, False),
-        (True, False, False), (False, False, True), (False, True, False),
-    ]  # fmt: skip
+        (True, False, False),
+        (False, False, False),
+        (False, False, False),
+        (True, False, False),
+        (False, False, True),
+        (False, True, False),
+    ]
     assert [bool(s.valid[1]) for s in steps] == [True] * 5 + [False]
     assert [episode[:2] for episode in steps[4].over if episode[2] == 0] == [(0.0, 5)] * 2
 
@@ -150,9 +154,17 @@ def test_steps_of_a_waiting_agent_are_not_counted() -> None:
 def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
     replay = FEW if algorithm == "td3" else {}
     run = ss.train(
-        Plane, algorithm=algorithm, hierarchy={"every": 5}, total_steps=1_500, algo={"rollout_steps": 23}, workers=2,
-        run=tmp_path / "r", show="none", replay=replay, net={"hidden": (32, 32)},
-    )  # fmt: skip
+        Plane,
+        algorithm=algorithm,
+        hierarchy={"every": 5},
+        total_steps=1_500,
+        algo={"rollout_steps": 23},
+        workers=2,
+        run=tmp_path / "r",
+        show="none",
+        replay=replay,
+        net={"hidden": (32, 32)},
+    )
     ss.resume(run, total_steps=2_500, show="none", env=Plane)
     assert ss.replay(tmp_path / "r", env=Plane).identical
     policy, env = ss.load(run, env=Plane), Plane()
@@ -169,18 +181,23 @@ def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
 def test_a_low_level_goes_from_run_to_run(rule: str, algorithm: str, tmp_path: Path) -> None:
     """Frozen it stays bit for bit, with its statistics; the run needs the other one only to begin."""
     common: dict[str, Any] = {
-        "algorithm": algorithm, "update": rule, "workers": 2, "normalize_observations": True, "show": "none",
-        "total_steps": 1_500, "replay": FEW if algorithm == "td3" else {},
-    }  # fmt: skip
+        "algorithm": algorithm,
+        "update": rule,
+        "workers": 2,
+        "normalize_observations": True,
+        "show": "none",
+        "total_steps": 1_500,
+        "replay": FEW if algorithm == "td3" else {},
+    }
     ss.train(Plane, hierarchy={"every": 5}, run=tmp_path / "skill", **common)
     taken = {"every": 10, "lower": str(tmp_path / "skill"), "frozen": True}
     run = ss.train(Plane, hierarchy=taken, run=tmp_path / "r", seed=1, **common)
-    before, after = (_levels(checkpoint.newest(tmp_path / name)) for name in ("skill", "r"))
+    before, after = (_levels(checkpoint.load_newest(tmp_path / name)) for name in ("skill", "r"))
     assert all(map(np.array_equal, before[LOWER], after[LOWER]))
     assert not any(map(np.array_equal, before[UPPER], after[UPPER]))
     shutil.rmtree(tmp_path / "skill")
     ss.resume(run, total_steps=6_000, show="none", env=Plane)
-    assert all(map(np.array_equal, before[LOWER], _levels(checkpoint.newest(tmp_path / "r"))[LOWER]))
+    assert all(map(np.array_equal, before[LOWER], _levels(checkpoint.load_newest(tmp_path / "r"))[LOWER]))
     assert ss.replay(tmp_path / "r", env=Plane).identical
 
 
@@ -197,7 +214,7 @@ def test_the_low_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
     best = tmp_path / "skill" / "checkpoints" / "best"
     taken = {"every": 5, "lower": str(best)}
     ss.train(Plane, hierarchy=taken, run=tmp_path / "r", seed=1, algo={"learning_rate": 1e-9}, **common)
-    after = _levels(checkpoint.newest(tmp_path / "r"))[LOWER][0]
+    after = _levels(checkpoint.load_newest(tmp_path / "r"))[LOWER][0]
     before = checkpoint.read_policy(best).arrays["weights"][-len(after) :]
     np.testing.assert_allclose(before, after, atol=1e-6)
     assert not np.array_equal(before, after)
@@ -239,10 +256,19 @@ def skills(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_an_off_policy_hierarchy_needs_few_steps(tmp_path: Path) -> None:
     """By hindsight on both levels; see the next test. Without a cost of actions one run in four fails."""
     run = ss.train(
-        QuickPlane, algorithm="td3", hierarchy={"every": 5}, total_steps=20_000, copies=4, workers=1, seed=0,
-        net={"hidden": (64, 64), "activation": "relu"}, replay={"updates_per_step": 0.3}, run=tmp_path / "r",
-        algo={"gamma": 0.95, "random_share": 0.3, "action_cost": 0.1}, show="none",
-    )  # fmt: skip
+        QuickPlane,
+        algorithm="td3",
+        hierarchy={"every": 5},
+        total_steps=20_000,
+        copies=4,
+        workers=1,
+        seed=0,
+        net={"hidden": (64, 64), "activation": "relu"},
+        replay={"updates_per_step": 0.3},
+        run=tmp_path / "r",
+        algo={"gamma": 0.95, "random_share": 0.3, "action_cost": 0.1},
+        show="none",
+    )
     assert (ss.evaluate(run, episodes=40, env=QuickPlane).success_rate or 0) >= 0.9
     policy, env, reached = ss.load(run, env=QuickPlane), QuickPlane(), 0.0
     for seed in range(20):  # one observation after the other, as a user's own program has them
@@ -258,9 +284,19 @@ def test_an_off_policy_hierarchy_needs_few_steps(tmp_path: Path) -> None:
 def test_a_run_learns_on_both_levels(tmp_path: Path) -> None:
     """From one place in ten to nearly all."""
     run = ss.train(
-        Plane, algorithm="ppo", hierarchy={"every": 5}, total_steps=300_000, target_return=0.9, copies=16, seed=1,
-        normalize_observations=True, algo={"rollout_steps": 100}, run=tmp_path / "r", show="none", workers=1,
-    )  # fmt: skip
+        Plane,
+        algorithm="ppo",
+        hierarchy={"every": 5},
+        total_steps=300_000,
+        target_return=0.9,
+        copies=16,
+        seed=1,
+        normalize_observations=True,
+        algo={"rollout_steps": 100},
+        run=tmp_path / "r",
+        show="none",
+        workers=1,
+    )
     found = ss.evaluate(run, episodes=40, env=Plane)
     assert found.mean >= 0.8
     assert found.success_rate == pytest.approx(found.mean)

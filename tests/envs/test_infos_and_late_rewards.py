@@ -15,8 +15,8 @@ from helpers import MODES, collector, never, rows
 import slipstream as ss
 from slipstream.envs import registry
 from slipstream.store import episode_ring
-from slipstream.store.counters import RING, ROW, Counter
-from slipstream.store.layout import EPISODE, INFO_BYTES
+from slipstream.store.counters import EPISODE_RING_SIZE, ROW, Counter
+from slipstream.store.layout import EPISODE_FIELDS, INFO_BYTES
 
 ONE = np.ones(1, np.float32)
 
@@ -62,7 +62,7 @@ def test_episodes_carry_their_info_and_too_many_names_are_reported(tmp_path: Pat
 
 
 def test_an_overwritten_info_is_never_taken_for_another() -> None:
-    arrays = {"rings": np.zeros((1, RING, EPISODE)), "rows": np.zeros((1, ROW))}
+    arrays = {"rings": np.zeros((1, EPISODE_RING_SIZE, EPISODE_FIELDS)), "rows": np.zeros((1, ROW))}
     store: Any = SimpleNamespace(**arrays, infos=np.zeros((1, INFO_BYTES), np.uint8), fence=lambda: None)
     infos = [episode_ring.encode({"i": str(i) * (37 * i % 5_000)}) for i in range(200)]
     for i, info in enumerate(infos):

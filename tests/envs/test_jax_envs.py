@@ -14,7 +14,7 @@ import pytest
 import slipstream as ss
 from slipstream.envs import registry
 from slipstream.envs.multi_agent.rows import Seen
-from slipstream.envs.random_play import random_actions
+from slipstream.envs.random_play import sample_random_actions
 
 needs_jax = pytest.mark.skipif(find_spec("jaxmarl") is None, reason="extra jax")
 
@@ -24,7 +24,7 @@ def rows(env: str, copies: int, seen: Seen = Seen(), **kwargs: Any) -> Any:  # n
 
 
 def test_a_missing_extra_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.envs.jax_envs.installed", lambda name: False)
+    monkeypatch.setattr("slipstream.envs.jax_envs.is_installed", lambda name: False)
     with pytest.raises(ss.ConfigError, match=r"needs jaxmarl. Install it with: pip install 'slipstream-rl\[jax\]'$"):
         registry.find("jaxmarl:smax/2s3z")
 
@@ -35,7 +35,7 @@ def test_gymnax_gives_true_final_observations() -> None:
     env.reset()
     ages, ends = np.zeros(16), np.zeros(2)
     for _ in range(60):
-        step = env.step(random_actions(env.head, 16, rng, None))
+        step = env.step(sample_random_actions(env.head, 16, rng, None))
         ages = np.where(step.starts, 0, ages + 1)
         np.testing.assert_array_equal(step.terminated, np.abs(step.obs[:, 2]) > np.radians(12))
         np.testing.assert_array_equal(step.truncated, ages == 15)
@@ -84,7 +84,7 @@ def test_smax_has_its_masks_global_state_and_wins() -> None:
 def test_agents_with_other_spaces_and_a_time_limit() -> None:
     env, rng = rows("jaxmarl:MPE_simple_tag_v3", 2, Seen("per-kind")), np.random.default_rng(0)
     _, mask = env.reset()
-    steps = [env.step(random_actions(env.head, 8, rng, mask)) for _ in range(30)]
+    steps = [env.step(sample_random_actions(env.head, 8, rng, mask)) for _ in range(30)]
     assert sum(step.truncated.all() for step in steps) == 1
     assert not any(step.terminated.any() for step in steps)
 
@@ -125,7 +125,7 @@ def test_a_time_limit_truncates_and_a_rule_terminates(name: str, kwargs: dict[st
     env, rng, ends = rows(f"jaxmarl:{name}", 4, **kwargs), np.random.default_rng(0), set()
     _, mask = env.reset()
     for _ in range(100):
-        step = env.step(random_actions(env.head, 4 * env.agents, rng, mask))
+        step = env.step(sample_random_actions(env.head, 4 * env.agents, rng, mask))
         mask = step.mask
         ends |= set(step.truncated[step.terminated | step.truncated].tolist())
     assert ends == {truncated}

@@ -15,12 +15,12 @@ from gymnasium import spaces
 from minigrid.minigrid_env import MiniGridEnv
 
 import slipstream as ss
-from slipstream.envs.core.spaces import observations, words
-from slipstream.envs.wrappers.minigrid_views import see_at_once, view
+from slipstream.envs.core.spaces import hash_words, make_observation_encoder
+from slipstream.envs.wrappers.minigrid_views import compute_view, install_fast_views
 from slipstream.errors import ConfigError
 from slipstream.exploration.counts import Counts
-from slipstream.nets.images import small_layout
-from slipstream.nets.torsos import Small, usual
+from slipstream.nets.images import find_small_image_layout
+from slipstream.nets.torsos import Small, choose_default_torso
 
 ROOMS = ("DoorKey-8x8-v0", "KeyCorridorS3R3-v0", "FourRooms-v0", "MultiRoom-N2-S4-v0", "Dynamic-Obstacles-6x6-v0")
 
@@ -34,7 +34,7 @@ def test_the_agent_sees_what_minigrid_says(name: str) -> None:
         env.reset(seed=seed)
         for _ in range(80):
             grid, mask = env.gen_obs_grid()
-            np.testing.assert_array_equal(view(env), grid.encode(mask))
+            np.testing.assert_array_equal(compute_view(env), grid.encode(mask))
             if env.step(int(rng.integers(0, 6)))[2]:
                 break
 
@@ -54,7 +54,7 @@ def test_own_views_stay_own() -> None:
             grid, mask = super().gen_obs_grid(agent_view_size)
             return grid, np.zeros_like(mask)
 
-    see_at_once()
+    install_fast_views()
     assert MiniGridEnv.gen_obs.at_once
     assert not Blind().reset()[0]["image"].any()
 
@@ -65,9 +65,9 @@ def test_texts_are_told_apart() -> None:
         for c in ("red", "green", "blue", "purple", "yellow", "grey")
         for t in ("ball", "key", "box")
     ]
-    assert len({words(m).tobytes() for m in missions}) == len(missions)
-    np.testing.assert_array_equal(words("Go to the RED door!"), words("go to the red door"))
-    encoder = observations(spaces.Dict({"n": spaces.Discrete(3), "text": spaces.Text(20)}))
+    assert len({hash_words(m).tobytes() for m in missions}) == len(missions)
+    np.testing.assert_array_equal(hash_words("Go to the RED door!"), hash_words("go to the red door"))
+    encoder = make_observation_encoder(spaces.Dict({"n": spaces.Discrete(3), "text": spaces.Text(20)}))
     one = encoder.encode({"n": 1, "text": "a key"})
     both = encoder.encode({"n": np.array([1, 2]), "text": np.array(["a key", ""])}, (2,))
     np.testing.assert_array_equal(one, both[0])
@@ -77,12 +77,17 @@ def test_texts_are_told_apart() -> None:
 @pytest.mark.parametrize(
     ("shape", "found"),
     [
-        ((7, 7, 3), (3, 7, 7, True)), ((10, 10, 7), (7, 10, 10, True)), ((4, 10, 10), (4, 10, 10, False)),
-        ((84, 84, 4), None), ((3, 4, 4), None), ((10, 10), None), ((20, 10, 20), None),
+        ((7, 7, 3), (3, 7, 7, True)),
+        ((10, 10, 7), (7, 10, 10, True)),
+        ((4, 10, 10), (4, 10, 10, False)),
+        ((84, 84, 4), None),
+        ((3, 4, 4), None),
+        ((10, 10), None),
+        ((20, 10, 20), None),
     ],
-)  # fmt: skip
+)
 def test_small_images_are_recognized(shape: tuple[int, ...], found: Any) -> None:
-    assert small_layout(shape) == found
+    assert find_small_image_layout(shape) == found
 
 
 def test_convolutions_for_small_images() -> None:
@@ -96,14 +101,14 @@ def test_convolutions_for_small_images() -> None:
     codes = Small((9, 9, 3), codes=True)
     shown = [codes(torch.full((1, 9, 9, 3), n, dtype=torch.uint8)) for n in range(4)]
     assert all(float((a - b).abs().max()) > 1e-3 for a, b in pairwise(shown))
-    assert [usual(s) for s in ((7, 7, 3), (84, 84, 4), (8,))] == ["small", "nature", "mlp"]
+    assert [choose_default_torso(s) for s in ((7, 7, 3), (84, 84, 4), (8,))] == ["small", "nature", "mlp"]
     with pytest.raises(ConfigError, match="images of 5 to 35 pixels"):
         Small((84, 84, 3))
 
 
 def test_visits_of_what_differs_in_one_cell_count_apart() -> None:
     space = gym.make("MiniGrid-DoorKey-8x8-v0").observation_space
-    encoder = observations(space, parts=True)
+    encoder = make_observation_encoder(space, parts=True)
     counts = Counts(encoder, int(np.prod(encoder.shape)), 1.0)
     image = np.ones((200, 7, 7, 3), np.uint8)
     rng = np.random.default_rng(0)
@@ -117,9 +122,15 @@ def test_visits_of_what_differs_in_one_cell_count_apart() -> None:
 @pytest.mark.parametrize("explore", ["none", pytest.param("rnd", marks=pytest.mark.slow)])
 def test_a_run_is_replayed_and_its_policy_acts(explore: str, tmp_path: Path) -> None:
     run = ss.train(
-        "MiniGrid-Empty-5x5-v0", explore=explore, total_steps=600, workers=2, run=tmp_path / "r", show="none",
-        copies=4, algo={"rollout_steps": 32},
-    )  # fmt: skip
+        "MiniGrid-Empty-5x5-v0",
+        explore=explore,
+        total_steps=600,
+        workers=2,
+        run=tmp_path / "r",
+        show="none",
+        copies=4,
+        algo={"rollout_steps": 32},
+    )
     assert ss.replay(tmp_path / "r").identical
     env = gym.make("MiniGrid-Empty-5x5-v0")
     action = ss.load(run).act(env.reset(seed=0)[0])

@@ -10,7 +10,7 @@ import pytest
 import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.torch_network import make_network
@@ -22,7 +22,7 @@ ROBOTS = {"HalfCheetah-v5": (17, 6), "Hopper-v5": (11, 3), "Walker2d-v5": (17, 6
 @pytest.mark.parametrize("env", ROBOTS)
 @pytest.mark.parametrize("algorithm", [pytest.param("ppo", marks=pytest.mark.slow), "appo", "a3c"])
 def test_presets_make_gaussian_policies_of_normalized_observations(env: str, algorithm: str) -> None:
-    run = check_run(run_from_dict({"env": env, **preset_for(env, algorithm), "workers": 2}))
+    run = check_run(run_from_dict({"env": env, **find_preset(env, algorithm), "workers": 2}))
     assert run.algorithm == algorithm
     made = make_environment(run, UserObjects(), 2, np.random.SeedSequence(0))
     policy = make_network(run, UserObjects(), made)

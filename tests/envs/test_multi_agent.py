@@ -179,9 +179,16 @@ def test_networks_that_differ_see_and_do_their_own():
     assert mask.sum(-1).tolist() == [2, 5, 3]
     number = env.obs[0, 1]
     # who sees is first, the others follow in order from there; the one that is not there yet is 0; then the network
-    np.testing.assert_array_equal(obs, np.float32([
-        [0, number, 0, 0, 200, number, 0], [0, 0, 200, number, 0, number, 1], [200, number, 0, number, 0, 0, 2],
-    ]))  # fmt: skip
+    np.testing.assert_array_equal(
+        obs,
+        np.float32(
+            [
+                [0, number, 0, 0, 200, number, 0],
+                [0, 0, 200, number, 0, number, 1],
+                [200, number, 0, number, 0, 0, 2],
+            ]
+        ),
+    )
 
 
 def test_the_agents_number_is_appended():
@@ -256,8 +263,9 @@ def test_agents_that_differ_cannot_share_a_network():
 def test_multi_agent_options_are_rejected_for_one():
     for options, said in (
         ({"policies": "per-agent"}, "policies: per-agent is for multi-agent environments"),
-        ({"agent_id": True}, "agent_id: True"), ({"net": {"critic": "central"}}, "net.critic: central"),
-    ):  # fmt: skip
+        ({"agent_id": True}, "agent_id: True"),
+        ({"net": {"critic": "central"}}, "net.critic: central"),
+    ):
         run = check_run(run_from_dict({"env": "CartPole-v1", **options}))
         with pytest.raises(ConfigError, match=said):
             make_environment(run, UserObjects(), 1, SEEDS)
@@ -267,7 +275,7 @@ def test_multi_agent_options_are_rejected_for_one():
 def test_observations_and_rewards_equal_those_of_pettingzoo(way):
     """Also where it is given in turns: it is converted, and left without wrappers that only check."""
     module = pytest.importorskip("mpe2.simple_spread_v4")
-    env = Agents(lambda: pettingzoo_envs.parallel(getattr(module, way)(), "it"), 2, SEEDS, 3, Seen())
+    env = Agents(lambda: pettingzoo_envs.to_parallel_env(getattr(module, way)(), "it"), 2, SEEDS, 3, Seen())
     obs, _ = env.reset()
     own = [module.parallel_env() for _ in range(2)]
     for c, one in enumerate(own):
@@ -288,10 +296,10 @@ def test_observations_and_rewards_equal_those_of_pettingzoo(way):
 def test_environments_without_a_row_for_everybody_are_rejected():
     generated = pytest.importorskip("pettingzoo.test.example_envs.generated_agents_parallel_v0")
     with pytest.raises(ConfigError, match="env: it has no possible_agents"):
-        pettingzoo_envs.parallel(generated.parallel_env(), "it")
+        pettingzoo_envs.to_parallel_env(generated.parallel_env(), "it")
     board = pytest.importorskip("pettingzoo.classic.tictactoe_v3")
     with pytest.raises(ConfigError, match="move in turns"):
-        pettingzoo_envs.parallel(board.env(), "it")
+        pettingzoo_envs.to_parallel_env(board.env(), "it")
 
 
 def test_an_episode_without_agents_is_an_error():
@@ -325,7 +333,11 @@ def test_vectorized_simple_spread_equals_the_package(options):
     seen = Seen(agent_id=True, central=True)
     ours = simple_spread.make(simple_spread.NAME, 3, np.random.SeedSequence(5), options, 0, seen)
     theirs = Agents(
-        lambda: pettingzoo_envs.parallel(module.parallel_env(**options), "it"), 3, np.random.SeedSequence(5), 0, seen
+        lambda: pettingzoo_envs.to_parallel_env(module.parallel_env(**options), "it"),
+        3,
+        np.random.SeedSequence(5),
+        0,
+        seen,
     )
     assert type(ours) is simple_spread.Spread
     np.testing.assert_array_equal(ours.reset()[0], theirs.reset()[0])
@@ -343,17 +355,17 @@ def test_vectorized_simple_spread_equals_the_package(options):
         for name in ("obs", "reward", "terminated", "truncated", "valid", "starts", "lost"):
             np.testing.assert_array_equal(getattr(a, name), getattr(b, name), f"{name} at {t}")
         assert a.over == b.over
-        collided |= bool((ours.world._apart()[1] < simple_spread.TOUCH).any())
+        collided |= bool((ours.world._compute_pair_offsets()[1] < simple_spread.CONTACT_DISTANCE).any())
     assert collided or ours.agents < 3
 
 
 def test_the_package_is_stepped_where_it_does_something_else(monkeypatch):
     pytest.importorskip("mpe2")
     made = [simple_spread.make(simple_spread.NAME, 2, SEEDS, {"radius": 1.0}, 0, Seen())]
-    simple_spread.known.cache_clear()
+    simple_spread.matches_installed_version.cache_clear()
     monkeypatch.setattr(simple_spread, "STIFFNESS", 99.0)  # as if another version had other forces
     made.append(simple_spread.make(simple_spread.NAME, 2, SEEDS, {}, 0, Seen()))
-    simple_spread.known.cache_clear()
+    simple_spread.matches_installed_version.cache_clear()
     assert [type(env) for env in made] == [Agents, Agents]
     assert [len(env.envs) for env in made] == [2, 2]
 

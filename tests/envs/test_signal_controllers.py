@@ -12,7 +12,7 @@ import pytest
 
 from slipstream.envs import traffic
 from slipstream.envs.multi_agent.rows import Seen
-from slipstream.envs.random_play import random_actions
+from slipstream.envs.random_play import sample_random_actions
 from slipstream.envs.traffic import tools
 from slipstream.envs.traffic.plans import Phase, Plan
 
@@ -71,16 +71,16 @@ def test_a_nema_controller_keeps_its_rings_and_clearance(stages: int, tmp_path: 
 
         env.simulation.advance = noted
         for _ in range(280):
-            mask = env.step(random_actions(env.head, 1, rng, mask)).mask
+            mask = env.step(sample_random_actions(env.head, 1, rng, mask)).mask
         del env.simulation.advance
         for link in map("".join, zip(*shown, strict=True)):
             assert "gr" not in link
             assert {len(list(run)) for letter, run in groupby(link.rstrip("y")) if letter == "y"} == {3}
         for name in env.baselines:
             delays = []
-            for play in env.kind.candidates(name):
+            for play in env.kind.list_baseline_candidates(name):
                 play(1)
-                delays.append(env.simulation.figures()["delay"])
+                delays.append(env.simulation.summarize_episode()["delay"])
             assert env.baseline(name, 1)["delay"] == min(delays)
             assert len(set(delays)) > 1 or name == "fixed plan"
 
@@ -97,7 +97,7 @@ def test_a_ramp_meter_weighs_the_ramp_against_the_main_line(tmp_path: Path) -> N
     )
     with scenario(tmp_path, points, ["AM", "MU", "UB", "RT", "TM"], ["AMUB"], 1, logics) as env:
         (plan,) = env.kind.plans
-        assert (plan.states, plan.intergreen(0, 1), plan.intergreen(1, 0)) == (["G", "r"], [("y", 2)], [])
+        assert (plan.states, plan.build_intergreen(0, 1), plan.build_intergreen(1, 0)) == (["G", "r"], [("y", 2)], [])
         assert env.warnings[0].endswith("keep their programs: U")
         env.reset()
         *_, step = (env.step(np.zeros(1, int)) for _ in range(60))
@@ -108,4 +108,4 @@ def test_a_ramp_meter_weighs_the_ramp_against_the_main_line(tmp_path: Path) -> N
 
 def test_a_program_that_jumps_keeps_its_yellow() -> None:
     phases = [Phase(state, 3, 3, 3, after) for state, after in (("Gr", 2), ("rG", 3), ("yr", 1), ("ry", 0))]
-    assert Plan(phases, frozenset()).intergreen(0, 1) == [("yr", 3)]
+    assert Plan(phases, frozenset()).build_intergreen(0, 1) == [("yr", 3)]

@@ -30,11 +30,11 @@ def test_stages(text: str, crossings: tuple[int, ...], stages: list[str]) -> Non
 def test_a_change_that_the_plan_lacks_keeps_its_times() -> None:
     text = "GrrG:20 Grrr:7 yrrr:4 rrrr:2 rGrr:20 ryrr:3 rrGr:20 rryr:5 rrrr:1"
     three = plan(text, (3,))
-    assert three.intergreen(0, 1) == three.intergreen(0, 2) == [("Grrr", 7), ("yrrr", 4), ("rrrr", 2)]
-    assert three.intergreen(1, 0) == [("ryrr", 3)]
-    assert three.intergreen(2, 1) == [("rryr", 5), ("rrrr", 1)]
-    assert plan(text, (3,), yellow=2).intergreen(0, 1) == [("Grrr", 9), ("yrrr", 2), ("rrrr", 2)]
+    assert three.build_intergreen(0, 1) == three.build_intergreen(0, 2) == [("Grrr", 7), ("yrrr", 4), ("rrrr", 2)]
+    assert three.build_intergreen(1, 0) == [("ryrr", 3)]
+    assert three.build_intergreen(2, 1) == [("rryr", 5), ("rrrr", 1)]
+    assert plan(text, (3,), yellow=2).build_intergreen(0, 1) == [("Grrr", 9), ("yrrr", 2), ("rrrr", 2)]
 
 
 def test_a_turn_that_loses_its_priority_gets_yellow() -> None:
-    assert plan("Ggr:30 ygr:4 rGr:6 ryr:5 rrG:30 rry:3").intergreen(1, 0) == [("ryr", 5)]
+    assert plan("Ggr:30 ygr:4 rGr:6 ryr:5 rrG:30 rry:3").build_intergreen(1, 0) == [("ryr", 5)]

@@ -11,7 +11,7 @@ import pytest
 from gymnasium import spaces
 
 import slipstream as ss
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.experience.replay_buffer import demonstrations
 
 SMALL: dict[str, Any] = {"total_steps": 200, "workers": 1, "show": "none"}
@@ -51,7 +51,12 @@ def test_other_keys_and_bounds_are_named(tmp_path: Path, capsys: pytest.CaptureF
 def kept(place: Path, acted: Any, observed: Any = None, **arrays: Any) -> dict[str, np.ndarray]:
     log = {"obs": np.zeros((3, 1)), "action": [0, 1], "reward": [0, 1], "terminated": True, "length": 2} | arrays
     np.savez(place / "log.npz", **log)
-    demonstrations.keep(str(place / "log.npz"), place, observations(observed or spaces.Box(0, 1)), actions(acted))
+    demonstrations.keep(
+        str(place / "log.npz"),
+        place,
+        make_observation_encoder(observed or spaces.Box(0, 1)),
+        make_action_decoder(acted),
+    )
     return demonstrations.read(place / demonstrations.FILE)
 
 

@@ -54,4 +54,4 @@ def test_training_has_short_episodes_and_evaluation_whole(env: Any, options: dic
 )
 def test_invalid_requests(env: str, limit: int, words: str) -> None:
     with pytest.raises(ss.ConfigError, match=f"time_limit: {limit} {words}"):
-        store_contents.layout(check_run(run_from_dict({"env": env, "time_limit": limit})), UserObjects())
+        store_contents.plan_store(check_run(run_from_dict({"env": env, "time_limit": limit})), UserObjects())

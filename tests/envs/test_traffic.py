@@ -385,8 +385,10 @@ def test_diversity_samples_demand_and_drivers_for_each_episode_but_not_for_agent
             env.begin(seed)
             while not env.ended[0]:
                 env.step(np.ones((256, 1), np.float32))
-            own = {(bool(env.kind.steered[i]), libsumo.vehicle.getTau(v), libsumo.vehicle.getImperfection(v))
-                   for v, i in env.kind.row.items()}  # fmt: skip
+            own = {
+                (bool(env.kind.steered[i]), libsumo.vehicle.getTau(v), libsumo.vehicle.getImperfection(v))
+                for v, i in env.kind.row.items()
+            }
             (_, headway, imperfection), agents = sorted(own)
             assert (agents, imperfection) == ((True, 1, 0), 0.9)
             assert 1.1 <= headway <= 2
@@ -411,8 +413,8 @@ def test_a_collision_counts_once_and_a_ramp_may_be_empty() -> None:
         libsumo.vehicle.setSpeed(behind, 30)
         while not libsumo.simulation.getCollidingVehiclesNumber():
             env.simulation.advance()
-        assert env.simulation.happened()["collisions_per_hour"] == 3600
-        assert env.simulation.figures()["collisions"] == 1
+        assert env.simulation.measure_step_rates()["collisions_per_hour"] == 3600
+        assert env.simulation.summarize_episode()["collisions"] == 1
     finally:
         env.close()
 

@@ -48,9 +48,24 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> bytes:
     """One junction with signals, two lanes each way, sidewalks and crossings."""
     file = tmp_path_factory.mktemp("net") / "net.xml"
     tools.run(
-        "bin/netgenerate", "--grid", "--grid.number", "1", "--grid.attach-length", "150", "--tls.set", "A0", "-L", "2",
-        "--no-turnarounds", "--sidewalks.guess", "--crossings.guess", "--tls.allred.time", "2", "-o", str(file),
-    )  # fmt: skip
+        "bin/netgenerate",
+        "--grid",
+        "--grid.number",
+        "1",
+        "--grid.attach-length",
+        "150",
+        "--tls.set",
+        "A0",
+        "-L",
+        "2",
+        "--no-turnarounds",
+        "--sidewalks.guess",
+        "--crossings.guess",
+        "--tls.allred.time",
+        "2",
+        "-o",
+        str(file),
+    )
     return file.read_bytes()
 
 
@@ -75,7 +90,7 @@ def trips(file: Path) -> list[dict[str, str]]:
 
 
 def plain_sumo(file: Path, seed: int) -> list[dict[str, str]]:
-    command = [tools.home() / "bin/sumo", "-c", file, "--random", "false", "--seed", str(seed)]
+    command = [tools.find_sumo_home() / "bin/sumo", "-c", file, "--random", "false", "--seed", str(seed)]
     subprocess.run(command, check=True, capture_output=True, cwd=file.parent)
     return trips(file.parent / "trips.xml")
 

@@ -17,11 +17,11 @@ from pettingzoo.utils.conversions import turn_based_aec_to_parallel
 from slipstream.envs import registry
 from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.description import Description, describe
-from slipstream.envs.random_play import random_actions
+from slipstream.envs.random_play import sample_random_actions
 from slipstream.envs.turn_based import spiel
 from slipstream.envs.turn_based.rows import Turns
 from slipstream.errors import ConfigError
-from slipstream.returns import by_turns
+from slipstream.returns import merge_steps_into_turns
 
 
 def rows(env: Any, copies: int = 1, **kwargs: Any) -> Any:
@@ -32,7 +32,7 @@ def played(env: Any, steps: int, start: Any = None) -> list[tuple[Any, Any, Any]
     """(observation, action, step) of random play."""
     (obs, mask), rng, found = start or env.reset(), np.random.default_rng(1), []
     for _ in range(steps):
-        action = random_actions(env.head, len(obs), rng, mask)
+        action = sample_random_actions(env.head, len(obs), rng, mask)
         found.append((obs, action, step := env.step(action)))
         obs, mask = step.obs, step.mask
     return found
@@ -47,7 +47,7 @@ def test_a_transition_lasts_from_a_move_to_the_next_with_the_rewards_of_pettingz
     reward, terminated, truncated, valid, starts = (
         np.array([getattr(s, name) for s in steps]) for name in ("reward", "terminated", "truncated", "valid", "starts")
     )
-    reward, _, terminated, truncated = by_turns(reward, reward, terminated, truncated, ~(valid | starts))
+    reward, _, terminated, truncated = merge_steps_into_turns(reward, reward, terminated, truncated, ~(valid | starts))
     moves, own, compared = iter(np.argwhere(valid).tolist()), Race(**kwargs), defaultdict(int)
     for seed in seeds[:-1]:
         own.reset(seed)
@@ -80,9 +80,13 @@ def test_a_waiting_player_repeats_its_last_observation() -> None:
 def test_which_path_a_game_takes() -> None:
     pytest.importorskip("pyspiel")
     kinds = {
-        Race: Turns, DeclaredRace: Boards, (lambda: turn_based_aec_to_parallel(Race())): Turns,
-        "openspiel:tic_tac_toe": Boards, "openspiel:kuhn_poker": Turns, "openspiel:2048": Turns,
-    }  # fmt: skip
+        Race: Turns,
+        DeclaredRace: Boards,
+        (lambda: turn_based_aec_to_parallel(Race())): Turns,
+        "openspiel:tic_tac_toe": Boards,
+        "openspiel:kuhn_poker": Turns,
+        "openspiel:2048": Turns,
+    }
     assert all(isinstance(rows(env), kind) for env, kind in kinds.items())
     mixed = {"kuhn_poker(players=3)": True, "tiny_hanabi": False, "pig(players=3)": False}
     for name, expected in mixed.items():
@@ -140,7 +144,7 @@ def test_returns_and_observations_are_openspiel_s() -> None:
     env, games = rows("openspiel:kuhn_poker(players=3)"), 0
     _, mask = env.reset()
     for _ in range(100):
-        step = env.step(random_actions(env.head, 3, np.random.default_rng(games), mask))
+        step = env.step(sample_random_actions(env.head, 3, np.random.default_rng(games), mask))
         mask, game = step.mask, env.envs[0]
         if step.over:
             games += 1
@@ -160,7 +164,7 @@ def test_a_game_with_more_actions_than_it_declares_is_refused() -> None:
 def test_every_sequential_game_of_openspiel_is_played() -> None:
     pytest.importorskip("pyspiel")
     # The games in Python are registered if an earlier test has imported them.
-    names = [name for name in spiel.names() if spiel.owns(name) and name != "openspiel:chat_game"]
+    names = [name for name in spiel.list_names() if spiel.owns(name) and name != "openspiel:chat_game"]
     assert {f"openspiel:{n}" for n in ("leduc_poker", "hearts", "liars_dice", "catch", "dark_hex", "cribbage")} <= set(
         names
     )
@@ -184,7 +188,7 @@ def test_the_seed_decides_every_kind_of_chance() -> None:
         return str(game.state)
 
     sampled = ["bridge_uncontested_bidding", "negotiation", "tarok", "misere(game=negotiation())"]
-    playable, certain = spiel.names(), pyspiel.GameType.ChanceMode.DETERMINISTIC
+    playable, certain = spiel.list_names(), pyspiel.GameType.ChanceMode.DETERMINISTIC
     kinds = [kind for kind in pyspiel.registered_games() if f"openspiel:{kind.short_name}" in playable]
     for name in {kind.short_name for kind in kinds if kind.chance_mode != certain} | {*sampled}:
         game = spiel.SpielGame(f"openspiel:{name}")

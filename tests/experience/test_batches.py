@@ -25,15 +25,15 @@ from test_buffer import ACTIONS, GAMMA, World
 from slipstream.config.options import Replay
 from slipstream.experience.normalizer import Normalizer
 from slipstream.experience.replay_buffer.batches import Inserter, Limiter, ReplayBatches
-from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, count_buffer_bytes, describe, describe_row, refill
 from slipstream.experience.replay_buffer.flags import VALID
 from slipstream.experience.replay_buffer.samplers import prioritized, uniform
 from slipstream.nets.distributions import Head
-from slipstream.rollout import Batch, Rollout, shapes
+from slipstream.rollout import Batch, Rollout, get_rollout_shapes
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Store
-from slipstream.store.running_stats import merge_each, stats_of
+from slipstream.store.running_stats import compute_moments, merge_each
 
 KINDS = {"uniform": uniform, "prioritized": prioritized}
 
@@ -71,7 +71,7 @@ class Table:
         self.sizes = sizes
         self.run, self.worlds, self.kind, self.row_form, self.stack = options(**more), worlds, kind, row, stack
         state = (("target", weights), ("step", 1))
-        replay = rows, size(row, actors, rows, sum(sizes))
+        replay = rows, count_buffer_bytes(row, actors, rows, sum(sizes))
         self.segment = tools.make(weights, actors + 1, sum(sizes), state=state, replay=replay)
         self.store = Store(self.segment.path, actors)
         self.store.rows[:actors, Counter.ACTIVE] = 1
@@ -89,7 +89,7 @@ class Table:
         """One more rollout of an actor."""
         r = self.worlds[actor].rollout()
         if self.sizes:
-            r.moments = np.concatenate([stats_of(r.reward[:, i : i + 1]) for i in range(len(self.sizes))])
+            r.moments = np.concatenate([compute_moments(r.reward[:, i : i + 1]) for i in range(len(self.sizes))])
         self.memory.append(actor, r)
         self.lived += r.samples
 
@@ -146,9 +146,9 @@ def test_only_complete_transitions_are_sampled(table, seed, kind, stack):
         t.recall.poll()
         heads = m.heads
         wanted = {
-            int(m.cell(a, row, b))
+            int(m.get_cell_index(a, row, b))
             for a, world in enumerate(t.worlds)
-            for row in range(m.oldest(heads[a], 2 * world.T), heads[a])
+            for row in range(m.find_oldest_row(heads[a], 2 * world.T), heads[a])
             for b in range(world.B)
             if world.known(row, b)
         }
@@ -157,7 +157,7 @@ def test_only_complete_transitions_are_sampled(table, seed, kind, stack):
             continue
         assert set(t.recall.cells.tolist()) <= wanted
         for i, cell in enumerate(t.recall.cells):
-            a, row, b = (int(v[0]) for v in m.place(np.array([cell]), heads))
+            a, row, b = (int(v[0]) for v in m.locate_cells(np.array([cell]), heads))
             total, discount, _ = t.worlds[a].transition(row, b, 3, int(heads[a]))
             assert (batch.reward[i], batch.discount[i]) == (total, discount)
             assert np.array_equal(batch.obs[i][-4:].ravel()[-4:], [a, b, row % 256, row // 256])
@@ -208,7 +208,7 @@ def test_a_restored_buffer_samples_the_same(table, kind, rows, batch, rollouts):
     arrays = {n: a.copy() for n, a in arrays.items()}
     two = table(rows, actors=2, kind=kind, batch=batch)
     two.store.current.header[:6] = one.store.current.header[:6]
-    one.push(Batch(*[np.zeros(0)] * 8, steps=one.recall.left()))
+    one.push(Batch(*[np.zeros(0)] * 8, steps=one.recall.count_remaining()))
     two.store.current.header[Header.STEPS] = one.store.current.steps
     assert refill(two.store, describe(two.memory.row, 1), arrays)
     two.recall.restore(values, arrays)
@@ -268,7 +268,7 @@ def test_every_step_is_counted_once(table, events):
         pass
     assert t.store.current.steps == t.lived
     assert t.store.current.applied.tolist() == t.memory.steps.tolist()
-    assert t.recall.left() == 0
+    assert t.recall.count_remaining() == 0
 
 
 def test_each_rollouts_statistics_count_once_however_often_it_polls(table):
@@ -286,7 +286,7 @@ def test_each_rollouts_statistics_count_once_however_often_it_polls(table):
         merge_each(found[0], batches[0].moments, (3, 3))
     rewards = [[row["reward"][b] for row in w.rows] for w in late.worlds for b in range(2)]
     for i, part in enumerate(found[0].reshape(2, 3)):
-        expected = stats_of(np.concatenate([np.array(r) for r in rewards[i::2]])[:, None])
+        expected = compute_moments(np.concatenate([np.array(r) for r in rewards[i::2]])[:, None])
         np.testing.assert_allclose(part, expected)
 
 
@@ -312,28 +312,35 @@ def test_the_ratio_by_hand(table):
     inserter = Inserter(t.run, m, 0, {n: np.zeros(s, d) for n, (s, d) in t.worlds[0].arrays.items()})
     assert limiter.slack == 9
     for here, applied, counted, version, ahead in (
-        ((0, 0), (0, 0), 0, 0, -1), ((10, 9), (0, 0), 0, 0, -1),
-        ((10, 10), (0, 0), 0, 0, 0), ((14, 10), (0, 0), 0, 0, 1),
-        ((14, 10), (14, 10), 24, 1, 0), ((30, 26), (14, 10), 24, 1, 8), ((32, 28), (14, 10), 24, 1, 9),
-        ((33, 28), (14, 10), 24, 1, 9.25), ((33, 28), (33, 28), 61, 2, 8.25), ((0, 0), (0, 0), 1020, 250, 0),
-    ):  # fmt: skip
+        ((0, 0), (0, 0), 0, 0, -1),
+        ((10, 9), (0, 0), 0, 0, -1),
+        ((10, 10), (0, 0), 0, 0, 0),
+        ((14, 10), (0, 0), 0, 0, 1),
+        ((14, 10), (14, 10), 24, 1, 0),
+        ((30, 26), (14, 10), 24, 1, 8),
+        ((32, 28), (14, 10), 24, 1, 9),
+        ((33, 28), (14, 10), 24, 1, 9.25),
+        ((33, 28), (33, 28), 61, 2, 8.25),
+        ((0, 0), (0, 0), 1020, 250, 0),
+    ):
         m.numbers[:, 8], slot.applied[:] = here, applied
         slot.header[Header.STEPS], slot.header[Header.VERSION], m.numbers[:, 0] = counted, version, 20
-        assert limiter.ahead() == ahead
-        assert limiter.blocked() == inserter.full(1) == (ahead > 9)
+        assert limiter.count_allowed_updates() == ahead
+        assert limiter.must_actors_wait() == inserter.full(1) == (ahead > 9)
     slot.header[Header.VERSION] = 0
-    assert limiter.blocked()
+    assert limiter.must_actors_wait()
     m.numbers[:, 0] = 4  # a resumed run whose memory begins empty: first it must hold `start` again
-    assert (limiter.ahead(), limiter.blocked()) == (-1, False)
+    assert (limiter.count_allowed_updates(), limiter.must_actors_wait()) == (-1, False)
     t.run.replay.samples_per_insert, m.numbers[:, 0] = 0, 20
-    assert (limiter.ahead(), limiter.blocked()) == (1, False)
+    assert (limiter.count_allowed_updates(), limiter.must_actors_wait()) == (1, False)
 
 
 @pytest.mark.parametrize("faster", ["actors", "learner"])
 def test_the_faster_side_waits(table, faster):
     t = table(actors=2, start=20, ratio=8.0, rows=100, total=10**6)
-    inserters = [Inserter(t.run, t.memory, a, {n: np.zeros(s, d) for n, (s, d) in t.worlds[0].arrays.items()})
-                 for a in range(2)]  # fmt: skip
+    inserters = [
+        Inserter(t.run, t.memory, a, {n: np.zeros(s, d) for n, (s, d) in t.worlds[0].arrays.items()}) for a in range(2)
+    ]
     waits = {"actors": 0, "learner": 0}
     for i in range(600):
         for _ in range(1 if faster == "learner" else 3):
@@ -380,8 +387,8 @@ class Coder:
 
     def __init__(self, T: int, B: int, width: int, actor: int = 0, life: int = 0) -> None:
         env = SimpleNamespace(shape=(4 * width,), head=Head("categorical", (ACTIONS,)), two_players=False, info_width=0)
-        arrays = shapes(env, T, B, 0, 1, np.float32, behaviour=False)
-        self.row, self.now, self.T = row_of(arrays, 1, ACTIONS), 0, T
+        arrays = get_rollout_shapes(env, T, B, 0, 1, np.float32, behaviour=False)
+        self.row, self.now, self.T = describe_row(arrays, 1, ACTIONS), 0, T
         self.r = r = Rollout(**{n: np.zeros(s, d) for n, (s, d) in arrays.items()}, samples=T * B)
         self.codes = r.obs.reshape(T + 1, B, width, 4)
         self.codes[..., 0], self.codes[..., 1], self.codes[..., 2] = actor, np.arange(B)[:, None], life
@@ -470,7 +477,9 @@ def test_nothing_torn_is_sampled_while_two_write(pool, width, rows, wanted):
 def whole(m: ReplayBuffer, actor: int, T: int, lives: set[int]) -> tuple[int, int]:
     """(transitions that are in an actor's ring, those that are wrong): torn, out of order, or of nobody."""
     head = int(m.heads[actor])
-    cells = m.cell(actor, np.arange(m.oldest(head, T), head)[:, None], np.arange(m.columns)).astype(np.int64)
+    cells = m.get_cell_index(actor, np.arange(m.find_oldest_row(head, T), head)[:, None], np.arange(m.columns)).astype(
+        np.int64
+    )
     known = (m.flat["flags"][cells] & VALID) > 0
     batch = m.gather(cells[known], m.heads, 3, GAMMA, np.ones(known.sum()))
     wrong = torn(batch)

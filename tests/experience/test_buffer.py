@@ -16,10 +16,10 @@ import store_tools as tools
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe, refill, row_of, size
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, count_buffer_bytes, describe, describe_row, refill
 from slipstream.experience.replay_buffer.flags import STARTS, TERMINATED, TRUNCATED, VALID
 from slipstream.nets.distributions import Head
-from slipstream.rollout import Rollout, shapes, stacked
+from slipstream.rollout import Rollout, get_rollout_shapes, stacked
 from slipstream.store.parameters import Store
 
 GAMMA, ACTIONS = 0.5, 5
@@ -43,7 +43,7 @@ class World:
             info_width=0,
         )
         env.two_players = flip
-        self.arrays = shapes(env, T, B, state, stack, np.uint8, behaviour=False)
+        self.arrays = get_rollout_shapes(env, T, B, state, stack, np.uint8, behaviour=False)
         self.now, self.turns = 0, turns
         self.starts, self.resets = [np.ones(B, bool)], np.zeros(B, bool)
         self.rows: list[dict] = []  # what was done in every row
@@ -53,7 +53,7 @@ class World:
     @property
     def row(self):
         """What a row of memory holds of it."""
-        return row_of(self.arrays, self.stack, ACTIONS)
+        return describe_row(self.arrays, self.stack, ACTIONS)
 
     def mask(self) -> np.ndarray:
         """What is allowed next."""
@@ -158,7 +158,7 @@ def memory():
     made = []
 
     def create(world: World, rows: int, actors: int = 1) -> ReplayBuffer:
-        segment = tools.make(16, actors + 1, 0, replay=(rows, size(world.row, actors, rows)))
+        segment = tools.make(16, actors + 1, 0, replay=(rows, count_buffer_bytes(world.row, actors, rows)))
         made.append(segment)
         return ReplayBuffer(Store(segment.path, 0), world.row, world.stack)
 
@@ -168,14 +168,14 @@ def memory():
 
 
 def cells_of(m: ReplayBuffer, actor: int, rows, b: int) -> np.ndarray:
-    return np.asarray(m.cell(actor, np.asarray(rows), b), np.int64)
+    return np.asarray(m.get_cell_index(actor, np.asarray(rows), b), np.int64)
 
 
 def check(m: ReplayBuffer, world: World, actor: int = 0, steps=(1, 2, 3, 5), begun: int = 0, since: int = 0) -> int:
     """Every transition that is whole is the world's, whose row 0 is row `begun`, from its row `since` on."""
     heads = m.heads
     head, checked = int(heads[actor]) - begun, 0
-    rows = np.arange(max(int(m.oldest(heads[actor], 0)) - begun, since), head)
+    rows = np.arange(max(int(m.find_oldest_row(heads[actor], 0)) - begun, since), head)
     for b in range(world.B):
         cells = cells_of(m, actor, rows + begun, b)
         known = [world.known(t, b) for t in rows]
@@ -202,9 +202,14 @@ def check(m: ReplayBuffer, world: World, actor: int = 0, steps=(1, 2, 3, 5), beg
 
 
 @given(
-    T=st.sampled_from([1, 3, 8]), B=st.sampled_from([1, 3]), flip=st.booleans(), masked=st.booleans(),
-    seed=st.integers(0, 2**31), ends=st.sampled_from([0.02, 0.3, 0.8]), rows=st.sampled_from([23, 40]),
-)  # fmt: skip
+    T=st.sampled_from([1, 3, 8]),
+    B=st.sampled_from([1, 3]),
+    flip=st.booleans(),
+    masked=st.booleans(),
+    seed=st.integers(0, 2**31),
+    ends=st.sampled_from([0.02, 0.3, 0.8]),
+    rows=st.sampled_from([23, 40]),
+)
 @settings(max_examples=8)
 def test_transitions_are_what_happened(memory, T, B, flip, masked, seed, ends, rows):
     """For 1, 2, 3 and 5 steps, after every rollout, several times round the ring; two actors do not mix."""
@@ -242,9 +247,12 @@ def test_a_return_by_hand(memory):
 
 
 @given(
-    T=st.sampled_from([1, 2, 5, 8]), seed=st.integers(0, 2**31), ends=st.sampled_from([0.1, 0.5]),
-    late=st.integers(0, 3), stack=st.sampled_from([2, 4]),
-)  # fmt: skip
+    T=st.sampled_from([1, 2, 5, 8]),
+    seed=st.integers(0, 2**31),
+    ends=st.sampled_from([0.1, 0.5]),
+    late=st.integers(0, 3),
+    stack=st.sampled_from([2, 4]),
+)
 @settings(max_examples=20)
 def test_frames_are_stacked_as_they_were_seen(memory, T, seed, ends, late, stack):
     """Twice round the ring; `late`: rollouts before the first that is kept, so that it begins amid episodes."""
@@ -258,7 +266,7 @@ def test_frames_are_stacked_as_they_were_seen(memory, T, seed, ends, late, stack
         head = int(m.heads[0])
         ahead = head - world.now  # rows for the frames seen before the first rollout
         assert ahead == (-late * T if world.starts[late * T].all() else stack - 1 - late * T)
-        rows = np.arange(max(int(m.oldest(head, 0)), late * T + ahead), head + 1)
+        rows = np.arange(max(int(m.find_oldest_row(head, 0)), late * T + ahead), head + 1)
         for b in range(world.B):
             got = m.observations(np.zeros(len(rows), int), rows, np.full(len(rows), b))
             np.testing.assert_array_equal(got, [seen[t - ahead][b] for t in rows])
@@ -348,8 +356,8 @@ def test_cells_and_rows_are_told_from_each_other(memory):
     m = memory(world, 19, actors=2)
     m.numbers[:, 0] = 7, 100
     cells = np.arange(m.cells)
-    actor, row, column = m.place(cells, m.heads)
-    np.testing.assert_array_equal(m.cell(actor, row, column), cells)
+    actor, row, column = m.locate_cells(cells, m.heads)
+    np.testing.assert_array_equal(m.get_cell_index(actor, row, column), cells)
     assert (row < m.heads[actor]).all()
     assert (row >= m.heads[actor] - 19).all()
     assert len(set(zip(actor.tolist(), row.tolist(), column.tolist(), strict=True))) == len(cells) == 2 * 19 * 3
@@ -412,9 +420,13 @@ def test_a_buffer_of_another_layout_is_rejected(memory):
 
 
 @given(
-    seed=st.integers(0, 2**31), before=st.integers(1, 4), after=st.integers(1, 5), stack=st.sampled_from([1, 4]),
-    rollouts=st.integers(0, 60), room=st.sampled_from([60, 120, 200]),
-)  # fmt: skip
+    seed=st.integers(0, 2**31),
+    before=st.integers(1, 4),
+    after=st.integers(1, 5),
+    stack=st.sampled_from([1, 4]),
+    rollouts=st.integers(0, 60),
+    room=st.sampled_from([60, 120, 200]),
+)
 @example(seed=42992, before=2, after=2, stack=4, rollouts=22, room=120)  # a ring buffer that has just wrapped
 @settings(max_examples=60)
 def test_the_buffer_is_redistributed_to_other_actors(memory, seed, before, after, stack, rollouts, room):
@@ -434,13 +446,13 @@ def test_the_buffer_is_redistributed_to_other_actors(memory, seed, before, after
     def whole(m):
         """Cells of transitions that are there."""
         cells = np.arange(m.cells)
-        actor, row, _ = m.place(cells, m.heads)
+        actor, row, _ = m.locate_cells(cells, m.heads)
         head = m.heads[actor]
         first = np.where(head >= m.rows, head - m.rows + stack, 0)  # older ones have lost a frame, and are not sampled
         return cells[(row >= first) & (row < head) & ((m.flat["flags"] & VALID) > 0)]
 
     had, has = whole(one), whole(two)
-    actor, row, _ = one.place(had, heads)
+    actor, row, _ = one.locate_cells(had, heads)
     had = had[row >= heads[actor] - room // before]
     assert len(had) - len(has) <= 2 * (before + after) * (stack + 1)
     b = two.gather(has, two.heads, 1, GAMMA, np.ones(len(has)))
@@ -457,8 +469,8 @@ def test_the_buffer_is_redistributed_to_other_actors(memory, seed, before, after
 def test_a_million_frames_of_atari_fit():
     """84 x 84 bytes each, stacked four: below 8 GiB with everything else (stored whole they would be 53)."""
     env = SimpleNamespace(shape=(4, 84, 84), head=Head("categorical", (18,)), two_players=False, info_width=0)
-    row = row_of(shapes(env, 20, 8, 0, 4, np.uint8, behaviour=False), 4, 18)
-    assert 1_000_000 * 84 * 84 < size(row, 8, 1_000_000 // 64) < 8 * 2**30
+    row = describe_row(get_rollout_shapes(env, 20, 8, 0, 4, np.uint8, behaviour=False), 4, 18)
+    assert 1_000_000 * 84 * 84 < count_buffer_bytes(row, 8, 1_000_000 // 64) < 8 * 2**30
 
 
 def test_the_whole_buffer_is_inside_the_segment(memory):
@@ -466,5 +478,5 @@ def test_the_whole_buffer_is_inside_the_segment(memory):
     m = memory(world, 17, 2)
     ends = [a.__array_interface__["data"][0] + a.nbytes for a in m.fields.values()]
     begins = np.frombuffer(m.store.memory, np.uint8).__array_interface__["data"][0]
-    assert max(ends) <= begins + m.store.layout.regions()[1]
+    assert max(ends) <= begins + m.store.layout.locate_regions()[1]
     assert m.store.layout.replay[1] >= sum(a.nbytes for a in m.fields.values()) + m.numbers.nbytes

@@ -12,7 +12,7 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.experience.replay_buffer.demonstrations import Demonstrations, Episodes, from_minari, keep
 from slipstream.rollout import Batch
 
@@ -31,7 +31,7 @@ def written(file: Path, lengths: tuple[int, ...] = (3, 2), terminated: tuple[boo
 
 
 def test_returns_of_several_steps_end_with_the_episode(tmp_path: Path) -> None:
-    shown = Demonstrations(written(tmp_path / "d.npz"), actions(BOX), 1.0, steps=2, gamma=0.5, scale=1.0)
+    shown = Demonstrations(written(tmp_path / "d.npz"), make_action_decoder(BOX), 1.0, steps=2, gamma=0.5, scale=1.0)
     np.testing.assert_allclose(shown.reward, [1 + 0.5 * 2, 2 + 0.5 * 3, 3, 101 + 0.5 * 102, 102])
     np.testing.assert_allclose(shown.discount, [0.25, 0, 0, 0.25, 0.5])  # a time limit is no end
     np.testing.assert_allclose(shown.obs[shown.at, 0], [0, 1, 2, 100, 101])
@@ -40,13 +40,19 @@ def test_returns_of_several_steps_end_with_the_episode(tmp_path: Path) -> None:
 
 
 def test_a_fraction_of_each_batch_is_demonstrations(tmp_path: Path) -> None:
-    shown = Demonstrations(written(tmp_path / "d.npz"), actions(BOX), 0.25, steps=1, gamma=0.5, scale=1.0)
+    shown = Demonstrations(written(tmp_path / "d.npz"), make_action_decoder(BOX), 0.25, steps=1, gamma=0.5, scale=1.0)
     n, share = 4000, 0.25
     zeros = np.zeros(n, np.float32)
     batch = Batch(
-        np.full((n, 1), -1, np.float32), np.zeros((n, 2), np.float32), zeros.copy(), zeros.copy(),
-        np.full((n, 1), -1, np.float32), np.ones((n, 0), bool), zeros.copy(), zeros.copy(),
-    )  # fmt: skip
+        np.full((n, 1), -1, np.float32),
+        np.zeros((n, 2), np.float32),
+        zeros.copy(),
+        zeros.copy(),
+        np.full((n, 1), -1, np.float32),
+        np.ones((n, 0), bool),
+        zeros.copy(),
+        zeros.copy(),
+    )
     rows = shown.mix(batch, np.random.default_rng(0))
     assert len(rows) == pytest.approx(share * n, rel=0.1)
     assert (np.flatnonzero(batch.obs[:, 0] >= 0) == rows).all()
@@ -57,7 +63,7 @@ def test_a_fraction_of_each_batch_is_demonstrations(tmp_path: Path) -> None:
 def test_actions_are_encoded_as_they_are_decoded(space: Any) -> None:
     space.seed(0)
     taken = np.stack([space.sample() for _ in range(20)])
-    kind = actions(space)
+    kind = make_action_decoder(space)
     np.testing.assert_allclose(kind.decode(kind.encode(taken)), taken, atol=1e-5)
 
 
@@ -93,23 +99,25 @@ def test_data_sets_of_minari(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     minari.create_dataset_from_buffers(
         "slipstream/reach-v0", episodes, observation_space=Reach.observation_space, action_space=Reach.action_space
     )
-    encoder = observations(Reach.observation_space)
+    encoder = make_observation_encoder(Reach.observation_space)
     found = from_minari("slipstream/reach-v0", encoder)
     assert found["length"].tolist() == [steps] * 2
     assert found["obs"].shape == (2 * steps + 2, 3)
-    keep("slipstream/reach-v0", tmp_path, encoder, actions(Reach.action_space))
+    keep("slipstream/reach-v0", tmp_path, encoder, make_action_decoder(Reach.action_space))
     with pytest.raises(ss.ConfigError, match="minari download some/other-v0"):
         from_minari("some/other-v0", encoder)
 
 
 def test_what_is_rejected(tmp_path: Path) -> None:
-    seen, taken = observations(gym.spaces.Box(-1, 1, (3,), np.float32)), actions(BOX)
+    seen, taken = make_observation_encoder(gym.spaces.Box(-1, 1, (3,), np.float32)), make_action_decoder(BOX)
     text = tmp_path / "t.npz"
     text.write_text("a,b\n")
     for source, words in (
-        (tmp_path / "none.npz", "no file"), (tmp_path, "slipstream eval"), (text, "is not an .npz archive"),
+        (tmp_path / "none.npz", "no file"),
+        (tmp_path, "slipstream eval"),
+        (text, "is not an .npz archive"),
         (written(tmp_path / "d.npz"), r"float32 \(1,\), those of the run float32 \(3,\)"),
-    ):  # fmt: skip
+    ):
         with pytest.raises(ss.ConfigError, match=words):
             keep(str(source), tmp_path / "run", seen, taken)
 
@@ -125,7 +133,15 @@ def test_rewards_of_atari_demonstrations_are_clipped_as_the_actors_are(
     monkeypatch.setattr(Demonstrations, "mix", lambda self, *args: rewards.append(self.reward) or mix(self, *args))
     replay = {"demonstrations": str(tmp_path / "d.npz"), "start": 64, "capacity": 2_000, "batch": 8, "learners": 1}
     ss.train(
-        "PongNoFrameskip-v4", algorithm="dqn", algo={"n_step": 1}, replay=replay, total_steps=150, workers=1, copies=2,
-        backend="thread", run=tmp_path / "run", show="none",
-    )  # fmt: skip
+        "PongNoFrameskip-v4",
+        algorithm="dqn",
+        algo={"n_step": 1},
+        replay=replay,
+        total_steps=150,
+        workers=1,
+        copies=2,
+        backend="thread",
+        run=tmp_path / "run",
+        show="none",
+    )
     assert rewards[0].tolist() == [1, -1, 0.5]

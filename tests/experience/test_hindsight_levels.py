@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from test_hierarchy import Plane
 
-from slipstream.envs.core.goals import goals_in, terminated_of
+from slipstream.envs.core.goals import find_compute_terminated, make_goals
 from slipstream.envs.gym import find
 from slipstream.envs.wrappers.hierarchy import FAILURE_COST, Levels, make
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
@@ -40,10 +40,12 @@ def written() -> tuple[Levels, Any]:
     memory: Any = object.__new__(ReplayBuffer)
     memory.rows, memory.columns, memory.actors, memory.stack = rows, columns, 1, 1
     flat = {
-        "obs": np.zeros((rows * columns, *env.shape), np.float32), "mask": np.ones((rows * columns, 1), bool),
+        "obs": np.zeros((rows * columns, *env.shape), np.float32),
+        "mask": np.ones((rows * columns, 1), bool),
         "action": rng.uniform(-1, 1, (rows * columns, 2)).astype(np.float32),
-        "reward": np.zeros(rows * columns, np.float32), "flags": np.zeros(rows * columns, np.uint8),
-    }  # fmt: skip
+        "reward": np.zeros(rows * columns, np.float32),
+        "flags": np.zeros(rows * columns, np.uint8),
+    }
     memory.flat, memory.numbers = flat, np.ones((1, 16), np.int64)  # somebody waits
     for t in range(rows - 1):
         now = slice(t * columns, (t + 1) * columns)
@@ -52,9 +54,12 @@ def written() -> tuple[Levels, Any]:
         waits = ~(step.valid | step.starts)
         flat["reward"][now] = SCALE * step.reward
         flat["flags"][now] = (
-            starts * STARTS | step.valid * VALID | waits * WAITS | step.terminated * TERMINATED
+            starts * STARTS
+            | step.valid * VALID
+            | waits * WAITS
+            | step.terminated * TERMINATED
             | step.truncated * TRUNCATED
-        )  # fmt: skip
+        )
         obs, starts = step.obs, step.starts
     flat["obs"][(rows - 1) * columns :] = obs
     return env, memory
@@ -95,11 +100,11 @@ def test_a_turn_has_the_rewards_of_all_its_steps(written: tuple[Levels, Any], le
 
 def hindsight(written: tuple[Levels, Any], ends: bool = False) -> LevelsHindsight:
     env, memory = written
-    goals = goals_in(env.level.all, env.level.env)
+    goals = make_goals(env.level.all, env.level.env)
     if not ends:  # where its goal is reached an episode goes on
         goals.terminated = None
     made = LevelsHindsight(memory, goals, "future", 1.0, SCALE, GAMMA, env.level)
-    made.note(0, 0, memory.rows - 1)
+    made.index_rows(0, 0, memory.rows - 1)
     return made
 
 
@@ -161,7 +166,7 @@ def test_the_low_level_is_relabelled_with_the_achieved_subgoal(written: tuple[Le
     places = memory.flat["obs"][:, made.place]
     away = [np.linalg.norm(aims[0] - seen[:, made.place], axis=1) for seen in (batch.obs, batch.following)]
     end = memory.flat["obs"][cells + memory.columns - LOWER]  # as the upper level sees it
-    found = np.linalg.norm(made.goals.reached(end) - made.goals.wanted(end), axis=1)
+    found = np.linalg.norm(made.goals.get_achieved(end) - made.goals.get_desired(end), axis=1)
     fell = (batch.discount == 0) & (found >= 0.5)
     assert fell.any()
     np.testing.assert_allclose(batch.reward, SCALE * ((away[0] - away[1]) / REACH - FAILURE_COST * fell), atol=1e-5)
@@ -179,7 +184,7 @@ def test_the_ends_of_mazes_are_those_that_they_say_one_by_one(continuing: bool) 
     pytest.importorskip("gymnasium_robotics")
     env: Any = gym.make(find("PointMaze_Large-v3"), continuing_task=continuing).unwrapped
     there, wanted = np.random.default_rng(0).uniform(-0.5, 0.5, (2, 300, 2))
-    found: Any = terminated_of(env)
+    found: Any = find_compute_terminated(env)
     said = [env.compute_terminated(a, b, {}) for a, b in zip(there, wanted, strict=True)]
     assert found(there, wanted, {}).tolist() == said
     assert any(said) is not continuing

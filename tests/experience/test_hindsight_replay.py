@@ -15,7 +15,7 @@ from test_critics import batch
 
 import slipstream as ss
 from slipstream.envs.core.goals import Goals
-from slipstream.envs.core.spaces import observations
+from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
 from slipstream.experience.replay_buffer.hindsight import Hindsight
 from slipstream.experience.replay_buffer.hindsight_sampling import HindsightSampling
@@ -29,15 +29,21 @@ def remembered(kind: str, ends: tuple[int, ...], rows: int = 64) -> tuple[Any, A
     flags[[0, *(e + 1 for e in ends)]] |= STARTS
     seen = np.stack([at, np.full(rows, -1), at], -1).astype(np.float32)
     memory = SimpleNamespace(
-        cells=rows, rows=rows, columns=1, actors=1, flat={"flags": flags, "obs": seen},
-        cell=lambda a, r, c: (a * rows + r % rows) + c, margin=lambda n: n,
-        place=lambda cells, heads: (np.zeros_like(cells), cells, np.zeros_like(cells)),
+        cells=rows,
+        rows=rows,
+        columns=1,
+        actors=1,
+        flat={"flags": flags, "obs": seen},
+        get_cell_index=lambda a, r, c: (a * rows + r % rows) + c,
+        count_expiring_rows=lambda n: n,
+        locate_cells=lambda cells, heads: (np.zeros_like(cells), cells, np.zeros_like(cells)),
         observations=lambda a, r, c: seen[r % rows],
-    )  # fmt: skip
+    )
     one = spaces.Box(-1e3, 1e3, (1,), np.float32)
     space = spaces.Dict({"achieved_goal": one, "desired_goal": one, "observation": one})
     goals = Goals(
-        observations(space), lambda reached, wanted, info: -(np.abs(reached - wanted) > 0.5).astype(np.float32)[..., 0]
+        make_observation_encoder(space),
+        lambda reached, wanted, info: -(np.abs(reached - wanted) > 0.5).astype(np.float32)[..., 0],
     )
     return Hindsight(memory, goals, kind, 1.0, 2.0, 0.9), memory  # type: ignore[arg-type]
 
@@ -47,7 +53,7 @@ def test_new_goals_are_achieved_goals_of_the_same_episode(kind: str) -> None:
     ends = (9, 29, 30)
     hindsight, memory = remembered(kind, ends)
     for start in range(0, 50, 5):
-        hindsight.note(0, start, start + 5)
+        hindsight.index_rows(0, start, start + 5)
     cells = np.repeat(np.arange(50), 40)
     obs, following = memory.flat["obs"][cells], memory.flat["obs"][cells + 1]
     b = batch()
@@ -68,9 +74,9 @@ def test_new_goals_are_achieved_goals_of_the_same_episode(kind: str) -> None:
 def test_episodes_without_a_change_are_detected() -> None:
     hindsight, memory = remembered("future", (9, 29))
     memory.flat["obs"][10:31, 0] = 7.0  # nothing happens in the second
-    hindsight.note(0, 0, 50)
+    hindsight.index_rows(0, 0, 50)
     cells = np.arange(50)
-    still = hindsight.still(cells, np.array([50]))
+    still = hindsight.find_unmoved(cells, np.array([50]))
     assert still.tolist() == [10 <= c < 30 for c in cells]
 
 
@@ -83,7 +89,7 @@ def test_episodes_without_a_change_are_rarely_sampled() -> None:
     def resample(at: Any) -> None:
         cells[at] = rng.integers(0, 1000, len(at))
 
-    hindsight: Any = SimpleNamespace(still=lambda cells, heads: ~changed[cells], balance=lambda *_: None)
+    hindsight: Any = SimpleNamespace(find_unmoved=lambda cells, heads: ~changed[cells], balance=lambda *_: None)
     HindsightSampling(hindsight, moved=True, filtered=False).select(Selection(cells, np.zeros(1), rng, resample))
     assert changed[cells].mean() == pytest.approx(1 - 0.9**4, abs=0.02)
 
@@ -97,7 +103,7 @@ def test_steps_that_begin_at_their_goal_are_rarely_sampled(share: float) -> None
         seen[first : first + 21, 0], seen[first : first + 21, 1] = first + np.minimum(np.arange(21), 5), first + 5
         memory.flat["flags"][first + 20] = 0  # what was seen last
     hindsight.share, steps = share, np.r_[:20, 21:41]
-    hindsight.note(0, 0, 42)
+    hindsight.index_rows(0, 0, 42)
     cells = rng.choice(steps, 20_000)
     chosen, goals = hindsight.filter(cells, np.array([42]), rng, lambda at: cells.put(at, rng.choice(steps, len(at))))
     assert len(chosen) / len(cells) == pytest.approx(share, abs=0.02)
@@ -108,8 +114,12 @@ def test_steps_that_begin_at_their_goal_are_rarely_sampled(share: float) -> None
 
 
 SMALL: dict[str, Any] = {
-    "workers": 1, "copies": 1, "seed": 3, "show": "none", "net": {"hidden": (32, 32), "activation": "relu"},
-}  # fmt: skip
+    "workers": 1,
+    "copies": 1,
+    "seed": 3,
+    "show": "none",
+    "net": {"hidden": (32, 32), "activation": "relu"},
+}
 
 
 @pytest.mark.slow  # test_demonstrations.py has a shorter one
@@ -163,8 +173,6 @@ class ReachByChoice(Reach):
 def test_dqn_reaches_goals(tmp_path: Path) -> None:
     replay = {"kind": "uniform", "batch": 64, "start": 300, "updates_per_step": 1.0, "hindsight": "future"}
     algo = {"explore_steps": 1_000, "learning_rate": 2e-3, "gamma": 0.9, "tau": 0.02, "target_every": 1}
-    ss.train(
-        ReachByChoice, run=tmp_path / "r", algorithm="dqn", total_steps=4_000, replay=replay, algo=algo, **SMALL
-    )  # fmt: skip
+    ss.train(ReachByChoice, run=tmp_path / "r", algorithm="dqn", total_steps=4_000, replay=replay, algo=algo, **SMALL)
     assert ss.replay(tmp_path / "r", env=ReachByChoice).identical
     assert (ss.evaluate(tmp_path / "r", episodes=20, env=ReachByChoice).success_rate or 0) > 0.2

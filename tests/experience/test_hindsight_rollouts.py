@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 import slipstream as ss
-from slipstream.envs.core.goals import goals_of
+from slipstream.envs.core.goals import find_goals
 from slipstream.envs.gym import make
 from slipstream.experience.hindsight_rollouts import HindsightRollouts
 from slipstream.rollout import Rollout
@@ -33,15 +33,25 @@ def played() -> tuple[Rollout, Any]:
     flags = np.zeros((T, B), bool)
     numbers = np.zeros((T, B), np.float32)
     rollout = Rollout(
-        np.array(obs), action, reward.astype(np.float32), terminated, truncated, valid, np.array(starts), numbers,
-        flags, np.zeros((B, 0), np.float32), log_prob=numbers, samples=int(valid.sum()),
-    )  # fmt: skip
+        np.array(obs),
+        action,
+        reward.astype(np.float32),
+        terminated,
+        truncated,
+        valid,
+        np.array(starts),
+        numbers,
+        flags,
+        np.zeros((B, 0), np.float32),
+        log_prob=numbers,
+        samples=int(valid.sum()),
+    )
     return rollout, env
 
 
 def test_other_goals_are_reached_in_the_same_episode_and_rewards_are_theirs() -> None:
     r, env = played()
-    goals = goals_of(env)
+    goals = find_goals(env)
     assert goals is not None
     assert r.terminated.any() or r.truncated.any()
     both = HindsightRollouts(goals, 2, 0.5)(r, np.random.default_rng(3))
@@ -66,17 +76,22 @@ def test_other_goals_are_reached_in_the_same_episode_and_rewards_are_theirs() ->
 
 def test_nothing_is_learned_after_the_goal() -> None:
     r, env = played()
-    both = HindsightRollouts(goals_of(env), 1, 1.0)(r, np.random.default_rng(3))  # type: ignore[arg-type]
+    both = HindsightRollouts(find_goals(env), 1, 1.0)(r, np.random.default_rng(3))  # type: ignore[arg-type]
     for column in range(B, 2 * B):
         for t in np.flatnonzero(both.terminated[:-1, column]):
             assert not both.valid[t + 1, column] or both.starts[t + 1, column]
 
 
 QUICK: dict[str, Any] = {
-    "workers": 1, "copies": 2, "seed": 0, "show": "none", "target_return": None,
+    "workers": 1,
+    "copies": 2,
+    "seed": 0,
+    "show": "none",
+    "target_return": None,
     "net": {"hidden": (128,), "activation": "relu"},
-    "env_kwargs": {"bits": 5}, "normalize_rewards": False,
-}  # fmt: skip
+    "env_kwargs": {"bits": 5},
+    "normalize_rewards": False,
+}
 
 
 def trained(algorithm: str, steps: int, place: Path, normalized: bool = False) -> ss.Result:

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from gymnasium import spaces
 
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError
 from slipstream.experience.logs import csv_file
 from slipstream.experience.logs.steps import LoggedSteps, read_steps
@@ -22,7 +22,13 @@ HEADER = "obs_0,obs_1,action,reward"
 
 def read(folder: Path, data: bytes) -> LoggedSteps:
     (file := folder / "log.csv").write_bytes(data)
-    return read_steps(file, observations(spaces.Box(-1e9, 1e9, (2,))), actions(spaces.Discrete(3)), "init", True)
+    return read_steps(
+        file,
+        make_observation_encoder(spaces.Box(-1e9, 1e9, (2,))),
+        make_action_decoder(spaces.Discrete(3)),
+        "init",
+        True,
+    )
 
 
 def save_somehow(columns: dict[str, list], rng: random.Random) -> bytes:

@@ -10,18 +10,19 @@ from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 
 from slipstream.experience.normalizer import CLIP, Normalizer
-from slipstream.store.running_stats import mean_and_scale, merge, stats_of, stats_size
+from slipstream.store.running_stats import compute_mean_and_scale, compute_moments, get_stats_size, merge
 
 BATCHES = st.lists(
     st.integers(0, 6).flatmap(lambda n: arrays(np.float64, (n, 2), elements=st.floats(-1e3, 1e3, width=32))),
-    min_size=1, max_size=6,
-)  # fmt: skip
+    min_size=1,
+    max_size=6,
+)
 
 
 def merged(batches, d=2):
-    total = np.zeros(stats_size(d))
+    total = np.zeros(get_stats_size(d))
     for batch in batches:
-        merge(total, stats_of(np.asarray(batch, float)))
+        merge(total, compute_moments(np.asarray(batch, float)))
     return total
 
 
@@ -31,7 +32,7 @@ def test_two_workers_by_hand():
     assert total[0] == 5
     assert total[1] == pytest.approx(7.2)
     assert total[2] / total[0] == pytest.approx(50.96)
-    mean, scale = mean_and_scale(total)
+    mean, scale = compute_mean_and_scale(total)
     assert mean[0] == pytest.approx(7.2)
     assert scale[0] == pytest.approx(1 / 50.96**0.5)
 
@@ -59,11 +60,11 @@ def test_large_offsets_do_not_cancel():
 
 def test_a_constant_feature_gives_no_nan():
     total = merged([np.full((5, 2), [3.0, 0.0]), np.full((5, 2), [3.0, 1.0])])
-    mean, scale = mean_and_scale(total)
+    mean, scale = compute_mean_and_scale(total)
     assert mean.tolist() == [3, 0.5]
     assert scale.tolist() == [1, 2]
-    for few in (np.zeros(stats_size(2)), stats_of(np.array([[5.0, 7.0]]))):  # nothing seen yet, and one row
-        mean, scale = mean_and_scale(few)
+    for few in (np.zeros(get_stats_size(2)), compute_moments(np.array([[5.0, 7.0]]))):  # nothing seen yet, and one row
+        mean, scale = compute_mean_and_scale(few)
         assert scale.tolist() == [1, 1]
         assert np.isfinite(mean).all()
 
@@ -88,7 +89,7 @@ def test_rewards_are_scaled_never_shifted():
     assert normalizer.obs_size == 0
     normalizer.use(merged([[[100.0], [104.0]]], 1))  # standard deviation 2, mean 102
     reward = np.array([[0.0, 2.0, -4.0, 1e9]], np.float32)
-    normalizer.rewards(reward)
+    normalizer.scale_rewards(reward)
     np.testing.assert_allclose(reward, [[0, 1, -2, CLIP]])
 
 
@@ -98,13 +99,13 @@ def test_the_discounted_return_restarts_with_every_episode(kind, ends):
     """Discount 0.9, reward 1, episodes of 2 steps: the tracker is 1, 1.9, 1, 1.9 ... (not 1, 1.9, 2.71)."""
     env = helpers.rows(kind, lambda: helpers.CounterEnv(2, ends, reward=1.0), 1)
     collector = helpers.collector(env, 4, normalize=(False, True))
-    total, samples = np.zeros(stats_size(1)), 0
+    total, samples = np.zeros(get_stats_size(1)), 0
     for _ in range(6):
         rollout = collector.collect(0, lambda: False)
         merge(total, rollout.moments)
         samples += rollout.samples
     assert total[0] == samples
-    mean, _ = mean_and_scale(total)
+    mean, _ = compute_mean_and_scale(total)
     assert mean[0] == pytest.approx(1.45)
     assert total[2] / total[0] == pytest.approx(0.45**2)
 
@@ -113,8 +114,8 @@ def test_an_open_episode_continues_in_the_next_rollout():
     env = helpers.rows("copies", lambda: helpers.CounterEnv(100, reward=1.0), 1)
     collector = helpers.collector(env, 2, normalize=(False, True))
     first, second = (collector.collect(0, lambda: False).moments.copy() for _ in range(2))
-    assert first.tolist() == pytest.approx(stats_of(np.array([[1], [1.9]])).tolist())
-    assert second.tolist() == pytest.approx(stats_of(np.array([[2.71], [3.439]])).tolist())
+    assert first.tolist() == pytest.approx(compute_moments(np.array([[1], [1.9]])).tolist())
+    assert second.tolist() == pytest.approx(compute_moments(np.array([[2.71], [3.439]])).tolist())
 
 
 @pytest.mark.parametrize("kind", helpers.KINDS)
@@ -122,12 +123,12 @@ def test_every_observation_acted_on_is_counted_once(kind):
     """Observations in mid-episode are counted in one rollout only, and the network sees normalized ones."""
     env = helpers.rows(kind, lambda: helpers.CounterEnv(50), 2)
     collector = helpers.collector(env, 3, normalize=(True, False))
-    total = np.zeros(stats_size(1))
+    total = np.zeros(get_stats_size(1))
     for _ in range(4):
         rollout = collector.collect(0, lambda: False)
         merge(total, rollout.moments)
         np.testing.assert_allclose(rollout.obs, np.clip(collector.raw, -CLIP, CLIP))  # nothing pulled yet
-    np.testing.assert_allclose(total, stats_of(np.repeat(np.arange(12.0), 2)[:, None]))
+    np.testing.assert_allclose(total, compute_moments(np.repeat(np.arange(12.0), 2)[:, None]))
     collector.normalizer.use(total)
     rollout = collector.collect(0, lambda: False)
     expected = (np.arange(12, 16) - 5.5) / np.arange(12).std()

@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.errors import ConfigError
-from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing, slot_bytes
+from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing, count_slot_bytes
 from slipstream.nets.distributions import Head
-from slipstream.rollout import shapes
+from slipstream.rollout import get_rollout_shapes
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Layout, Word
@@ -32,13 +32,16 @@ class Table:
     def __init__(self, folder, workers=2, stack=1, shape=(3,), moments=0, **split) -> None:
         self.run = check_run(run_from_dict({"algorithm": "impala", "workers": workers, "copies": B, "split": split}))
         env = SimpleNamespace(shape=shape, head=HEAD, two_players=False, info_width=0)
-        self.arrays = shapes(env, T, B, 2, stack, np.uint8 if stack > 1 else np.float32, behaviour=True)
+        self.arrays = get_rollout_shapes(env, T, B, 2, stack, np.uint8 if stack > 1 else np.float32, behaviour=True)
         self.stack, self.shape, self.sizes = stack, shape, (moments,) if moments else ()
         layout = Layout(
-            weights=16, optimizer=(("step", 1),), moments=moments, workers=workers + 1,
-            rollouts=(self.run.slots_per_actor, slot_bytes(self.arrays, moments)),
-        )  # fmt: skip
-        self.segment = Segment.create(layout.regions()[1], [str(folder)])
+            weights=16,
+            optimizer=(("step", 1),),
+            moments=moments,
+            workers=workers + 1,
+            rollouts=(self.run.slots_per_actor, count_slot_bytes(self.arrays, moments)),
+        )
+        self.segment = Segment.create(layout.locate_regions()[1], [str(folder)])
         initialize(self.segment.path, layout, np.zeros(16, np.float32))
         self.stores = [Store(self.segment.path, w) for w in range(workers)]
         self.rings = [RolloutRing(s, w, self.arrays, stack) for w, s in enumerate(self.stores)]
@@ -57,7 +60,7 @@ class Table:
 
     def collect(self, actor: int, value: int = 0, version: int | None = None, mask: bool = False):
         """Fill the next rollout of an actor with a pattern; it is not sent."""
-        r = self.rings[actor].free()
+        r = self.rings[actor].get_free_rollout()
         r.version = self.version if version is None else version
         r.samples = T * B
         r.mask = np.full((T, B, 3), True) if mask else None
@@ -74,7 +77,7 @@ class Table:
     def learn(self, count: int | None = None) -> list[int]:
         """One batch, made an update; returns the patterns it held."""
         self.learner.poll()
-        count = self.learner.ready(self.version) if count is None else count
+        count = self.learner.count_ready(self.version) if count is None else count
         batch = self.learner.take(self.version, count)
         found = [self.pattern(batch, i) for i in range(count)]
         self.publish()
@@ -91,8 +94,11 @@ class Table:
     def pattern(self, batch, i: int) -> int:
         """The value that every array of the i-th rollout in a batch holds."""
         cut = slice(B * i, B * (i + 1))
-        held = {name: getattr(batch, name)[cut] if name == "state" else getattr(batch, name)[:, cut]
-                for name in self.arrays if name != "mask"}  # fmt: skip
+        held = {
+            name: getattr(batch, name)[cut] if name == "state" else getattr(batch, name)[:, cut]
+            for name in self.arrays
+            if name != "mask"
+        }
         numbers = {float(x) for a in held.values() if a.dtype != bool for x in (a.min(), a.max())}
         assert len(numbers) == 1, numbers
         value = int(numbers.pop())
@@ -125,11 +131,11 @@ def test_rollouts_come_whole_and_once_oldest_policy_first(table):
     t.send(0, 2, version=7)
     t.send(1, 3, version=4)
     assert t.learn() == [3, 1]
-    assert t.learner.ready(0) == 0  # one is left, and a batch is two
+    assert t.learner.count_ready(0) == 0  # one is left, and a batch is two
     t.send(1, 4, version=7)
     assert t.learn() == [2, 4]
     assert t.store.current.applied.tolist() == [2, 2]
-    assert t.learner.left() == 0
+    assert t.learner.count_remaining() == 0
 
 
 def test_a_full_ring_holds_the_actor_back_and_what_is_read_is_not_overwritten(table):
@@ -175,7 +181,7 @@ def test_a_learner_that_dies_loses_and_doubles_nothing(moment, table):
     t.learner.poll()
     left = [3] if moment == "after publishing" else [2, 3]
     assert [t.learn(1)[0] for _ in left] == left
-    assert t.learner.left() == 0
+    assert t.learner.count_remaining() == 0
     assert not any(ring.tally.in_flight for ring in t.rings)
 
 
@@ -187,7 +193,7 @@ def test_an_actor_that_dies_while_collecting_has_sent_nothing(table):
     assert again.tally.next == 2
     t.rings[0] = again
     assert t.learn() == [1]
-    assert t.learner.ready(0) == 0
+    assert t.learner.count_ready(0) == 0
     t.send(0, 2)
     assert t.learn() == [2]
 
@@ -222,19 +228,19 @@ def test_a_partial_batch_is_taken_when_nobody_will_send_more(table):
     t = table(workers=2, queue=2, batch=2)
     t.send(0, 1)
     t.learner.poll()
-    assert t.learner.ready(0) == 0
+    assert t.learner.count_ready(0) == 0
     t.store.control[Word.PAUSE] = 1
     t.stores[0].row[Counter.PAUSED] = 1
-    assert t.learner.ready(0) == 0  # the other may still send
-    assert not t.learner.paused()
+    assert t.learner.count_ready(0) == 0  # the other may still send
+    assert not t.learner.are_actors_paused()
     t.stores[1].row[Counter.PAUSED] = 1
-    assert t.learner.paused()
+    assert t.learner.are_actors_paused()
     assert t.learn() == [1]
     assert t.learner.collect(t.version, lambda: False) is None  # all is learned from, and all have paused
     t.store.control[Word.RESUME] = 1
     t.send(1, 2)
     t.stores[0].row[Counter.ACTIVE] = 0  # it died; the other goes on
-    assert t.learner.ready(t.version) == 0
+    assert t.learner.count_ready(t.version) == 0
 
 
 @pytest.mark.quiet
@@ -269,9 +275,13 @@ def test_the_wrong_rollout_is_never_sent_or_taken(table):
 
 @settings(max_examples=60)
 @given(
-    st.integers(1, 4), st.integers(1, 4), st.integers(1, 3), st.integers(1, 12), st.sampled_from([1, 2, 4]),
+    st.integers(1, 4),
+    st.integers(1, 4),
+    st.integers(1, 3),
+    st.integers(1, 12),
+    st.sampled_from([1, 2, 4]),
     st.integers(0, 2**32 - 1),
-)  # fmt: skip
+)
 def test_no_rollout_is_older_than_allowed_and_nobody_waits_for_ever(
     tmp_path_factory, workers, queue, batch, max_lag, epochs, seed
 ):
@@ -305,7 +315,7 @@ def test_no_rollout_is_older_than_allowed_and_nobody_waits_for_ever(
                     held[w] += 1
             else:
                 t.learner.queue = acted
-                count = t.learner.ready(t.version)
+                count = t.learner.count_ready(t.version)
                 for version, actor, _ in acted[:count]:
                     assert t.version - version <= max_lag
                     held[actor] -= 1
@@ -314,7 +324,7 @@ def test_no_rollout_is_older_than_allowed_and_nobody_waits_for_ever(
                 moved += bool(count)
             stuck = not collecting and all(h >= depth for h in held)
             t.learner.queue = acted
-            assert not stuck or t.learner.ready(t.version)
+            assert not stuck or t.learner.count_ready(t.version)
         assert moved > 0 or min(speeds) < 0.1
     finally:
         t.close()

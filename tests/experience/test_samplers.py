@@ -194,7 +194,9 @@ def test_errors_that_are_not_finite_change_nothing():
 
 def test_priorities_are_bounded():
     sampler = sampler_of([0.0, 1e30, 1.0], 1.0)
-    assert sampler.tree.weights(np.arange(3)) == pytest.approx([prioritized.LEAST, prioritized.MOST, 1.0])
+    assert sampler.tree.weights(np.arange(3)) == pytest.approx(
+        [prioritized.MIN_PRIORITY, prioritized.MAX_PRIORITY, 1.0]
+    )
     sampler = sampler_of(np.zeros(10))
     rng = np.random.default_rng(5)
     assert set(np.concatenate([sampler.sample(5, rng, 1.0)[0] for _ in range(50)]).tolist()) == set(range(10))

@@ -41,10 +41,16 @@ def learned(world: World, t: int, b: int, chain: Chain, n: int, end: int) -> lis
 
 
 @given(
-    T=st.sampled_from([1, 3, 8]), seed=st.integers(0, 2**31), ends=st.sampled_from([0.02, 0.3, 0.8]),
-    steps=st.sampled_from([1, 5, 9]), burn_in=st.sampled_from([0, 3]), n=st.sampled_from([1, 3]), flip=st.booleans(),
-    masked=st.booleans(), turns=st.booleans(),
-)  # fmt: skip
+    T=st.sampled_from([1, 3, 8]),
+    seed=st.integers(0, 2**31),
+    ends=st.sampled_from([0.02, 0.3, 0.8]),
+    steps=st.sampled_from([1, 5, 9]),
+    burn_in=st.sampled_from([0, 3]),
+    n=st.sampled_from([1, 3]),
+    flip=st.booleans(),
+    masked=st.booleans(),
+    turns=st.booleans(),
+)
 @settings(max_examples=8)
 def test_sequences_are_what_happened(memory, T, seed, ends, steps, burn_in, n, flip, masked, turns):  # noqa: F811
     """Twice round the ring, from every row in which a rollout began."""
@@ -55,11 +61,11 @@ def test_sequences_are_what_happened(memory, T, seed, ends, steps, burn_in, n, f
         m.append(0, world.rollout())
         head = int(m.heads[0])
         last = head - (burn_in + steps + n - 1)
-        rows = [t for t in range(int(m.oldest(head, 0)), last + 1) if t % T == 0]
+        rows = [t for t in range(int(m.find_oldest_row(head, 0)), last + 1) if t % T == 0]
         if i % 3 or not rows:
             continue
         for b in (0, 1):
-            cells = np.asarray(m.cell(0, np.array(rows), b), np.int64)
+            cells = np.asarray(m.get_cell_index(0, np.array(rows), b), np.int64)
             assert ((m.flat["flags"][cells] & BEGINS) > 0).all()
             s = gather(m, cells, m.heads, chain, n, GAMMA, np.ones(len(cells), np.float32))
             assert s.obs.shape[:2] == (burn_in + steps + n, len(rows))
@@ -106,11 +112,11 @@ def test_all_sequences_that_are_whole_are_sampled_and_nothing_else(kind, actors)
             table.recall.poll()
             heads = m.heads
             wanted = {
-                int(m.cell(a, row, b))
+                int(m.get_cell_index(a, row, b))
                 for a in range(actors)
                 for row in range(0, heads[a] - 2 - 8 - 3 + 2, 4)
                 for b in (0, 1)
-                if row >= m.oldest(heads[a], 8)
+                if row >= m.find_oldest_row(heads[a], 8)
             }
             assert table.recall.sampler.size == len(wanted)
             batch = table.learn(errors=1.0)
@@ -130,7 +136,7 @@ def numbers(world: World, chain: Chain, n: int, rollouts: int, make):
     for _ in range(rollouts):
         m.append(0, world.rollout())
     rows = np.arange(0, int(m.heads[0]) - chain.burn_in - chain.steps - n, world.T)
-    cells = np.concatenate([m.cell(0, rows, b) for b in range(world.B)])
+    cells = np.concatenate([m.get_cell_index(0, rows, b) for b in range(world.B)])
     return m, cells, gather(m, cells, m.heads, chain, n, GAMMA, np.linspace(0.5, 1, len(cells), dtype=np.float32))
 
 
@@ -143,8 +149,8 @@ def test_feed_forward_sequences_are_independent_transitions(memory, quantiles, d
     hyper = dqn.Hyperparameters(n_step=n, quantiles=quantiles, double=double, dueling=True)
     torch.manual_seed(0)
     online, target = (Policy((4,), HEAD, Net(hidden=(8,), critic="shared"), None, 0, quantiles) for _ in range(2))
-    _, first, column = m.place(cells, m.heads)
-    at = np.asarray(m.cell(0, first + 2 + np.arange(6)[:, None], column), np.int64)
+    _, first, column = m.locate_cells(cells, m.heads)
+    at = np.asarray(m.get_cell_index(0, first + 2 + np.arange(6)[:, None], column), np.int64)
     weight = np.broadcast_to(s.weight, at.shape)
     b = m.gather(at[s.valid], m.heads, n, GAMMA, weight[s.valid])
     found = []

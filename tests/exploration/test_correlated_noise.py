@@ -40,7 +40,7 @@ def test_it_changes_a_run_and_survives_a_resume(tmp_path: Path) -> None:
 
     whole, white, halves = train("whole", 3_000, 0.5), train("white", 3_000, 0.0), train("halves", 1_400, 0.5)
     ss.resume(halves, total_steps=3_000, show="none")
-    weights = [checkpoint.newest(run).arrays["weights"] for run in (whole, white, halves)]
+    weights = [checkpoint.load_newest(run).arrays["weights"] for run in (whole, white, halves)]
     assert [np.array_equal(weights[0], other) for other in weights[1:]] == [False, True]
     assert ss.replay(whole).identical
 

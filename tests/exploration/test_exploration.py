@@ -16,9 +16,9 @@ from numpy.typing import NDArray
 
 import slipstream as ss
 from slipstream.algos import dqn
-from slipstream.compat.novelty_backprop import derivative_of
+from slipstream.compat.novelty_backprop import make_derivative
 from slipstream.config.run import Net
-from slipstream.envs.core.spaces import observations
+from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.rnd import RND
@@ -32,17 +32,19 @@ from slipstream.store.running_stats import merge_each
 
 
 def counts_of(space: spaces.Space[Any], bonus: float = 1.0) -> tuple[Counts, Any]:
-    encoder = observations(space)
+    encoder = make_observation_encoder(space)
     return Counts(encoder, int(np.prod(encoder.shape)), bonus), encoder
 
 
 @pytest.mark.parametrize(
     "space",
     [
-        spaces.Discrete(30), spaces.MultiBinary(6), spaces.MultiDiscrete([3, 4, 5]),
+        spaces.Discrete(30),
+        spaces.MultiBinary(6),
+        spaces.MultiDiscrete([3, 4, 5]),
         spaces.Dict({"a": spaces.Discrete(4), "b": spaces.MultiBinary(3)}),
     ],
-)  # fmt: skip
+)
 def test_few_states_get_a_bucket_each(space: spaces.Space[Any]) -> None:
     counts, encoder = counts_of(space)
     space.seed(0)
@@ -74,7 +76,7 @@ def test_numbers_beside_an_image_are_no_bytes() -> None:
     """A position that hardly differs is the same state, though the bytes of the number do."""
     picture = spaces.Box(0, 255, (40, 40, 1), np.uint8)
     space = spaces.Dict({"at": spaces.Box(-np.inf, np.inf, (3,), np.float32), "picture": picture})
-    encoder = observations(space, parts=True)
+    encoder = make_observation_encoder(space, parts=True)
     assert encoder.parts is not None
     counts = Counts(encoder, int(np.prod(encoder.shape)), 1.0)
     rng = np.random.default_rng(0)
@@ -117,17 +119,17 @@ def test_visits_of_all_workers_count() -> None:
 @pytest.mark.parametrize(("states", "actions"), [(5, 3), (BUCKETS, 18)])
 def test_each_action_has_a_bonus_until_it_is_tried(states: int, actions: int) -> None:
     """Of few combinations each has a count of its own; of many, in as small a table, nearly each."""
-    encoder = observations(spaces.Discrete(states))
+    encoder = make_observation_encoder(spaces.Discrete(states))
     counts = Counts(encoder, states, 2.0, actions)
-    tries = counts.pairs(encoder.encode(np.arange(5)[:, None], (5, 1)).reshape(5, -1))
+    tries = counts.hash_pairs(encoder.encode(np.arange(5)[:, None], (5, 1)).reshape(5, -1))
     assert tries.shape == (5, actions)
     assert tries.max() < counts.size <= BUCKETS
     assert len(set(tries.ravel().tolist())) > 0.98 * tries.size
-    assert (counts.optimism(tries) == 2).all()
+    assert (counts.compute_optimism(tries) == 2).all()
     counts.use(counts.visit(np.repeat(tries[1:2, :1], 3, 0), np.ones((3, 1), bool))[1])
     expected = np.full(tries.shape, 2.0)
     expected[1, 0] = 2 / 4**0.5
-    np.testing.assert_allclose(counts.optimism(tries), expected)
+    np.testing.assert_allclose(counts.compute_optimism(tries), expected)
 
 
 def test_each_episode_tracks_its_visited_states() -> None:
@@ -135,11 +137,13 @@ def test_each_episode_tracks_its_visited_states() -> None:
     episodes, no = Visits(2, 5), np.zeros((3, 2), bool)
     begun = no.copy()
     begun[2, 0] = True
-    found = episodes.first(np.array([[0, 0], [1, 0], [0, 3]]), begun)
+    found = episodes.mark_first_visits(np.array([[0, 0], [1, 0], [0, 3]]), begun)
     assert found.tolist() == [[True, True], [True, False], [True, True]]
-    assert episodes.first(np.array([[1, 3], [1, 0], [0, 2]]), no).tolist() == [
-        [True, False], [False, False], [False, True],
-    ]  # fmt: skip
+    assert episodes.mark_first_visits(np.array([[1, 3], [1, 0], [0, 2]]), no).tolist() == [
+        [True, False],
+        [False, False],
+        [False, True],
+    ]
 
 
 def test_a_restored_collector_keeps_its_episodic_visits() -> None:
@@ -160,9 +164,16 @@ def test_a_restored_collector_keeps_its_episodic_visits() -> None:
 def test_a_treasure_is_found_that_chance_does_not_find(update: str, tmp_path: Path) -> None:
     """In 2,500 episodes, where chance takes 4,096 on average for each time; and the run can be executed again."""
     run = ss.train(
-        "slipstream/DeepSea-v0", env_kwargs={"size": 12}, update=update, workers=1 if update == "lock" else 2,
-        total_steps=12 * 5_000, target_return=0.9, algo={"rollout_steps": 12}, run=tmp_path / "r", show="none",
-    )  # fmt: skip
+        "slipstream/DeepSea-v0",
+        env_kwargs={"size": 12},
+        update=update,
+        workers=1 if update == "lock" else 2,
+        total_steps=12 * 5_000,
+        target_return=0.9,
+        algo={"rollout_steps": 12},
+        run=tmp_path / "r",
+        show="none",
+    )
     last = json.loads((tmp_path / "r" / "metrics.jsonl").read_text().splitlines()[-1])
     assert run.summary["solved_at"]
     assert last["success_rate"] >= 0.8  # some episodes end between the target and the stop
@@ -205,7 +216,7 @@ def test_the_rnd_gradient_is_the_same_without_autograd(dtype: Any) -> None:
     rng = np.random.default_rng(0)
     seen = (rng.random((9, 3, 2)) * (200 if dtype == np.uint8 else 1)).astype(dtype)
     target, weight = rng.random((2, 9), dtype=np.float32)
-    written_out = derivative_of(policy.novelty)
+    written_out = make_derivative(policy.novelty)
     assert written_out is not None
     for ours, autograd in zip(written_out.predict(seen), policy.novelty.predict(seen), strict=True):
         np.testing.assert_allclose(ours, autograd, rtol=1e-4, atol=1e-6)
@@ -225,12 +236,21 @@ def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:
     way = np.array([0, 1, 2, 3, 2, 1, 0])
     episodes, starts = Visits(1, 20), np.zeros((7, 1), bool)
     starts[0] = True
-    again = ~episodes.first(way[:, None], starts)[1:]
+    again = ~episodes.mark_first_visits(way[:, None], starts)[1:]
     no, nothing = np.zeros((6, 1), bool), np.zeros((6, 1), np.float32)
     made = Rollout(
-        of_one_hot(way, 20)[:, None], np.zeros((6, 1), np.int64), nothing.copy(), no, no, ~no, starts, nothing, no,
-        np.zeros((1, 0), np.float32), again=again,
-    )  # fmt: skip
+        of_one_hot(way, 20)[:, None],
+        np.zeros((6, 1), np.int64),
+        nothing.copy(),
+        no,
+        no,
+        ~no,
+        starts,
+        nothing,
+        no,
+        np.zeros((1, 0), np.float32),
+        again=again,
+    )
     told = RND(1.0, to_advantages=False)
     moments = np.zeros(told.size)
     told.attach(policy.novelty)
@@ -312,9 +332,15 @@ def test_every_kind_of_algorithm_uses_the_intrinsic_reward(algorithm: str, explo
 def test_q_value_bonuses_solve_deep_sea(explore: str, tmp_path: Path) -> None:
     """Of 2^8 ways one leads there; evaluated without a bonus."""
     run = ss.train(
-        "deep-sea", env_kwargs={"size": 8}, algorithm="dqn", explore=explore, total_steps=40_000, target_return=0.9,
-        run=tmp_path / "r", show="none",
-    )  # fmt: skip
+        "deep-sea",
+        env_kwargs={"size": 8},
+        algorithm="dqn",
+        explore=explore,
+        total_steps=40_000,
+        target_return=0.9,
+        run=tmp_path / "r",
+        show="none",
+    )
     assert ss.evaluate(run, episodes=3).mean == pytest.approx(0.99)
 
 

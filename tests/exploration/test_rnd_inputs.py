@@ -47,9 +47,18 @@ def first_error(env: Any, directory: Path, **options: Any) -> float:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RND, "reward", lambda self, error: errors.append(error.mean()) or reward(self, error))
         ss.train(
-            env, algorithm="a3c", explore="rnd", normalize_observations=False, total_steps=1, workers=1, copies=4,
-            backend="thread", run=directory, show="none", **options,
-        )  # fmt: skip
+            env,
+            algorithm="a3c",
+            explore="rnd",
+            normalize_observations=False,
+            total_steps=1,
+            workers=1,
+            copies=4,
+            backend="thread",
+            run=directory,
+            show="none",
+            **options,
+        )
     return float(errors[0])
 
 

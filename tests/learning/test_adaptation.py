@@ -77,8 +77,10 @@ class Valve(gym.Env):
 
 def facts(env: Any, **options: Any) -> Any:
     objects = UserObjects(env)
-    run, opened = probe.opened(run_from_dict({"algorithm": "ppo", "total_steps": 40_000, **options}).as_new(), objects)
-    return probe.facts_of(run, probe.play(run, objects, opened), relabels=False)
+    run, opened = probe.open_environment(
+        run_from_dict({"algorithm": "ppo", "total_steps": 40_000, **options}).as_new(), objects
+    )
+    return probe.collect_facts(run, probe.play(run, objects, opened), relabels=False)
 
 
 def configured(env: Any, **options: Any) -> Run:
@@ -109,14 +111,14 @@ def test_equal_returns_bring_a_bonus_that_fades_with_better_episodes() -> None:
     assert (run.explore, run.algo.gae_lambda) == ("counts", 0.95)
     assert run.explore_until == pytest.approx(-200, abs=0.1)
     assert configured(lambda: gym.make("CartPole-v1")).explore == "none"
-    encoder = probe.opened(run, UserObjects(lambda: gym.make("MountainCar-v0")))[1].encoder
+    encoder = probe.open_environment(run, UserObjects(lambda: gym.make("MountainCar-v0")))[1].encoder
     counts = Counts(encoder, 2, bonus=1.0, until=-200)
     counts.use(np.append(np.zeros(counts.size - 1), 40))
     assert counts.bonus == pytest.approx(np.exp(-2))
 
 
 def test_a_bonus_that_no_episode_ends_falls_to_0_within_the_budget() -> None:
-    encoder = probe.opened(Run(), UserObjects(Recall))[1].encoder
+    encoder = probe.open_environment(Run(), UserObjects(Recall))[1].encoder
     counts, bonuses = Counts(encoder, 3, bonus=2.0, until=0, budget=800), []
     for steps in (0, 400, 500, 600, 900):
         counts.use(np.append(steps, np.zeros(counts.size - 1)))
@@ -163,12 +165,12 @@ def test_mountain_car_is_solved() -> None:
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
 def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: dict[str, Any]) -> None:
     run = ss.train(Recall, total_steps=4_000, algo={"desired_kl": 1e-4}, show="none", **options)
-    assert checkpoint.newest(run.directory).arrays["optimizer.rate_factor"][0] < 0.4
+    assert checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] < 0.4
     assert ss.replay(run.directory, env=Recall).identical
     if options == {"workers": 1}:  # it can be turned off and on again
         for steps, kl in ((5_000, 0.0), (6_000, 10.0)):
             ss.resume(run.directory, env=Recall, total_steps=steps, algo={"desired_kl": kl}, show="none")
-        assert checkpoint.newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
+        assert checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
 
 
 def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_actions() -> None:
@@ -189,7 +191,7 @@ def test_normalization_keeps_a_final_reward_and_ignores_a_terminal_placeholder()
     valid, ended = np.ones((400, 2), bool), np.zeros((400, 2), bool)
     reward[398], ended[398], valid[399], raw[399] = (100, 150), True, False, 0
     by.use(by.gather(raw, reward, valid, ended, np.zeros(2)))
-    by.rewards(reward)
+    by.scale_rewards(reward)
     assert reward[398, 1] / reward[398, 0] == pytest.approx(1.5)
     assert reward[398, 0] > 10
     assert by.scale[0] == pytest.approx(3**0.5, rel=0.1)
@@ -280,7 +282,7 @@ def test_rewards_at_the_ends_of_float32_stay_finite(size: float, support: float)
     normalizer = Normalizer((1,), False, True, 0.99, invariant=True, whole=True, support=support)
     rewards, valid = np.float32([[0], [size], [0]]), np.ones((3, 1), bool)
     normalizer.include(normalizer.gather(None, rewards, valid, ~valid, np.zeros(1)))
-    normalizer.rewards(rewards)
+    normalizer.scale_rewards(rewards)
     assert 0 == rewards[0, 0] < rewards[1, 0] < 100
 
 
@@ -367,7 +369,7 @@ def test_counts_tell_states_apart_whatever_their_units_and_bounds(repeats: int) 
             return gym.wrappers.TransformObservation(gym.make("MountainCar-v0"), convert, space)
 
         run = configured(make)
-        return StateHash(probe.opened(run, UserObjects(make))[1].encoder, 2 * repeats, run.explore_ranges)(
+        return StateHash(probe.open_environment(run, UserObjects(make))[1].encoder, 2 * repeats, run.explore_ranges)(
             convert(states)
         )
 

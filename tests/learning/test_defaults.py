@@ -14,7 +14,7 @@ import slipstream as ss
 from slipstream.commands.train_options import train_options
 from slipstream.config.checks import check_run
 from slipstream.config.facts import Facts
-from slipstream.config.files import differences
+from slipstream.config.files import list_differences
 from slipstream.config.run import Run
 
 CONTINUOUS = ["", "a3c", "appo", "impala", "sac", "td3", "tqc"]
@@ -34,9 +34,14 @@ def test_learning_does_not_depend_on_units(algorithm: str, discrete: bool, tmp_p
     returns = []
     for i, kwargs in enumerate(units):
         run = ss.train(
-            Target, env_kwargs={"discrete": discrete, **kwargs}, total_steps=STEPS.get(algorithm, 16_000), workers=1,
-            run=tmp_path / str(i), show="none", **({"algorithm": algorithm} if algorithm else {}),
-        )  # fmt: skip
+            Target,
+            env_kwargs={"discrete": discrete, **kwargs},
+            total_steps=STEPS.get(algorithm, 16_000),
+            workers=1,
+            run=tmp_path / str(i),
+            show="none",
+            **({"algorithm": algorithm} if algorithm else {}),
+        )
         returns.append(ss.evaluate(run, 100).mean / kwargs["reward"])
     assert min(returns) > 2, returns
     if algorithm in ("", "a3c", "nstep_q"):  # with a separate learner, returns also depend on the timing
@@ -82,7 +87,7 @@ def test_the_algorithm_fits_environment_and_options(facts: Facts, settings: dict
 @pytest.mark.parametrize("name", ["learning_rate", "gamma", "entropy", "clip_range"])
 def test_one_changed_hyperparameter_changes_nothing_else(name: str) -> None:
     before, after = derived(Facts("gaussian"), workers=1), derived(Facts("gaussian"), workers=1, algo={name: 0.125})
-    assert [line.partition(":")[0] for line in differences(before, after)] == [f"algo.{name}"]
+    assert [line.partition(":")[0] for line in list_differences(before, after)] == [f"algo.{name}"]
 
 
 @pytest.mark.parametrize("mixed_strategies", [False, True])

@@ -19,9 +19,15 @@ def test_cartpole_is_solved_within_its_budget(rule: str, backend: str, tmp_path:
     reached = []
     for seed in (3, 4):
         run = ss.train(
-            "CartPole-v1", update=rule, backend=backend, workers=2, seed=seed, total_steps=BUDGET,
-            run=tmp_path / str(seed), show="none",
-        )  # fmt: skip
+            "CartPole-v1",
+            update=rule,
+            backend=backend,
+            workers=2,
+            seed=seed,
+            total_steps=BUDGET,
+            run=tmp_path / str(seed),
+            show="none",
+        )
         solved = run.solved_at is not None
         reached.append((run.mean_return, ss.evaluate(run, episodes=20).mean if solved else None))
         if solved and reached[-1][1] >= 450:
@@ -35,9 +41,14 @@ def test_ppo_solves_cartpole_within_the_published_steps(tmp_path: Path) -> None:
     reached = []
     for seed in (3, 4):
         run = ss.train(
-            "CartPole-v1", algorithm="ppo", workers=2, seed=seed, total_steps=100_000, run=tmp_path / str(seed),
+            "CartPole-v1",
+            algorithm="ppo",
+            workers=2,
+            seed=seed,
+            total_steps=100_000,
+            run=tmp_path / str(seed),
             show="none",
-        )  # fmt: skip
+        )
         reached.append(run.mean_return)
         if run.solved_at is not None:
             return

@@ -55,10 +55,19 @@ class Signal:
 def test_two_different_agents_learn_to_communicate(tmp_path: Path) -> None:
     """Without a word from the other the hearer is right half of the time: a mean return of 1."""
     run = ss.train(
-        Signal, policies="per-agent", workers=1, copies=32, total_steps=60_000, seed=1, run=tmp_path / "r", show="none",
-        backend="thread", target_return=1.98, net={"hidden": (16,)},
+        Signal,
+        policies="per-agent",
+        workers=1,
+        copies=32,
+        total_steps=60_000,
+        seed=1,
+        run=tmp_path / "r",
+        show="none",
+        backend="thread",
+        target_return=1.98,
+        net={"hidden": (16,)},
         algo={"rollout_steps": 6, "learning_rate": 5e-3, "entropy": 0.02},
-    )  # fmt: skip
+    )
     assert ss.evaluate(run, 200, env=Signal).mean >= 1.95
 
 
@@ -81,15 +90,26 @@ class Calls(Signal):
         called, self.agents = self.agents, []
         right = {a: float(actions[a] == i) for i, a in enumerate(called)}
         return (
-            {a: np.ones(1, np.float32) for a in called}, right, dict.fromkeys(called, True),
-            dict.fromkeys(called, False), {a: {} for a in called},
-        )  # fmt: skip
+            {a: np.ones(1, np.float32) for a in called},
+            right,
+            dict.fromkeys(called, True),
+            dict.fromkeys(called, False),
+            {a: {} for a in called},
+        )
 
 
 @pytest.mark.parametrize("agent_id", [True, False])
 def test_one_network_can_tell_its_agents_apart_by_their_number(agent_id: bool, tmp_path: Path) -> None:
     run = ss.train(
-        Calls, agent_id=agent_id, workers=1, copies=16, total_steps=15_000, run=tmp_path / "r", show="none",
-        backend="thread", algo={"rollout_steps": 8, "learning_rate": 5e-3}, net={"hidden": (16,)},
-    )  # fmt: skip
+        Calls,
+        agent_id=agent_id,
+        workers=1,
+        copies=16,
+        total_steps=15_000,
+        run=tmp_path / "r",
+        show="none",
+        backend="thread",
+        algo={"rollout_steps": 8, "learning_rate": 5e-3},
+        net={"hidden": (16,)},
+    )
     assert ss.evaluate(run, 20, env=Calls).mean == (3 if agent_id else 1)

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from torch.distributions import Categorical, Normal
 
-from slipstream.nets.distributions import Head, mode, sample
+from slipstream.nets.distributions import Head, compute_mode, sample
 from slipstream.nets.heads import log_prob_and_entropy
 
 SEEDS = st.integers(0, 2**32 - 1)
@@ -172,8 +172,8 @@ def test_masked_actions_are_never_sampled_and_the_rest_keep_their_shares():
     assert counts[0] / N == pytest.approx(0.25, abs=0.01)
     confident = sample(ONE, np.full((9, 4), 50.0) * [0, 1, 0, 1], np.random.default_rng(0), mask[:9])
     assert set(confident.tolist()) <= {0, 2}
-    assert mode(ONE, logits[:3], mask[:3]).tolist() == [2, 2, 2]
-    assert mode(ONE, logits[:3]).tolist() == [3, 3, 3]
+    assert compute_mode(ONE, logits[:3], mask[:3]).tolist() == [2, 2, 2]
+    assert compute_mode(ONE, logits[:3]).tolist() == [3, 3, 3]
 
 
 def test_several_choices_are_sampled_independently():
@@ -184,7 +184,7 @@ def test_several_choices_are_sampled_independently():
     joint = np.zeros((2, 3))
     np.add.at(joint, (drawn[:, 0], drawn[:, 1]), 1 / N)
     np.testing.assert_allclose(joint, np.outer(p[:2], p[2:]), atol=0.01)
-    assert mode(head, np.log(p)[None]).tolist() == [[1, 2]]
+    assert compute_mode(head, np.log(p)[None]).tolist() == [[1, 2]]
 
 
 def test_moments_of_a_gaussian_action():
@@ -195,7 +195,7 @@ def test_moments_of_a_gaussian_action():
     np.testing.assert_allclose(drawn.mean(0), [5, -1], atol=0.04)
     np.testing.assert_allclose(drawn.std(0), np.exp([0.5, -1]), rtol=0.02)
     assert abs(np.corrcoef(drawn.T)[0, 1]) < 0.02
-    np.testing.assert_array_equal(mode(head, params[:2]), params[:2, :2])
+    np.testing.assert_array_equal(compute_mode(head, params[:2]), params[:2, :2])
 
 
 def test_a_seed_gives_the_same_actions():

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from slipstream.config.machine import native_bfloat16
+from slipstream.config.machine import detect_native_bfloat16
 from slipstream.config.run import Net
 from slipstream.nets import precision
 from slipstream.nets.acting import forward_for
@@ -79,10 +79,12 @@ def learn(policy: Policy, obs: Tensor, starts: Tensor | None = None) -> tuple[Te
 @pytest.mark.parametrize(
     ("last", "kind", "centre"),  # each of one with each of another
     [
-        (False, torch.uint8, True), (False, torch.float32, False),
-        (True, torch.uint8, False), (True, torch.float32, True),
+        (False, torch.uint8, True),
+        (False, torch.float32, False),
+        (True, torch.uint8, False),
+        (True, torch.float32, True),
     ],
-)  # fmt: skip
+)
 def test_layers_equal_plain_ones(name: str, size: tuple[int, ...], last: bool, kind: torch.dtype, centre: bool) -> None:
     """Outputs and every gradient, whatever the order of the images' axes.
 
@@ -178,7 +180,7 @@ def test_bfloat16_learns_nearly_the_same(torso: str, core: str) -> None:
     policy = network(torso, core=core, core_size=32)
     obs, starts = images(policy.shape, torch.uint8, 6, 4), torch.rand(6, 4) < 0.2
     full = learn(policy, obs, starts)
-    assert precision.configure(policy, "bfloat16", compile=False) == [] or not native_bfloat16()
+    assert precision.configure(policy, "bfloat16", compile=False) == [] or not detect_native_bfloat16()
     half = learn(policy, obs, starts)
     for a, b in zip(half, full, strict=True):
         assert a.dtype == torch.float32

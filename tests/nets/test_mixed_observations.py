@@ -15,7 +15,7 @@ from gymnasium import spaces
 import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.envs.core.spaces import observations
+from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.nets.images import Parts
 from slipstream.nets.torsos import Joined
 from slipstream.store import checkpoint
@@ -44,9 +44,13 @@ class Arm(Reach):
         camera = np.zeros((40, 40, 3), np.uint8)
         camera[:, int(20 + 9 * self.at[0]), 0] = 200 + self.age
         return {
-            "camera": camera, "achieved_goal": self.at.copy(), "desired_goal": self.goal, "gripper": self.age % 2,
-            "joints": np.array([self.at[0] / 2, 0.5], np.float32), "icon": np.full((4, 4, 1), self.age, np.uint8),
-        }  # fmt: skip
+            "camera": camera,
+            "achieved_goal": self.at.copy(),
+            "desired_goal": self.goal,
+            "gripper": self.age % 2,
+            "joints": np.array([self.at[0] / 2, 0.5], np.float32),
+            "icon": np.full((4, 4, 1), self.age, np.uint8),
+        }
 
 
 class ArmByChoice(Arm):
@@ -60,12 +64,16 @@ class ArmByChoice(Arm):
 
 def test_one_observation_is_encoded_as_in_a_batch() -> None:
     inner = spaces.Tuple([spaces.Discrete(5, start=2), spaces.MultiDiscrete([2, 3]), spaces.MultiBinary(4)])
-    space = spaces.Dict({
-        "icon": spaces.Box(0, 255, (4, 3), np.uint8), "inner": inner, "one": spaces.Box(-1, 1, ()),
-        "words": spaces.Text(20),
-    })  # fmt: skip
+    space = spaces.Dict(
+        {
+            "icon": spaces.Box(0, 255, (4, 3), np.uint8),
+            "inner": inner,
+            "one": spaces.Box(-1, 1, ()),
+            "words": spaces.Text(20),
+        }
+    )
     space.seed(0)
-    encoder = observations(space)
+    encoder = make_observation_encoder(space)
     for _ in range(50):
         one = space.sample()
         batch = {key: np.asarray(one[key])[None] for key in ("icon", "one", "words")}
@@ -74,7 +82,7 @@ def test_one_observation_is_encoded_as_in_a_batch() -> None:
 
 
 def test_rows_of_bytes_hold_numbers_and_images() -> None:
-    encoder = observations(SPACE, parts=True)
+    encoder = make_observation_encoder(SPACE, parts=True)
     assert encoder.parts == Parts(1 + 1 + 2 + 16 + 2, ((40, 40, 3),))
     assert (encoder.shape, encoder.dtype) == ((4 * 22 + 4800,), np.uint8)
     env = Arm()
@@ -84,7 +92,7 @@ def test_rows_of_bytes_hold_numbers_and_images() -> None:
     for row, one in zip(rows, seen, strict=True):
         np.testing.assert_array_equal(row, encoder.encode(one))
         np.testing.assert_array_equal(row[88:].reshape(40, 40, 3), one["camera"])
-        numbers = encoder.numbers(row)
+        numbers = encoder.view_floats(row)
         np.testing.assert_array_equal(numbers[:2], [one["achieved_goal"][0], one["desired_goal"][0]])
         np.testing.assert_array_equal(numbers[2:4], [1 - one["gripper"], one["gripper"]])
         np.testing.assert_allclose(numbers[4:20], one["icon"].ravel() / 255)
@@ -144,7 +152,7 @@ def test_runs_are_resumed_replayed_and_exported(env: Any, options: dict[str, Any
     assert made.difference <= 1e-5
     assert [i["name"] for i in made.inputs][:6] == [f"observation.{key}" for key in SPACE.spaces]
     assert made.inputs[1] == {"name": "observation.camera", "shape": (40, 40, 3), "dtype": "uint8"}
-    stored = checkpoint.newest(tmp_path / "r")
+    stored = checkpoint.load_newest(tmp_path / "r")
     kept = [(shape, at) for name, shape, at in stored.state["parts"]["pieces"] if name.endswith("background")]
     assert kept
     for shape, at in kept:  # the first picture, of which nothing was learned

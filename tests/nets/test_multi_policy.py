@@ -11,10 +11,10 @@ import torch
 from helpers import random_rollout
 
 from slipstream.algos import a3c, dqn, ppo
-from slipstream.compat.numpy_acting import numpy_forward
-from slipstream.compat.numpy_backprop import derivative_of
+from slipstream.compat.numpy_acting import make_numpy_forward
+from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.run import Net
-from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined, kind
+from slipstream.envs.multi_agent.policy_mapping import Part, assign, get_agent_kind, join_action_spaces
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.nets.acting import forward_for
 from slipstream.nets.distributions import Head
@@ -34,7 +34,7 @@ def team(form: str = "choices", core: str = "none", quantiles: int = 0) -> tuple
     each = {p.name: Policy(p.shape, p.head, net, quantiles=quantiles) for p in parts}
     for i, one in enumerate(each.values()):
         initialize(one, i)
-    made = MultiPolicy(each, (WIDTH + 1,), joined(parts))
+    made = MultiPolicy(each, (WIDTH + 1,), join_action_spaces(parts))
     with torch.no_grad():
         for p in made.parameters():
             p += 0.3 * torch.randn(p.shape, generator=torch.Generator().manual_seed(len(p)))
@@ -59,7 +59,7 @@ def test_quantiles_are_those_of_a_columns_network():
     found = dqn.values(dqn.Hyperparameters(quantiles=3), policy, obs)  # type: ignore[arg-type]
     assert found.shape == (6, 5, 3)
     for g, one in enumerate(policy.each):
-        seen = policy.seen(one, obs[g::2])
+        seen = policy.select_features(one, obs[g::2])
         own = dqn.values(dqn.Hyperparameters(quantiles=3), one, seen)
         torch.testing.assert_close(found[g::2, : one.head.outputs], own)
 
@@ -76,7 +76,7 @@ def test_a_column_is_computed_by_its_network_alone(form, core):
         mine = slice(g, None, 2)
         seen = args[0][:, mine, : int(np.prod(one.shape))].reshape(8, 3, *one.shape)
         (own, v), state = one(seen, args[1][mine, : one.state_size], args[2][:, mine])
-        torch.testing.assert_close(params[:, mine][..., policy.places(one, own.shape[-1])], own)
+        torch.testing.assert_close(params[:, mine][..., policy.locate_outputs(one, own.shape[-1])], own)
         torch.testing.assert_close(value[:, mine], v)
         torch.testing.assert_close(after[mine, : one.state_size], state)
     act, q_values = forward_for(policy, helpers.kernel_forward)
@@ -138,7 +138,7 @@ def test_a_centralized_critic_sees_all_agents_and_an_actor_only_its_own():
     (same, other), _ = policy(changed, state, starts)
     torch.testing.assert_close(params, same)
     assert (value != other).all()
-    act, q_values = numpy_forward(policy)
+    act, q_values = make_numpy_forward(policy)
     np.testing.assert_allclose(
         act(changed[0].numpy(), state.numpy(), starts[0].numpy())[0], params[0].detach(), atol=1e-5
     )
@@ -156,11 +156,11 @@ def test_a_central_critic_learns_the_same_without_autograd():
     a3c.loss(hyper, policy, r, 0, 100)[0].backward()
     wanted = gradient.copy()
     gradient[:] = 0
-    net = derivative_of(policy)
+    net = make_derivative(policy)
     assert net is not None
     a3c.differentiate(hyper, net, r, 0, 100)
     np.testing.assert_allclose(gradient, wanted, atol=1e-6)
-    assert derivative_of(team()[0]) is None
+    assert make_derivative(team()[0]) is None
 
 
 def test_networks_have_statistics_of_their_own():
@@ -180,7 +180,7 @@ def test_networks_have_statistics_of_their_own():
     both.observations(same, same)  # as learners from a replay do
     np.testing.assert_array_equal(same, out)
     scaled = reward.copy()
-    both.rewards(scaled)
+    both.scale_rewards(scaled)
     for g, mine in enumerate([[0, 2, 3, 5], [1, 4]]):
         seen = raw[:-1, mine][valid[:, mine]]
         np.testing.assert_allclose(
@@ -198,4 +198,4 @@ def test_parameter_sharing():
     assert assign("per-kind", agents) == (["adversary", "agent"], [0, 0, 1])
     assert assign("per-agent", agents) == (agents, [0, 1, 2])
     assert assign("one=*_0, rest=*", agents) == (["one", "rest"], [0, 1, 0])
-    assert [kind(a) for a in ("7", "piston_12", "last")] == ["7", "piston", "last"]
+    assert [get_agent_kind(a) for a in ("7", "piston_12", "last")] == ["7", "piston", "last"]

@@ -13,22 +13,22 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import nn
 
-from slipstream.compat.numpy_acting import numpy_forward
-from slipstream.compat.numpy_backprop import derivative_of
+from slipstream.compat.numpy_acting import make_numpy_forward
+from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Net, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.errors import ConfigError
 from slipstream.nets import blas
-from slipstream.nets.acting import forward_for, torch_forward
+from slipstream.nets.acting import forward_for, make_torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.pieces import ALIGN
-from slipstream.nets.policy import Policy, flatten, initialize, pieces
+from slipstream.nets.policy import Policy, flatten, initialize, locate_parameters
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.torch_network import make_network
 
 CATEGORICAL = helpers.HEADS["categorical"]
-PATHS = {"kernels": helpers.kernel_forward, "numpy": numpy_forward, "torch": torch_forward}
+PATHS = {"kernels": helpers.kernel_forward, "numpy": make_numpy_forward, "torch": make_torch_forward}
 
 
 def forward(policy, obs, state=None, starts=None):
@@ -64,7 +64,7 @@ def test_one_memcpy_changes_the_whole_module(head, core):
 
 def test_places_are_aligned_and_do_not_overlap():
     policy, weights, _ = helpers.network(CATEGORICAL, (3,), hidden=(5, 7))
-    places, size = pieces(policy)
+    places, size = locate_parameters(policy)
     assert size == len(weights)
     at = 0
     for place, (name, p) in zip(places, policy.named_parameters(), strict=True):
@@ -78,7 +78,7 @@ def test_places_are_aligned_and_do_not_overlap():
 def test_gradients_gather_in_the_flat_vector_and_the_padding_stays_0():
     policy, weights, gradient = helpers.network(CATEGORICAL, (3,), hidden=(5, 7), core="lstm")
     used = np.zeros(len(weights), bool)
-    for place in pieces(policy)[0]:
+    for place in locate_parameters(policy)[0]:
         used[place.offset : place.offset + math.prod(place.shape)] = True
     assert 0 < used.sum() < len(used)
     params, value, _ = forward(policy, observations((3,), 6, 2))
@@ -86,7 +86,7 @@ def test_gradients_gather_in_the_flat_vector_and_the_padding_stays_0():
     expected = torch.autograd.grad(total, list(policy.parameters()), retain_graph=True)
     for times in (1, 2):  # backward adds
         total.backward(retain_graph=True)
-        for place, g in zip(pieces(policy)[0], expected, strict=True):
+        for place, g in zip(locate_parameters(policy)[0], expected, strict=True):
             got = gradient[place.offset : place.offset + g.numel()]
             np.testing.assert_allclose(got, times * g.numpy().ravel(), rtol=1e-4, atol=1e-6)
     assert not gradient[~used].any()
@@ -126,7 +126,7 @@ def test_a_seed_gives_the_same_weights_and_leaves_torch_alone(torso):
     made, drawn = [], []
     for seed in (3, 3, 4):
         run = run_from_dict({"env": "CartPole-v1", "seed": seed, "net": {"torso": torso}})
-        env = make_environment(run, UserObjects(), 1, seeds(run, Role.EVALUATION))
+        env = make_environment(run, UserObjects(), 1, derive_seeds(run, Role.EVALUATION))
         torch.manual_seed(99)
         made.append(flatten(make_network(run, UserObjects(), env))[0])
         drawn.append(torch.rand(1).item())
@@ -265,9 +265,14 @@ def test_the_state_handed_on_has_no_graph_in_acting():
 # -- acting ----------------------------------------------------------------------------------------
 
 NETS = {
-    "tanh": {}, "relu": {"activation": "relu"}, "shared": {"critic": "shared"}, "lstm": {"core": "lstm"},
-    "linear": {"hidden": ()}, "one layer": {"hidden": (7,)}, "silu": {"activation": "silu"},
-}  # fmt: skip
+    "tanh": {},
+    "relu": {"activation": "relu"},
+    "shared": {"critic": "shared"},
+    "lstm": {"core": "lstm"},
+    "linear": {"hidden": ()},
+    "one layer": {"hidden": (7,)},
+    "silu": {"activation": "silu"},
+}
 
 
 @pytest.mark.parametrize("net", NETS.values(), ids=NETS)
@@ -293,15 +298,15 @@ def test_images_are_scaled_once(path):
 
 def test_silu_is_left_to_autograd():
     """The derivative in NumPy would take it for tanh."""
-    assert derivative_of(helpers.network(CATEGORICAL, activation="tanh")[0]) is not None
-    assert derivative_of(helpers.network(CATEGORICAL, activation="silu")[0]) is None
+    assert make_derivative(helpers.network(CATEGORICAL, activation="tanh")[0]) is not None
+    assert make_derivative(helpers.network(CATEGORICAL, activation="silu")[0]) is None
 
 
 def test_large_gates_do_not_overflow_in_numpy():
     policy, weights, _ = helpers.network(CATEGORICAL, core="lstm")
     weights *= 200
     with np.errstate(over="raise", invalid="raise"):
-        assert_acting_is_learning(policy, numpy_forward, observations((4,), 1, 2) * 100)
+        assert_acting_is_learning(policy, make_numpy_forward, observations((4,), 1, 2) * 100)
 
 
 def test_acting_sees_weights_copied_in_later():
@@ -332,11 +337,11 @@ def test_numpy_paths_warm_up_blas_once(monkeypatch):
     policy = Policy((4,), CATEGORICAL, Net())
     flatten(policy)
     blas._warm_up.cache_clear()
-    derivative_of(policy)
-    numpy_forward(policy)
+    make_derivative(policy)
+    make_numpy_forward(policy)
     assert times() == 1
     monkeypatch.setattr("os.getpid", lambda: -1)  # as in a process forked from this one
-    numpy_forward(policy)
+    make_numpy_forward(policy)
     assert times() == 2
 
 
@@ -355,7 +360,7 @@ def test_a_torso_named_in_the_configuration_or_given_in_python(core):
         assert params.shape == (3, 2, 3)
         assert value.shape == (3, 2)
         (params.square().sum() + value.sum()).backward()
-        place = next(p for p in pieces(policy)[0] if p.name == "torso.body.0.weight")
+        place = next(p for p in locate_parameters(policy)[0] if p.name == "torso.body.0.weight")
         assert np.count_nonzero(gradient[place.offset : place.offset + math.prod(place.shape)])
 
 

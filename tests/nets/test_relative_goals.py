@@ -14,10 +14,10 @@ from goal_envs import Reach
 
 import slipstream as ss
 from slipstream.compat import critics_backprop, numpy_backprop
-from slipstream.compat.numpy_acting import numpy_forward
+from slipstream.compat.numpy_acting import make_numpy_forward
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.nets.acting import torch_forward
+from slipstream.nets.acting import make_torch_forward
 from slipstream.nets.policy import flatten
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.normalization import make_normalizer
@@ -38,7 +38,7 @@ def made(algorithm: str, relative: bool) -> tuple[Any, Any]:
         return policy, make_normalizer(run, env)
 
 
-@pytest.mark.parametrize("path", [helpers.kernel_forward, numpy_forward, torch_forward])
+@pytest.mark.parametrize("path", [helpers.kernel_forward, make_numpy_forward, make_torch_forward])
 @pytest.mark.parametrize("algorithm", ["a3c", "td3"])
 def test_actions_and_values_depend_on_the_relative_goal(algorithm: str, path: Any) -> None:
     relative, plain = (path(made(algorithm, r)[0]) for r in (True, False))
@@ -48,9 +48,9 @@ def test_actions_and_values_depend_on_the_relative_goal(algorithm: str, path: An
 
 
 def test_the_same_holds_without_autograd() -> None:
-    relative, plain = (numpy_backprop.derivative_of(made("a3c", r)[0]) for r in (True, False))
+    relative, plain = (numpy_backprop.make_derivative(made("a3c", r)[0]) for r in (True, False))
     np.testing.assert_equal(relative.forward(SEEN), plain.forward(AS_WAYS))
-    relative, plain = (critics_backprop.derivative_of(made("td3", r)[0]) for r in (True, False))
+    relative, plain = (critics_backprop.make_derivative(made("td3", r)[0]) for r in (True, False))
     action = np.ones((2, 1), np.float32)
     np.testing.assert_array_equal(relative.act(SEEN), plain.act(AS_WAYS))
     np.testing.assert_array_equal(relative.q_values(SEEN, action), plain.q_values(AS_WAYS, action))

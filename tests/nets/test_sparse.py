@@ -12,7 +12,7 @@ from slipstream.compat import sparse_backprop
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.workers.backward import Backward
@@ -46,9 +46,12 @@ def test_products_are_those_of_numpy(seed: int) -> None:
         m, k, n = rng.choice(SIZES, 3)
         a, b = drawn(m, k) * (rng.random((m, k)) < rng.choice([0.0, 0.1, 0.5, 1.0])), drawn(k, n)
         every = {
-            "bias": drawn(2 * n)[::2], "times": drawn(2 * m)[::2], "relu": True, "gate": laid(drawn(m, n), "rows"),
+            "bias": drawn(2 * n)[::2],
+            "times": drawn(2 * m)[::2],
+            "relu": True,
+            "gate": laid(drawn(m, n), "rows"),
             "flip": drawn(n).clip(0, 1),
-        }  # fmt: skip
+        }
         given = {name: value for name, value in every.items() if rng.random() < 0.6}
         wanted = a @ b + np.outer(given.get("times", np.ones(m)), given.get("bias", np.zeros(n)))
         if "relu" in given:
@@ -57,7 +60,7 @@ def test_products_are_those_of_numpy(seed: int) -> None:
             wanted *= (given["gate"] > 0) != (given.get("flip", 0) != 0)
         first, second, third = rng.choice(LAYOUTS, 3, p=[0.4, 0.4, 0.1, 0.1])
         out = laid(np.full((m, n), np.nan), third)
-        assert sparse_backprop.product(laid(a, first), laid(b, second), out, **given) is out
+        assert sparse_backprop.multiply_sparse(laid(a, first), laid(b, second), out, **given) is out
         np.testing.assert_array_equal(out, wanted, f"{m, k, n}, {first, second, third}, {list(given)}")
         out[:] = GUARD
         assert (out.base == GUARD).all()
@@ -69,7 +72,7 @@ def test_bits_do_not_depend_on_where_arrays_lie() -> None:
     rng = np.random.default_rng(0)
     a, b = rng.standard_normal((2, 256, 256), np.float32)
     a = a.clip(0)
-    found = [sparse_backprop.product(laid(a, how), laid(b, how), laid(a, how)).tobytes() for how in LAYOUTS]
+    found = [sparse_backprop.multiply_sparse(laid(a, how), laid(b, how), laid(a, how)).tobytes() for how in LAYOUTS]
     assert len(set(found)) == 1
     np.testing.assert_allclose(np.frombuffer(found[0], np.float32), (a.astype(float) @ b).ravel(), atol=1e-4)
 
@@ -80,7 +83,7 @@ def test_nan_shows_in_the_result(columns: int) -> None:
     """Learners look for it in the gradient, so neither a ReLU nor a gate may make 0 of it."""
     a, b, out = np.ones((2, 3), np.float32), np.ones((3, columns), np.float32), np.empty((2, columns), np.float32)
     a[1, 2] = np.nan
-    sparse_backprop.product(a, b, out, relu=True, gate=np.full_like(out, np.nan))
+    sparse_backprop.multiply_sparse(a, b, out, relu=True, gate=np.full_like(out, np.nan))
     assert (out[0] == 3).all()
     assert np.isnan(out[1]).all()
 
@@ -101,7 +104,7 @@ def learning(options: dict[str, Any], new: bool = True) -> tuple[bool, list[str]
     )
     run, said = check_run(run.as_new() if new else run), []
     policy = PolicyCopy(
-        run, UserObjects(), make_environment(run, UserObjects(), 1, seeds(run, Role.EVALUATION, 0)), True
+        run, UserObjects(), make_environment(run, UserObjects(), 1, derive_seeds(run, Role.EVALUATION, 0)), True
     )
     (own,) = Backward(run, policy.network, policy.target, lambda _, text: said.append(text)).derivatives
     (sparse,) = {

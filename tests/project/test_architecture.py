@@ -23,9 +23,9 @@ from slipstream.algos import a3c
 from slipstream.config import options
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.run import Run, UserObjects
-from slipstream.nets.kernels.library import loaded
+from slipstream.nets.kernels.library import get_library
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
 from slipstream.store.named_numbers import NamedNumbers
@@ -33,7 +33,7 @@ from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.worker import Worker, loop
+from slipstream.training.workers.worker import Worker, act_and_learn
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
@@ -240,7 +240,7 @@ def path_in(page: Path) -> list[set[str]]:
 
 
 def test_one_transition_passes_through_the_files_named(entered: list[str]) -> None:
-    if loaded() is None:
+    if get_library() is None:
         pytest.skip("the page describes the path through the compiled kernels")
     stops = path_in(ROOT / "docs/reference/architecture.md")
     passed = [name for name in entered if name in set().union(*stops)]
@@ -256,10 +256,10 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     In order of first entry.
     """
     place = tmp_path_factory.mktemp("path")
-    base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
+    base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
     run = check_run(run_from_dict({"workers": 1, "total_steps": 10_000, "kernels": True}, base))
-    layout, weights, _ = store_contents.layout(run, UserObjects())
-    segment = Segment.create(layout.regions()[1], [str(place)])
+    layout, weights, _ = store_contents.plan_store(run, UserObjects())
+    segment = Segment.create(layout.locate_regions()[1], [str(place)])
     initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     worker = Worker(
@@ -285,7 +285,7 @@ def entered(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
 
     sys.setprofile(watch)
     try:
-        loop(worker, rule, store, place)
+        act_and_learn(worker, rule, store, place)
     finally:
         sys.setprofile(None)
     assert pushes == 2

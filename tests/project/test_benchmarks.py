@@ -12,7 +12,7 @@ import pytest
 import benchmarks
 from benchmarks.common import throughput
 from benchmarks.micro import replay_buffer
-from slipstream.watch.budget import times
+from slipstream.watch.budget import sum_phase_seconds
 
 
 def test_replay_buffer_benchmark() -> None:
@@ -41,7 +41,7 @@ def test_costs_of_a_step(algorithm: str) -> None:
 
 
 def test_the_profile_has_all_times_of_all_processes_for_each_step() -> None:
-    one = dict.fromkeys(times(np.zeros(512), False), 1.0)
+    one = dict.fromkeys(sum_phase_seconds(np.zeros(512), False), 1.0)
     runs = [{"who": "ppo", "steps": 1_000, "times": [one, one]}, {"who": "appo", "error": "exit 1"}]
     *_, row = throughput.profile(runs, ["ppo", "appo"])
     name, *spent = row.strip("| ").split(" | ")

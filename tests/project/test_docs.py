@@ -38,7 +38,7 @@ from slipstream.config.registry import hyperparameters, names
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
 from slipstream.config.yaml_files import read_yaml
-from slipstream.store.counters import RING, Counter
+from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import Layout
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.watch.health import Health
@@ -309,9 +309,9 @@ def test_files_named_exist(page: str, old: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_options_named_exist(page: str) -> None:
-    from slipstream.commands.train_options import options_of
+    from slipstream.commands.train_options import list_option_types
 
-    flags = {f"--{name}" for name in options_of(Run)}
+    flags = {f"--{name}" for name in list_option_types(Run)}
     every = flags | {"--preset", "--resume", "--algo", "--against", "--wait"}
     every |= {f"--{name.replace('_', '-')}" for name in (*options(), *ALIASES)}
     every |= {
@@ -387,18 +387,18 @@ def test_metrics_are_those_of_the_code(tmp_path: Path, old: Path) -> None:
     assert len(described) == len(set(described))
 
     layout = Layout(16, (("step", 1),), 0, 1, in_place=True)
-    segment = Segment.create(layout.regions()[1], [str(tmp_path)])
+    segment = Segment.create(layout.locate_regions()[1], [str(tmp_path)])
     initialize(segment.path, layout, np.zeros(16, np.float32))
     store = Store(segment.path, 0)
     meter = Meter(store, 100)
     store.rows[0, [Counter.LEARNED, Counter.READS, Counter.REWARDED, Counter.EPISODE_HEAD]] = 1
-    assert RING > 1
+    assert EPISODE_RING_SIZE > 1
     meter.episodes.poll(store, None)
     written = set(meter.poll()) | set(
         re.findall(r'\bm\["(\w+)"\]', (PACKAGE / "training/session/reporting.py").read_text())
     )
     usage, processes = Usage(1), {os.getppid(): 0}
-    usage.memory(processes)
+    usage.measure_memory(processes)
     usage.poll(processes)
     written |= {"success_rate", "policy_loss", "value_loss", "entropy", "explained_variance"}  # of environments, A3C
     written |= {"bytes_network", "network_gb_per_hour"}  # on a cluster

@@ -19,7 +19,7 @@ import torch
 import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config, run_from_dict
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.run import UserObjects
 from slipstream.store import recording
 from slipstream.store.named_numbers import NamedNumbers
@@ -173,7 +173,7 @@ def test_the_oracle_imports_nothing_of_ours() -> None:
 
 
 def test_oracle_settings_are_the_preset() -> None:
-    ours = check_run(run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")}))
+    ours = check_run(run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")}))
     theirs = load_example().Settings()
     assert theirs.copies == ours.copies
     assert theirs.reward_scale == ours.reward_scale
@@ -184,10 +184,10 @@ def test_oracle_settings_are_the_preset() -> None:
 
 def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: Any) -> None:
     updates, model = oracle
-    base = run_from_dict({"env": "CartPole-v1", **preset_for("CartPole-v1")})
+    base = run_from_dict({"env": "CartPole-v1", **find_preset("CartPole-v1")})
     run = check_run(run_from_dict(same_run(), base))
-    layout, weights, _ = store_contents.layout(run, UserObjects())
-    segment = Segment.create(layout.regions()[1], [str(tmp_path)])
+    layout, weights, _ = store_contents.plan_store(run, UserObjects())
+    segment = Segment.create(layout.locate_regions()[1], [str(tmp_path)])
     initialize(segment.path, layout, weights)
     store = Store(segment.path, 0)
     worker = Worker(

@@ -23,26 +23,56 @@ import pytest
 
 import slipstream as ss
 from slipstream import sb3
-from slipstream.commands.train_options import canonical, check_flags
+from slipstream.commands.train_options import check_flags, expand_alias
 from slipstream.config.files import run_from_dict
 
 RELEASED = {
     f.stem[7:]: json.loads(f.read_text()) for f in sorted((Path(__file__).parents[1] / "data").glob("public-*"))
 }
 DOCUMENTED = [
-    "errors:SlipstreamError", "errors:ConfigError", "errors:RunFailed", "errors:Interrupted",
-    "returns:gae", "returns:vtrace", "returns:n_step_returns", "returns:explained_variance",
-    "rollout:Rollout", "rollout:Step", "rollout:Environment", "schedule:Shape", "schedule:scheduled",
-    "nets.policy:Policy", "nets.heads:log_prob_and_entropy", "watch.budget:budget",
-    "algos.dqn:explore", "algos.dqn:target_update",
+    "errors:SlipstreamError",
+    "errors:ConfigError",
+    "errors:RunFailed",
+    "errors:Interrupted",
+    "returns:gae",
+    "returns:vtrace",
+    "returns:n_step_returns",
+    "returns:explained_variance",
+    "rollout:Rollout",
+    "rollout:Step",
+    "rollout:Environment",
+    "schedule:Shape",
+    "schedule:scheduled",
+    "nets.policy:Policy",
+    "nets.heads:log_prob_and_entropy",
+    "watch.budget:budget",
+    "algos.dqn:explore",
+    "algos.dqn:target_update",
     *(f"sb3:{name}" for name in sb3.__all__),
-]  # fmt: skip
+]
 COMMANDS = [
-    "eval", "watch", "export", "replay", "trace", "diff", "compare", "tune-workers", "report", "dashboard", "arena",
-    "play", "envs", "algos", "doctor", "search", "federate", "check", "serve",
+    "eval",
+    "watch",
+    "export",
+    "replay",
+    "trace",
+    "diff",
+    "compare",
+    "tune-workers",
+    "report",
+    "dashboard",
+    "arena",
+    "play",
+    "envs",
+    "algos",
+    "doctor",
+    "search",
+    "federate",
+    "check",
+    "serve",
     *(f"train CartPole-v1 --algorithm {a}" for a in ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo")),
     *(f"train Pendulum-v1 --algorithm {a}" for a in ("sac", "td3", "tqc", "xqc")),
-]  # fmt: skip
+]
 
 
 def shape_of(value: Any) -> Any:
@@ -140,7 +170,7 @@ def test_flags(name: str, before: list[str]) -> None:
         assert not unlisted
         return
     unlisted = [flag for flag in unlisted if flag != "--save"]  # the old help quoted it from `slipstream eval`
-    check_flags(list(map(canonical, unlisted)), run_from_dict({"algorithm": name.split()[-1]}), "train")
+    check_flags(list(map(expand_alias, unlisted)), run_from_dict({"algorithm": name.split()[-1]}), "train")
 
 
 if __name__ == "__main__":

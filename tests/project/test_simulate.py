@@ -204,14 +204,21 @@ def test_the_report_from_kept_times(monkeypatch: pytest.MonkeyPatch) -> None:
     each = {s.name: one for s in model.SCHEMES}
     measured = {"scheme": "lock", "wait_share": 0.0, "staleness": 0.0, "others": 0.0}
     times = {
-        "env": "CartPole-v1", "cores": 2, "spread": [1.0], "parent": 0.0, "others": 0.0,
+        "env": "CartPole-v1",
+        "cores": 2,
+        "spread": [1.0],
+        "parent": 0.0,
+        "others": 0.0,
         "machine": {"stretch": 1.0, "slice": 3 * MS, "settle": 0.0, "refill": 0.0, "cold": 0.0},
-        "costs": each, "big": each, "parameters": 1_700_000, "seconds": 2.0,
+        "costs": each,
+        "big": each,
+        "parameters": 1_700_000,
+        "seconds": 2.0,
         "measured": [
             {**measured, "workers": 1, "steps_per_second": ALONE, "repeats": [ALONE]},
             {**measured, "workers": 2, "steps_per_second": 1.6 * ALONE, "repeats": [ALONE, 1.6 * ALONE]},
         ],
-    }  # fmt: skip
+    }
     options = SimpleNamespace(workers=[1, 2], cores=[4], bandwidth=10.0, latency=50.0, env="CartPole-v1")
     searched = lambda costs, scheme, machine: None if scheme.update == "hogwild" else machine(1).cores  # noqa: E731
     monkeypatch.setattr(script, "stops_at", searched)  # tested above, and slow

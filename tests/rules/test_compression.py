@@ -21,9 +21,17 @@ from slipstream.rules.compression._bits import BLOCK
 MAX = np.finfo(np.float32).max
 DENSE = ["none", "float16", "bfloat16", "int8", *(f"qsgd:{b}" for b in range(2, 9))]
 SPARSE = [
-    "topk:0.01", "topk:0.3", "topk:1", "topk:0.1,float16", "topk:0.1,int8", "topk:0.01,qsgd:8", "topk:0.1,qsgd:3",
-    "topk:0.01,feedback=no", "topk:0.01,momentum=0.9,warmup=200", "topk:0.05,qsgd:4,momentum=0.5",
-]  # fmt: skip
+    "topk:0.01",
+    "topk:0.3",
+    "topk:1",
+    "topk:0.1,float16",
+    "topk:0.1,int8",
+    "topk:0.01,qsgd:8",
+    "topk:0.1,qsgd:3",
+    "topk:0.01,feedback=no",
+    "topk:0.01,momentum=0.9,warmup=200",
+    "topk:0.05,qsgd:4,momentum=0.5",
+]
 ALL = DENSE + SPARSE
 SIZES = [1, 7, 16, 511, 513, 10_000, BLOCK + 5]
 FINITE = arrays(

@@ -13,9 +13,9 @@ import store_tools as tools
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
 from slipstream.config.run import Rule
-from slipstream.store.checkpoint import each_its_own, newest
+from slipstream.store.checkpoint import adapt_replicas, load_newest
 from slipstream.store.contribution import Contribution
-from slipstream.store.optimizer import SharedOptimizer, state_layout
+from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
 
 SIZE, WORKERS, RATE = 6, 3, 0.5
@@ -28,7 +28,7 @@ def offered(worker: int, value: float) -> Contribution:
 
 @pytest.mark.parametrize("rule", [Rule(), Rule(neighbours="ring"), Rule(every=2)])
 def test_a_step_averages_with_one_neighbour_and_moves_own_weights(rule: Rule) -> None:
-    state = state_layout("sgd", SIZE, rule, replicas=WORKERS)
+    state = get_state_layout("sgd", SIZE, rule, replicas=WORKERS)
     with closing(tools.make(SIZE, WORKERS, 0, state=state, replicas=WORKERS)) as segment:
         store = Store(segment.path)
         stepper = SharedOptimizer(store, "sgd", 0.0, 0.0, options=rule)
@@ -56,9 +56,9 @@ def test_a_step_averages_with_one_neighbour_and_moves_own_weights(rule: Rule) ->
 
 def test_state_for_another_number_of_workers() -> None:
     two = np.array([1, 2, 3, 4], np.float32)
-    assert each_its_own(two, np.zeros(6), 2).tolist() == [2, 3] * 3
-    assert each_its_own(two, np.zeros(2), 2).tolist() == [2, 3]
-    assert each_its_own(two, np.zeros(4), 2) is two
+    assert adapt_replicas(two, np.zeros(6), 2).tolist() == [2, 3] * 3
+    assert adapt_replicas(two, np.zeros(2), 2).tolist() == [2, 3]
+    assert adapt_replicas(two, np.zeros(4), 2) is two
 
 
 def test_a_run_continues_with_other_workers_and_is_replayed(tmp_path: Path) -> None:
@@ -74,7 +74,7 @@ def test_a_run_continues_with_other_workers_and_is_replayed(tmp_path: Path) -> N
 def test_one_worker_is_as_under_lock(tmp_path: Path) -> None:
     options: dict[str, Any] = {"workers": 1, "copies": 2, "total_steps": 1000, "show": "none"}
     runs = [ss.train("CartPole-v1", update=rule, run=tmp_path / rule, **options) for rule in ("lock", "gossip")]
-    lock, gossip = (newest(Path(run)).arrays["weights"] for run in runs)
+    lock, gossip = (load_newest(Path(run)).arrays["weights"] for run in runs)
     assert np.array_equal(lock, gossip)
 
 

@@ -20,7 +20,7 @@ from slipstream.store import recording, running_stats
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import STALENESS_BINS, Counter, Phase
 from slipstream.store.layout import Slot, Snapshot, Word
-from slipstream.store.optimizer import SharedOptimizer, state_layout
+from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
 
 RULES = [r for r in names("update") if not find_rule(r).replicated]  # those with common weights; see test_gossip.py
@@ -82,9 +82,16 @@ def table():
     opened = []
 
     def lay(
-        name: str, workers: int = 1, size: int = 32, kind: str = "sgd", count=None, sizes=(), rate=RATE, asked=None,
+        name: str,
+        workers: int = 1,
+        size: int = 32,
+        kind: str = "sgd",
+        count=None,
+        sizes=(),
+        rate=RATE,
+        asked=None,
         **options,
-    ) -> list[Seat]:  # fmt: skip
+    ) -> list[Seat]:
         segment = rule_store(name, size, workers, kind, sum(sizes))
         rates = rate if asked is None else lambda steps: asked.append(steps) or rate
         opened.extend((Host(name, segment.path, rates, kind, sizes, **options), segment))
@@ -234,18 +241,18 @@ def test_a_sample_of_the_gradient_is_left_when_wanted(name, table):
 @pytest.mark.parametrize("name", RULES)
 def test_moments_are_merged(name, table):
     """Statistics of all pushes together, each of two normalizers by itself; those of dropped gradients are not."""
-    sizes = (running_stats.stats_size(3), running_stats.stats_size(1))
+    sizes = (running_stats.get_stats_size(3), running_stats.get_stats_size(1))
     (seat,) = table(name, sizes=sizes)
     rng = np.random.default_rng(0)
     rows = [(rng.normal(size=(n, 3)), rng.normal(size=(n, 1))) for n in (4, 1, 7)]
     for i, (a, b) in enumerate(rows):
         seat.pull()
-        seen = np.concatenate([running_stats.stats_of(a), running_stats.stats_of(b)])
+        seen = np.concatenate([running_stats.compute_moments(a), running_stats.compute_moments(b)])
         seat.push(1.0, finite=i != 1, seen=seen)
     seat.pull()
     parts = (np.concatenate([rows[0][j], rows[2][j]]) for j in (0, 1))
     np.testing.assert_allclose(
-        seat.into.moments, np.concatenate([running_stats.stats_of(p) for p in parts]), rtol=1e-12
+        seat.into.moments, np.concatenate([running_stats.compute_moments(p) for p in parts]), rtol=1e-12
     )
 
 
@@ -294,8 +301,9 @@ def test_optimizer_state_is_everybodys(name, kind, table):
             seat.push(1.0)
     for a, b in zip(
         [several[0].now.weights, *several[0].now.optimizer.values()],
-        [one.now.weights, *one.now.optimizer.values()], strict=True,
-    ):  # fmt: skip
+        [one.now.weights, *one.now.optimizer.values()],
+        strict=True,
+    ):
         assert np.array_equal(a, b)
     if kind == "adam":  # constant gradients move Adam by the learning rate each time, if its count is right
         np.testing.assert_allclose(one.now.weights, -12 * RATE, rtol=1e-4)
@@ -349,8 +357,10 @@ def test_workers_in_processes(name, shared, family):
     workers, pushes = 3, 70
     size = 20_000 if name in CONSISTENT else 150_000
     path = shared(name, size, workers)
-    bodies = [("push_ones", {"path": path, "worker": w, "rule": name, "pushes": pushes, "rate": RATE, "bad_every": 7})
-              for w in range(workers)]  # fmt: skip
+    bodies = [
+        ("push_ones", {"path": path, "worker": w, "rule": name, "pushes": pushes, "rate": RATE, "bad_every": 7})
+        for w in range(workers)
+    ]
     found = family.run(bodies)
     assert [f["problems"] for f in found] == [[]] * workers
     store = Store(path)
@@ -422,14 +432,17 @@ def test_workers_killed_in_their_push(name, kills, alone, shared, family):
     if name == "lock":
         assert slot.version == store.tick
         assert slot.steps == SAMPLES * slot.version
-    segment = make(size, 1, 0, state=state_layout("adam", size))
+    segment = make(size, 1, 0, state=get_state_layout("adam", size))
     reference = Store(segment.path)
     stepper = SharedOptimizer(reference, "adam", 1e-5, 0.99)
     ones = np.ones(size, np.float32)
     for _ in range(slot.version):
         stepper.step(reference.slots[0], ones, RATE)
-    for a, b in zip([slot.weights, *slot.optimizer.values()],
-                    [reference.slots[0].weights, *reference.slots[0].optimizer.values()], strict=True):  # fmt: skip
+    for a, b in zip(
+        [slot.weights, *slot.optimizer.values()],
+        [reference.slots[0].weights, *reference.slots[0].optimizer.values()],
+        strict=True,
+    ):
         assert np.array_equal(a, b)
     segment.close()
 
@@ -683,8 +696,10 @@ def test_sync_unequal_numbers_of_pushes(shared, family):
     """FAULTS 14, with processes: those with more to do go on when the others have left."""
     path = shared("sync", 500, 3)
     pushes = (5, 9, 14)
-    bodies = [("push_ones", {"path": path, "worker": w, "rule": "sync", "pushes": n, "rate": RATE})
-              for w, n in enumerate(pushes)]  # fmt: skip
+    bodies = [
+        ("push_ones", {"path": path, "worker": w, "rule": "sync", "pushes": n, "rate": RATE})
+        for w, n in enumerate(pushes)
+    ]
     found = family.run(bodies)
     assert [f["problems"] for f in found] == [[]] * 3
     store = Store(path)

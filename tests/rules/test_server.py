@@ -284,8 +284,12 @@ def test_quorum_of_all_without_staleness_is_sync(table):  # noqa: F811
         for i in range(20):
             for s in seats:
                 s.pull()
-            together(*(lambda w=w, s=s, i=i: s.push(gradients[i, w], samples=int(samples[i, w]))
-                       for w, s in enumerate(seats)))  # fmt: skip
+            together(
+                *(
+                    lambda w=w, s=s, i=i: s.push(gradients[i, w], samples=int(samples[i, w]))
+                    for w, s in enumerate(seats)
+                )
+            )
         slot = seats[0].now
         assert (slot.version, slot.steps) == (20, samples.sum())
         found.append([slot.weights.copy(), *(v.copy() for v in slot.optimizer.values())])

@@ -18,9 +18,17 @@ from hypothesis import strategies as st
 from slipstream.config.files import FORMAT
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.store.checkpoint import Loaded, found, newest, read_part, save_checkpoint, write_file, write_part
+from slipstream.store.checkpoint import (
+    Loaded,
+    list_checkpoints,
+    load_newest,
+    read_part,
+    save_checkpoint,
+    write_file,
+    write_part,
+)
 from slipstream.store.layout import Header, Layout
-from slipstream.store.optimizer import state_layout
+from slipstream.store.optimizer import get_state_layout
 
 N = 20
 STATE = {"config": {"env": "Ünïcode-v0", "hidden": (64, 64)}, "incarnations": {"0": 2}, "returns": [1.5, float("inf")]}
@@ -28,7 +36,7 @@ STATE = {"config": {"env": "Ünïcode-v0", "hidden": (64, 64)}, "incarnations": 
 
 @pytest.fixture
 def slot(tmp_path):
-    layout = Layout(N, state_layout("adam", N), 3, workers=1)
+    layout = Layout(N, get_state_layout("adam", N), 3, workers=1)
     with helpers.open_store(tmp_path, layout, np.arange(N, dtype=np.float32)) as store:
         slot = store.slots[0]
         for i, piece in enumerate(slot.optimizer.values()):
@@ -54,11 +62,15 @@ def run(tmp_path, slot):
 
 
 def test_everything_comes_back(run, slot):
-    loaded = newest(run)
+    loaded = load_newest(run)
     assert loaded.path.name == "000000002000"
     expected = {
-        "tick": 11, "version": 7, "steps": 2000, "entries": 9, "config": {"env": "Ünïcode-v0", "hidden": [64, 64]}
-    }  # fmt: skip
+        "tick": 11,
+        "version": 7,
+        "steps": 2000,
+        "entries": 9,
+        "config": {"env": "Ünïcode-v0", "hidden": [64, 64]},
+    }
     assert expected.items() <= loaded.state.items()
     assert loaded.state["returns"] == [1.5, float("inf")]
     assert read_part(loaded.workers[3])[0] == {"rollouts": 5}
@@ -69,7 +81,7 @@ def test_everything_comes_back(run, slot):
 
 
 def test_saving_what_was_loaded_gives_the_same_bytes(run, slot, tmp_path):
-    loaded = newest(run)
+    loaded = load_newest(run)
     slot.bytes[:] = 0
     loaded.fill(slot)
     again = tmp_path / "again"
@@ -86,8 +98,8 @@ def test_the_newest_are_kept(tmp_path, slot, keep):
     for steps in (5, 50, 500, 5000):
         slot.header[Header.STEPS] = steps
         save_checkpoint(tmp_path, slot, STATE, [], keep)
-    assert [int(p.name) for p in found(tmp_path)] == [5, 50, 500, 5000][-keep:]
-    assert newest(tmp_path).state["steps"] == 5000
+    assert [int(p.name) for p in list_checkpoints(tmp_path)] == [5, 50, 500, 5000][-keep:]
+    assert load_newest(tmp_path).state["steps"] == 5000
 
 
 @pytest.mark.parametrize("keep", [1, 3])
@@ -96,17 +108,17 @@ def test_the_same_step_may_be_saved_again_and_again(run, slot, keep):
     for i in range(15):
         slot.weights[:] = i
         save_checkpoint(run, slot, STATE, [], keep)
-        assert (newest(run).arrays["weights"] == i).all()
-        assert len(found(run)) <= keep
-    assert {p.name.partition(".")[0] for p in found(run)} == {"000000002000"}
+        assert (load_newest(run).arrays["weights"] == i).all()
+        assert len(list_checkpoints(run)) <= keep
+    assert {p.name.partition(".")[0] for p in list_checkpoints(run)} == {"000000002000"}
     slot.header[Header.STEPS] = 2001
     save_checkpoint(run, slot, STATE, [], keep)
-    assert newest(run).state["steps"] == 2001
+    assert load_newest(run).state["steps"] == 2001
 
 
 def test_other_things_in_the_folder_are_left_alone(run, slot):
     for name in ("1.backup", "2 copy"):
-        shutil.copytree(found(run)[0], run / "checkpoints" / name)
+        shutil.copytree(list_checkpoints(run)[0], run / "checkpoints" / name)
     save_checkpoint(run, slot, STATE, [], 1)
     assert {p.name for p in (run / "checkpoints").iterdir()} == {"1.backup", "2 copy", "000000002000.1"}
 
@@ -116,20 +128,20 @@ def test_other_things_in_the_folder_are_left_alone(run, slot):
 
 def assert_passed_over(run, said):
     """The damaged newest checkpoint is refused by name, and the one before it is used."""
-    damaged = found(run)[-1]
+    damaged = list_checkpoints(run)[-1]
     with pytest.raises(ConfigError, match=said):
         Loaded(damaged)
-    assert newest(run).state["steps"] == 1234
-    assert newest(run).arrays["weights"][1] == 1
-    shutil.rmtree(found(run)[0])
+    assert load_newest(run).state["steps"] == 1234
+    assert load_newest(run).arrays["weights"][1] == 1
+    shutil.rmtree(list_checkpoints(run)[0])
     with pytest.raises(ConfigError, match="no whole checkpoint"):
-        newest(run)
+        load_newest(run)
 
 
 @pytest.mark.parametrize("name", ["store.safetensors", "state.json", "3.state"])
 @pytest.mark.parametrize("left", [0, 7, 0.5, -1])
 def test_a_torn_file_is_skipped(run, name, left):
-    file = found(run)[-1] / name
+    file = list_checkpoints(run)[-1] / name
     data = file.read_bytes()
     file.write_bytes(data[: int(left * len(data)) if isinstance(left, float) else left])
     assert_passed_over(run, name)
@@ -137,14 +149,14 @@ def test_a_torn_file_is_skipped(run, name, left):
 
 @pytest.mark.parametrize("name", ["store.safetensors", "state.json", "3.state"])
 def test_a_missing_file_is_skipped(run, name):
-    (found(run)[-1] / name).unlink()
+    (list_checkpoints(run)[-1] / name).unlink()
     assert_passed_over(run, name)
 
 
 @settings(max_examples=150)
 @given(name=st.sampled_from(["store.safetensors", "state.json", "3.state"]), at=st.floats(0, 1), bit=st.integers(0, 7))
 def test_a_flipped_bit_is_found_wherever_it_is(run, name, at, bit):
-    file = found(run)[-1] / name
+    file = list_checkpoints(run)[-1] / name
     whole = file.read_bytes()
     data = bytearray(whole)
     data[int(at * (len(data) - 1))] ^= 1 << bit
@@ -152,7 +164,7 @@ def test_a_flipped_bit_is_found_wherever_it_is(run, name, at, bit):
     try:
         same = name == "state.json" and _reads_the_same(bytes(data), whole)
         if not same:  # such as a space for another space
-            assert newest(run).state["steps"] == 1234
+            assert load_newest(run).state["steps"] == 1234
     finally:
         file.write_bytes(whole)
 
@@ -166,22 +178,22 @@ def _reads_the_same(a, b):
 
 def test_json_that_is_no_state_is_skipped(run):
     for text in ("[]", "3", "null", '{"format": 1}', '{"format": 1, "files": 3}'):
-        (found(run)[-1] / "state.json").write_text(text)
-        assert newest(run).state["steps"] == 1234
+        (list_checkpoints(run)[-1] / "state.json").write_text(text)
+        assert load_newest(run).state["steps"] == 1234
 
 
 def test_another_format_is_named(run):
-    file = found(run)[-1] / "state.json"
+    file = list_checkpoints(run)[-1] / "state.json"
     file.write_text(file.read_text().replace(f'"format": {FORMAT}', '"format": 99'))
     with pytest.raises(ConfigError, match=f"format 99, this version reads up to {FORMAT}"):
         Loaded(file.parent)
-    assert newest(run).state["steps"] == 1234
+    assert load_newest(run).state["steps"] == 1234
 
 
 def test_another_network_or_optimizer_is_rejected(run, tmp_path):
-    loaded = newest(run)
+    loaded = load_newest(run)
     for kind, size, moments in (("adam", N + 16, 3), ("rmsprop", N, 3), ("adam", N, 5)):
-        layout = Layout(size, state_layout(kind, size), moments, workers=1)
+        layout = Layout(size, get_state_layout(kind, size), moments, workers=1)
         with (
             helpers.open_store(tmp_path, layout, np.zeros(size, np.float32)) as store,
             pytest.raises(ConfigError, match="must be those it was trained with"),
@@ -191,9 +203,9 @@ def test_another_network_or_optimizer_is_rejected(run, tmp_path):
 
 def test_nothing_there(tmp_path):
     with pytest.raises(ConfigError, match="no such run directory"):
-        newest(tmp_path / "nowhere")
+        load_newest(tmp_path / "nowhere")
     with pytest.raises(ConfigError, match="no whole checkpoint"):
-        newest(tmp_path)
+        load_newest(tmp_path)
 
 
 # -- writing ---------------------------------------------------------------------------------------
@@ -201,8 +213,8 @@ def test_nothing_there(tmp_path):
 
 def test_what_a_kill_left_is_swept_and_never_loaded(run, slot):
     stale = run / "checkpoints" / ".000000009999.123.tmp"
-    shutil.copytree(found(run)[-1], stale)
-    assert newest(run).state["steps"] == 2000
+    shutil.copytree(list_checkpoints(run)[-1], stale)
+    assert load_newest(run).state["steps"] == 2000
     slot.header[Header.STEPS] = 3000
     save_checkpoint(run, slot, STATE, [], 3)
     assert not stale.exists()
@@ -224,9 +236,9 @@ def test_a_disk_that_fails_leaves_the_previous_checkpoint(run, slot, monkeypatch
     with pytest.raises(OSError, match="No space"):
         save_checkpoint(run, slot, STATE, [], 1)
     monkeypatch.undo()
-    assert [int(p.name) for p in found(run)] == [1234, 2000]
+    assert [int(p.name) for p in list_checkpoints(run)] == [1234, 2000]
     assert sorted(p.name for p in (run / "checkpoints").iterdir()) == ["000000001234", "000000002000"]
-    assert newest(run).state["steps"] == 2000
+    assert load_newest(run).state["steps"] == 2000
 
 
 def test_a_file_is_replaced_whole(tmp_path, monkeypatch):
@@ -240,10 +252,16 @@ def test_a_file_is_replaced_whole(tmp_path, monkeypatch):
 
 
 ARRAYS = {
-    "f4": np.array([[1.5, np.nan], [np.inf, -0.0]], np.float32), "f8": np.array([np.pi]), "i8": np.array([-(2**62)]),
-    "u1": np.arange(6, dtype=np.uint8).reshape(1, 2, 3), "flags": np.array([True, False]), "scalar": np.array(3.25),
-    "none": np.zeros((2, 0), np.float32), "turned": np.arange(6).reshape(2, 3).T, "every second": np.arange(8)[::2],
-}  # fmt: skip
+    "f4": np.array([[1.5, np.nan], [np.inf, -0.0]], np.float32),
+    "f8": np.array([np.pi]),
+    "i8": np.array([-(2**62)]),
+    "u1": np.arange(6, dtype=np.uint8).reshape(1, 2, 3),
+    "flags": np.array([True, False]),
+    "scalar": np.array(3.25),
+    "none": np.zeros((2, 0), np.float32),
+    "turned": np.arange(6).reshape(2, 3).T,
+    "every second": np.arange(8)[::2],
+}
 
 
 def test_values_and_arrays_of_every_kind_come_back(tmp_path):
@@ -272,7 +290,7 @@ class Hostile:
 
 @pytest.mark.parametrize("write", ["pickle", "torch", "numpy"])
 def test_a_file_that_would_run_code_is_rejected(run, tmp_path, write):
-    marker, file = tmp_path / "marker", found(run)[-1] / "store.safetensors"
+    marker, file = tmp_path / "marker", list_checkpoints(run)[-1] / "store.safetensors"
     if write == "pickle":
         file.write_bytes(pickle.dumps({"weights": Hostile(marker)}))
     elif write == "torch":
@@ -284,7 +302,7 @@ def test_a_file_that_would_run_code_is_rejected(run, tmp_path, write):
         Loaded(file.parent)
     with pytest.raises(ConfigError, match="cannot be read"):  # even where its checksum is right
         read_part(file)
-    assert newest(run).state["steps"] == 1234
+    assert load_newest(run).state["steps"] == 1234
     assert not marker.exists()
 
 

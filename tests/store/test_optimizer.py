@@ -11,8 +11,8 @@ import torch
 
 from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Header, Layout, Snapshot
-from slipstream.store.optimizer import SharedOptimizer, state_layout
-from slipstream.store.running_stats import stats_of, stats_size
+from slipstream.store.optimizer import SharedOptimizer, get_state_layout
+from slipstream.store.running_stats import compute_moments, get_stats_size
 
 N = 40
 EPSILON, DECAY = 1e-5, 0.97
@@ -26,7 +26,7 @@ CLASSES = {
 @contextlib.contextmanager
 def steppers(folder, kind, weights, handles=1, moments=(), epsilon=EPSILON):
     """[(handle on one store, its optimizer)]."""
-    layout = Layout(len(weights), state_layout(kind, len(weights)), sum(moments), workers=handles)
+    layout = Layout(len(weights), get_state_layout(kind, len(weights)), sum(moments), workers=handles)
     with helpers.open_store(folder, layout, weights, handles) as opened:
         opened = opened if handles > 1 else [opened]
         yield [(s, SharedOptimizer(s, kind, epsilon, DECAY, moments)) for s in opened]
@@ -108,8 +108,8 @@ def test_several_gradients_make_one_step_with_their_weighted_mean(tmp_path, grad
 
 @pytest.mark.parametrize("kind", CLASSES)
 def test_a_gradient_that_is_not_finite_changes_nothing_but_the_steps(tmp_path, kind):
-    with steppers(tmp_path, kind, np.ones(N, np.float32), moments=(stats_size(1),)) as [(store, stepper)]:
-        bad = contribution(np.full(N, np.nan), 8, finite=False, moments=stats_of(np.array([[9.0]])))
+    with steppers(tmp_path, kind, np.ones(N, np.float32), moments=(get_stats_size(1),)) as [(store, stepper)]:
+        bad = contribution(np.full(N, np.nan), 8, finite=False, moments=compute_moments(np.array([[9.0]])))
         with store.update() as slot:
             assert not stepper.apply(slot, [bad], lambda steps: 0.1)
         slot = store.current
@@ -117,7 +117,7 @@ def test_a_gradient_that_is_not_finite_changes_nothing_but_the_steps(tmp_path, k
         assert not any(piece.any() for piece in slot.optimizer.values())
         assert not slot.moments.any()
         assert (store.tick, slot.version, slot.steps) == (1, 0, 8)
-        good = contribution(np.full(N, 2), 4, moments=stats_of(np.array([[3.0]])))
+        good = contribution(np.full(N, 2), 4, moments=compute_moments(np.array([[3.0]])))
         with store.update() as slot:
             assert stepper.apply(slot, [bad, good], lambda steps: 0.1)
         slot = store.current
@@ -145,16 +145,16 @@ def test_the_rate_is_that_of_the_steps_before_the_update(tmp_path):
 
 
 def test_moments_of_each_part_are_merged_by_themselves(tmp_path):
-    parts = (stats_size(2), stats_size(1))
+    parts = (get_stats_size(2), get_stats_size(1))
     x, y = np.array([[1.0, 2], [3, 4]]), np.array([[5.0, 6]])
     with steppers(tmp_path, "sgd", np.zeros(N, np.float32), moments=parts) as [(store, stepper)]:
         for rows, r in ((x, [[1.0]]), (y, [[3.0], [8.0]])):
-            more = np.concatenate([stats_of(rows), stats_of(np.array(r))])
+            more = np.concatenate([compute_moments(rows), compute_moments(np.array(r))])
             with store.update() as slot:
                 stepper.apply(slot, [contribution(np.ones(N), moments=more)], lambda steps: 0.1)
         got = store.current.moments
-        np.testing.assert_allclose(got[: stats_size(2)], stats_of(np.concatenate([x, y])))
-        np.testing.assert_allclose(got[stats_size(2) :], stats_of(np.array([[1.0], [3], [8]])))
+        np.testing.assert_allclose(got[: get_stats_size(2)], compute_moments(np.concatenate([x, y])))
+        np.testing.assert_allclose(got[get_stats_size(2) :], compute_moments(np.array([[1.0], [3], [8]])))
 
 
 @pytest.mark.parametrize("kind", CLASSES)

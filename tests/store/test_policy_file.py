@@ -47,7 +47,9 @@ def test_a_file_acts_as_its_run_does(kind: str, tmp_path: Path) -> None:
     file = original.save(tmp_path / "a.safetensors")
     loaded, space = ss.load(file), original.description.observation_space
     assert loaded.steps == 7
-    assert all(np.array_equal(p.of(loaded._flat.weights), p.of(original._flat.weights)) for p in loaded._flat.pieces)
+    assert all(
+        np.array_equal(p.view_in(loaded._flat.weights), p.view_in(original._flat.weights)) for p in loaded._flat.pieces
+    )
     assert actions(loaded, space) == actions(original, space)
     assert loaded.save(tmp_path / "b.safetensors").read_bytes() == file.read_bytes()
 

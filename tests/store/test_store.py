@@ -28,7 +28,7 @@ from slipstream.store import parameters as stores
 from slipstream.store import recording
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
-from slipstream.store.layout import Header, Layout, Snapshot, Word, checksum
+from slipstream.store.layout import Header, Layout, Snapshot, Word, compute_checksum
 from slipstream.store.parameters import Lock, Segment, Store, sweep
 
 linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc and tmpfs")
@@ -77,11 +77,14 @@ def segment():
 @pytest.mark.parametrize(
     ("how", "size", "updates", "slots", "checksums"),
     [
-        ("spawn", 1, 800, 4, False), ("spawn", 10_000, 400, 4, True),
-        ("fork", 10_000, 400, 2, False), ("fork", 1_000_000, 15, 3, False),
-        ("thread", 1, 800, 4, False), ("thread", 10_000, 400, 2, True),
+        ("spawn", 1, 800, 4, False),
+        ("spawn", 10_000, 400, 4, True),
+        ("fork", 10_000, 400, 2, False),
+        ("fork", 1_000_000, 15, 3, False),
+        ("thread", 1, 800, 4, False),
+        ("thread", 10_000, 400, 2, True),
     ],
-)  # fmt: skip
+)
 def test_every_read_is_one_version_and_every_update_counts(segment, how, size, updates, slots, checksums):
     writers, readers = 3, 2
     shared = segment(size, writers + readers, slots=slots, checksums=checksums)
@@ -337,7 +340,7 @@ def _agrees(store: Store, log: Path, kills: int):
     assert set(checked["version"]) == set(range(100, tick + 1, 100))
     n = store.layout.weights
     for entry in checked[:: max(1, len(checked) // 5)]:
-        assert entry["checksum"] == checksum(np.full(n, entry["version"], np.float32))
+        assert entry["checksum"] == compute_checksum(np.full(n, entry["version"], np.float32))
     return entries
 
 
@@ -475,7 +478,7 @@ def test_the_replay_buffer_may_have_its_own_file(tmp_path):
     disk.mkdir()
     made = stores.create(layout, np.ones(16, np.float32), tmp_path, str(disk))
     one, two = (Store(made[0].path, i) for i in range(2))
-    assert os.stat(made[0].path).st_size == layout.regions()[1] - (1 << 20)
+    assert os.stat(made[0].path).st_size == layout.locate_regions()[1] - (1 << 20)
     assert (made[1].place, os.stat(made[1].path).st_blocks * 512) == (str(disk), 1 << 20)
     one.replay[0][one.replay[1] + 5] = 7
     assert two.replay[0][5] == os.pread(made[1].fd, 6, 0)[5] == 7
@@ -524,13 +527,17 @@ def test_what_is_no_store_is_rejected(tmp_path):
 
 
 @given(
-    weights=st.integers(1, 300), state=st.lists(st.integers(1, 200), max_size=3), moments=st.integers(0, 9),
-    workers=st.integers(1, 4), slots=st.integers(2, 5), offers=st.booleans(),
-)  # fmt: skip
+    weights=st.integers(1, 300),
+    state=st.lists(st.integers(1, 200), max_size=3),
+    moments=st.integers(0, 9),
+    workers=st.integers(1, 4),
+    slots=st.integers(2, 5),
+    offers=st.booleans(),
+)
 def test_nothing_in_a_store_overlaps(weights, state, moments, workers, slots, offers):
     """Every view written with its own number keeps it; rows and slots begin on cache lines."""
     layout = Layout(weights, tuple((f"s{i}", n) for i, n in enumerate(state)), moments, workers, slots, offers)
-    segment = Segment.create(layout.regions()[1], ["/dev/shm"])
+    segment = Segment.create(layout.locate_regions()[1], ["/dev/shm"])
     stores.initialize(segment.path, layout, np.zeros(weights, np.float32))
     store = Store(segment.path, workers - 1)
     assert store.layout == layout
@@ -577,11 +584,11 @@ def test_a_planted_torn_slot_is_detected(segment):
 
 def test_checksum_tells_any_bit(segment):
     weights = np.arange(100, dtype=np.float32)
-    seen = {checksum(weights)}
+    seen = {compute_checksum(weights)}
     for i in (0, 50, 99):
         other = weights.copy()
         other.view(np.uint32)[i] ^= 1
-        seen.add(checksum(other))
+        seen.add(compute_checksum(other))
     assert len(seen) == 4
     assert all(0 < c < 2**63 for c in seen)
 

@@ -93,12 +93,12 @@ def test_real_networks_are_within_the_limit(torso: str, tmp_path: Path) -> None:
     from slipstream.config.files import run_from_dict
     from slipstream.config.run import UserObjects
     from slipstream.store.policy_limits import check_sizes
-    from slipstream.training.assembly.environment import description_of
-    from slipstream.training.assembly.network import flat_network
+    from slipstream.training.assembly.environment import get_description
+    from slipstream.training.assembly.network import make_flat_network
 
     options, objects = run_from_dict({"workers": 1, "net": {"torso": torso}}).as_new(), UserObjects(Camera)
-    env = description_of(options, objects)
-    weights = flat_network(options, objects, env).weights
+    env = get_description(options, objects)
+    weights = make_flat_network(options, objects, env).weights
     check_sizes({"net": {"torso": torso}}, env.to_dict(), {"all": weights})
     with pytest.raises(ValueError, match="its network"):
         check_sizes({"net": {"torso": torso}}, env.to_dict() | {"shape": [3, 9 * side, 9 * side]}, {"all": weights})
@@ -117,7 +117,7 @@ def test_archives_do_not_expand(tmp_path: Path) -> None:
     packed = zipped({"a": b"a"}, zipfile.ZIP_BZIP2)
     refused(lambda: archives.open_zip(packed, 1), "another method")
     torch.save({"w": torch.zeros(1).expand(10**4, 10**4)}, broadcast := io.BytesIO())
-    refused(lambda: torch_archive.tensors(broadcast.getvalue()), "times as large")
+    refused(lambda: torch_archive.read_tensors(broadcast.getvalue()), "times as large")
     header = io.BytesIO()
     np.lib.format.write_array_header_1_0(header, {"descr": "<f8", "fortran_order": False, "shape": (10**9,)})
     refused(

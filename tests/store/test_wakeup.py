@@ -13,7 +13,7 @@ LOOKS = 10  # that there is time for
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wakeup, "perf_counter", count(step=wakeup.SPIN / (LOOKS + 0.5)).__next__)
+    monkeypatch.setattr(wakeup, "perf_counter", count(step=wakeup.SPIN_SECONDS / (LOOKS + 0.5)).__next__)
 
 
 def looks(spinner: wakeup.Spinner, needed: int) -> int:
@@ -31,4 +31,4 @@ def test_short_waits_are_busy_though_one_now_and_then_is_long() -> None:
 def test_long_waits_are_rarely_busy_until_they_are_short_again() -> None:
     spinner = wakeup.Spinner()
     assert sum(looks(spinner, 99) > 0 for _ in range(2_000)) < 20
-    assert [looks(spinner, 2) for _ in range(wakeup.SELDOM + 10)][-10:] == [2] * 10
+    assert [looks(spinner, 2) for _ in range(wakeup.MAX_SKIPPED_SPINS + 10)][-10:] == [2] * 10

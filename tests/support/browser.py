@@ -18,9 +18,15 @@ from typing import Any
 # Chrome comes first: Ubuntu 24.04 allows its sandbox, but not that of a Chromium outside Snap.
 CHROMIUM = next(filter(None, map(shutil.which, ("google-chrome", "chromium", "chromium-browser"))), None)
 FLAGS = (
-    "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-    "--disable-component-update", "--disable-sync", "--remote-debugging-pipe",
-)  # fmt: skip
+    "--headless",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--remote-debugging-pipe",
+)
 ROOT = ("--no-sandbox",) if hasattr(os, "geteuid") and os.geteuid() == 0 else ()
 
 
@@ -113,9 +119,13 @@ def browser(room: Path) -> Iterator[Browser]:
             os.dup2(copy, fd)
 
     process = subprocess.Popen(
-        [CHROMIUM, *FLAGS, *ROOT, f"--user-data-dir={room}"], close_fds=False, preexec_fn=connect,
-        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True,
-    )  # fmt: skip
+        [CHROMIUM, *FLAGS, *ROOT, f"--user-data-dir={room}"],
+        close_fds=False,
+        preexec_fn=connect,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
     os.close(theirs)
     os.close(answer)
     try:

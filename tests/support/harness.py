@@ -21,7 +21,7 @@ from typing import Any
 import cloudpickle
 
 import slipstream as ss
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import STORE_MAGIC, Word
 from slipstream.store.parameters import Store
@@ -76,9 +76,16 @@ def command(*arguments: object, cwd: Path | None = None, timeout: float = 90, **
     if not more and threading.current_thread() is threading.main_thread():
         return _forked([str(a) for a in arguments], cwd or Path.cwd(), begun + timeout)
     done = subprocess.run(
-        [*COMMAND, *map(str, arguments)], capture_output=True, text=True, cwd=cwd, timeout=timeout,
-        env=environment(), check=False, preexec_fn=end_with_tests, **more,
-    )  # fmt: skip
+        [*COMMAND, *map(str, arguments)],
+        capture_output=True,
+        text=True,
+        cwd=cwd,
+        timeout=timeout,
+        env=environment(),
+        check=False,
+        preexec_fn=end_with_tests,
+        **more,
+    )
     return Done(done.returncode, done.stdout, done.stderr, time.monotonic() - begun)
 
 
@@ -87,13 +94,18 @@ def _forked(arguments: list[str], cwd: Path, deadline: float) -> Done:
     launcher, begun, ended = acquire(), time.monotonic(), []
     with TemporaryDirectory() as place:
         files = [f"{place}/out", f"{place}/err"]
-        launcher.send({
-            "id": 0, "call": cloudpickle.dumps((_carry_out, (arguments, str(cwd), environment(), files))),
-            "path": [str(HERE), *sys.path], "output": os.devnull, "error": f"{place}/raised",
-        })  # fmt: skip
+        launcher.send(
+            {
+                "id": 0,
+                "call": cloudpickle.dumps((_carry_out, (arguments, str(cwd), environment(), files))),
+                "path": [str(HERE), *sys.path],
+                "output": os.devnull,
+                "error": f"{place}/raised",
+            }
+        )
         while not ended and time.monotonic() < deadline:
             time.sleep(0.005)
-            ended = [m for m in launcher.messages() if "ended" in m]
+            ended = [m for m in launcher.poll_messages() if "ended" in m]
         launcher.keep()
         raised = Path(f"{place}/raised")
         assert not raised.exists(), raised.read_text()
@@ -119,10 +131,15 @@ def start(
 ) -> subprocess.Popen[str]:
     """Start `slipstream ...` in a process group of its own; unless `ready` it imports all that it needs itself."""
     return subprocess.Popen(
-        [*(COMMAND if program is None else program), *map(str, arguments)], stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE, text=True, cwd=cwd, process_group=0, preexec_fn=end_with_tests,
+        [*(COMMAND if program is None else program), *map(str, arguments)],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        cwd=cwd,
+        process_group=0,
+        preexec_fn=end_with_tests,
         env=environment(ready),
-    )  # fmt: skip
+    )
 
 
 def finish(process: subprocess.Popen[str], timeout: float = 60) -> Done:
@@ -155,7 +172,7 @@ def until(look: Callable[[], Any], seconds: float = 30.0, every: float = 0.01, w
 
 def slack() -> float:
     """By what factor this machine is too busy for times to mean anything: 1 where it is not."""
-    return max(1.0, os.getloadavg()[0] / usable_cores())
+    return max(1.0, os.getloadavg()[0] / count_usable_cores())
 
 
 # -- processes -------------------------------------------------------------------------------------
@@ -319,9 +336,12 @@ class Outcome:
 
 
 def train(
-    directory: Path, script: Callable[[Live], Any] | None = None,
-    call: Callable[..., ss.Result] = ss.train, env: Any = "CartPole-v1", **settings: Any,
-) -> Outcome:  # fmt: skip
+    directory: Path,
+    script: Callable[[Live], Any] | None = None,
+    call: Callable[..., ss.Result] = ss.train,
+    env: Any = "CartPole-v1",
+    **settings: Any,
+) -> Outcome:
     """A run in this process, on its main thread; `script` acts on it from another thread.
 
     The run is interrupted when the script returns True or fails. What the script raises is raised here.

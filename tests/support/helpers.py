@@ -23,7 +23,7 @@ from slipstream.envs.core.sync_vector import Copies
 from slipstream.experience.collector import Collector
 from slipstream.experience.normalizer import Normalizer
 from slipstream.exploration.interface import Exploration
-from slipstream.nets.acting import compiled_forward
+from slipstream.nets.acting import make_compiled_forward
 from slipstream.nets.distributions import Head, sample
 from slipstream.nets.kernels import library
 from slipstream.nets.policy import Policy, flatten, initialize
@@ -132,10 +132,17 @@ def collector(
 
     selector = (exploration or Exploration()).selector(partial(sample, env.head), steps, env.copies * env.agents, False)
     return Collector(
-        env, steps, act=act or level, value=value or first, selector=selector, rng=np.random.default_rng(seed),
-        state_size=state_size, normalizer=Normalizer(env.shape, *normalize, gamma), row=np.zeros(ROW),
+        env,
+        steps,
+        act=act or level,
+        value=value or first,
+        selector=selector,
+        rng=np.random.default_rng(seed),
+        state_size=state_size,
+        normalizer=Normalizer(env.shape, *normalize, gamma),
+        row=np.zeros(ROW),
         reward_scale=reward_scale,
-    )  # fmt: skip
+    )
 
 
 def never() -> bool:
@@ -238,7 +245,7 @@ def random_rollout(
 @contextlib.contextmanager
 def open_store(folder: Path, layout: Layout, weights: np.ndarray, handles: int = 1) -> Iterator[Any]:
     """A parameter store in `folder` and handles on it (one alone, or a list)."""
-    _, size = layout.regions()
+    _, size = layout.locate_regions()
     segment = stores.Segment.create(size, [str(folder)])
     stores.initialize(segment.path, layout, weights)
     opened = [stores.Store(segment.path, i) for i in range(handles)]
@@ -319,7 +326,7 @@ def assert_wellformed(events: list[dict[str, Any]]) -> None:
 
 
 def kernel_forward(policy: Policy) -> tuple[Forward, Forward]:
-    """`compiled_forward` over the vector that the policy's parameters are views of, which they become if need be."""
+    """`make_compiled_forward` over the policy's flat weights; the policy is flattened if necessary."""
     storages = {p.untyped_storage().data_ptr(): p.untyped_storage() for p in policy.parameters()}
     weights = flatten(policy)[0] if len(storages) > 1 else torch.empty(0).set_(*storages.values()).numpy()
-    return compiled_forward(library.loaded(), weights, policy)
+    return make_compiled_forward(library.get_library(), weights, policy)

@@ -8,7 +8,7 @@ from hashlib import sha256
 import numpy as np
 from kernels import HEADS, WIDTH, floats, kernels, random_batch, random_rollout
 
-from slipstream.algos.compiled import compiled
+from slipstream.algos.compiled import get_compiled_algorithm
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net
 from slipstream.nets.distributions import Head
@@ -31,11 +31,15 @@ def policy_gradients(library: Library, rng: np.random.Generator) -> Iterator[np.
     for i in range(12):
         hidden = tuple(rng.choice([5, 64, 70], 2).tolist())
         net = Net(
-            torso="mlp", hidden=hidden, activation=["tanh", "relu", "silu"][i % 3],
-            critic=["shared", "separate"][i % 2], core="lstm" if i > 7 else "none", core_size=20,
-        )  # fmt: skip
+            torso="mlp",
+            hidden=hidden,
+            activation=["tanh", "relu", "silu"][i % 3],
+            critic=["shared", "separate"][i % 2],
+            core="lstm" if i > 7 else "none",
+            core_size=20,
+        )
         policy = CompiledPolicy(library, (WIDTH,), HEADS[i % 4], net)
-        algorithm = compiled(find_algorithm(["ppo", "impala"][i // 4 % 2]))
+        algorithm = get_compiled_algorithm(find_algorithm(["ppo", "impala"][i // 4 % 2]))
         policy.flat.initialize(i, 0.0)
         hyper, batch = algorithm.Hyperparameters(entropy=0.1), random_rollout(rng, policy.head, policy.state_size)
         batch.log_prob = -rng.random(batch.reward.shape, np.float32)  # NumPy's exp and log depend on the CPU
@@ -50,7 +54,10 @@ def policy_gradients(library: Library, rng: np.random.Generator) -> Iterator[np.
 
 def critics(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
     for i, name in enumerate(2 * ["sac", "td3", "tqc"]):
-        algorithm, head = compiled(find_algorithm(name)), Head("noisy" if name == "td3" else "squashed", (1, 1, 1))
+        algorithm, head = (
+            get_compiled_algorithm(find_algorithm(name)),
+            Head("noisy" if name == "td3" else "squashed", (1, 1, 1)),
+        )
         hyper, net = algorithm.Hyperparameters(layer_norm=i > 2), Net(hidden=(70, 130), activation="relu", sparse=True)
         online, target = (CompiledActorCritic(library, (WIDTH,), head, net, algorithm.critics(hyper)) for _ in range(2))
         online.flat.initialize(i, 0.0)
@@ -63,7 +70,7 @@ def critics(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
             [weights, *np.zeros((2 - i % 3, len(weights)), "f")],
         )
         arithmetic.step(online.flat.gradient, state, state, 3, 0.01)
-        arithmetic.polyak(weights, target.flat.weights, target.flat.weights, 0.1)
+        arithmetic.update_target(weights, target.flat.weights, target.flat.weights, 0.1)
         yield target.flat.weights
 
 
@@ -71,7 +78,7 @@ def convolutions(library: Library, rng: np.random.Generator) -> Iterator[np.ndar
     for torso, changed in (("nips", 0.002), ("nature", 1)):
         policy = CompiledPolicy(library, (2, 37, 45), HEADS[0], Net(torso=torso, critic="shared", background=True))
         policy.flat.weights[:] = floats(rng, len(policy.flat.weights)) / 20
-        policy.flat.weight("torso.background")[:] = 0
+        policy.flat.get_weight("torso.background")[:] = 0
         obs = rng.integers(256, size=(5, 2, 37, 45), dtype=np.uint8) * (rng.random((5, 2, 37, 45)) < changed)
         yield policy.forward(obs)[0]
         policy.backward(floats(rng, 3, 5), floats(rng, 3))

@@ -32,15 +32,15 @@ def floats(rng: np.random.Generator, *shape: int) -> np.ndarray:
 
 def share_weights(compiled: Any, module: Any, seed: int) -> np.ndarray:
     """Give both the same weights, none of them zero; returns the module's flat gradient."""
-    from slipstream.nets.policy import flatten, pieces
+    from slipstream.nets.policy import flatten, locate_parameters
 
-    assert compiled.flat.pieces == pieces(module)[0]
+    assert compiled.flat.pieces == locate_parameters(module)[0]
     weights, gradient = flatten(module)
     compiled.flat.initialize(seed, -0.5)
     rng = np.random.default_rng(seed)
     for piece in compiled.flat.pieces:
         if not piece.name.endswith("background"):
-            values = piece.of(compiled.flat.weights)
+            values = piece.view_in(compiled.flat.weights)
             fan_in = values[0].size if piece.name.endswith(("weight", "_l0")) and values.ndim > 1 else 16
             values += floats(rng, *piece.shape) * np.float32(0.5 / np.sqrt(fan_in))
     weights[:] = compiled.flat.weights
@@ -51,7 +51,7 @@ def assert_same_gradients(compiled: Any, expected: np.ndarray, tolerance: float 
     """Each parameter's gradient is autograd's, relative to its largest element."""
     assert np.abs(expected).max() > 0
     for piece in compiled.flat.pieces:
-        found, wanted = piece.of(compiled.flat.gradient), piece.of(expected)
+        found, wanted = piece.view_in(compiled.flat.gradient), piece.view_in(expected)
         scale = max(np.abs(wanted).max(), 1e-2 * np.abs(expected).max())
         assert np.abs(found - wanted).max() <= tolerance * scale, piece.name
 
@@ -71,18 +71,34 @@ def random_rollout(rng: np.random.Generator, head: Head, state: int = 0) -> Roll
     valid = flags(rng.choice([0.7, 1.0]))
     valid[0] = True
     return Rollout(
-        obs=floats(rng, T + 1, B, WIDTH), action=action, reward=floats(rng, T, B), terminated=flags(0.1),
-        truncated=flags(0.1), valid=valid, starts=flags(0.3, T + 1), bootstrap=floats(rng, T, B),
-        has_bootstrap=flags(0.1), state=floats(rng, B, state), mask=mask, samples=int(valid.sum()),
-        flip=flags(0.5) if rng.random() < 0.3 else None, bonus=floats(rng, T, B) if rng.random() < 0.3 else None,
+        obs=floats(rng, T + 1, B, WIDTH),
+        action=action,
+        reward=floats(rng, T, B),
+        terminated=flags(0.1),
+        truncated=flags(0.1),
+        valid=valid,
+        starts=flags(0.3, T + 1),
+        bootstrap=floats(rng, T, B),
+        has_bootstrap=flags(0.1),
+        state=floats(rng, B, state),
+        mask=mask,
+        samples=int(valid.sum()),
+        flip=flags(0.5) if rng.random() < 0.3 else None,
+        bonus=floats(rng, T, B) if rng.random() < 0.3 else None,
         log_prob=distributions.log_prob(head, params, action, mask).astype(np.float32),
-    )  # fmt: skip
+    )
 
 
 def random_batch(rng: np.random.Generator, action: np.ndarray, choices: int) -> Batch:
     n = len(action)
     return Batch(
-        obs=floats(rng, n, WIDTH), action=action, reward=floats(rng, n), following=floats(rng, n, WIDTH),
-        discount=np.float32(0.9) * (rng.random(n) < 0.8), mask=np.ones((n, choices), bool),
-        weight=rng.random(n, np.float32), error=np.zeros(n, np.float32), seeds=(int(rng.integers(99)), 1),
-    )  # fmt: skip
+        obs=floats(rng, n, WIDTH),
+        action=action,
+        reward=floats(rng, n),
+        following=floats(rng, n, WIDTH),
+        discount=np.float32(0.9) * (rng.random(n) < 0.8),
+        mask=np.ones((n, choices), bool),
+        weight=rng.random(n, np.float32),
+        error=np.zeros(n, np.float32),
+        seeds=(int(rng.integers(99)), 1),
+    )

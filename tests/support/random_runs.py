@@ -65,7 +65,7 @@ class Arm(Parts):
 def run_of(directory: Path, env: str, maker: Any = None, **settings: Any) -> Path:
     """A run with a checkpoint of random weights and statistics: nothing was trained."""
     run = check_run(run_from_dict({"env": env, "workers": 1, **settings}))
-    layout, weights, parts = store_contents.layout(run, UserObjects(maker))
+    layout, weights, parts = store_contents.plan_store(run, UserObjects(maker))
     directory.mkdir()
     rng, spread = np.random.default_rng(0), 0.2 if len(weights) < 100_000 else 0.02
     with open_store(directory, layout, weights) as store:

@@ -45,11 +45,13 @@ class Stuck(Exception):
 # -- stores ------------------------------------------------------------------------------------------
 
 
-def make(size: int, workers: int, moments: int = stores.MANY, place: str = "/dev/shm", state=(), **more) -> Segment:
+def make(
+    size: int, workers: int, moments: int = stores.LAZY_COPY_MIN_SIZE, place: str = "/dev/shm", state=(), **more
+) -> Segment:
     """A fresh store of `size` weights, all 0, with two pieces of optimizer state and the step count."""
     state = state or (("exp_avg", size), ("exp_avg_sq", size), ("step", 1))
     layout = Layout(size, tuple(state), moments, workers, **more)
-    segment = Segment.create(layout.regions()[1], [place])
+    segment = Segment.create(layout.locate_regions()[1], [place])
     stores.initialize(segment.path, layout, np.zeros(size, np.float32))
     return segment
 
@@ -180,9 +182,12 @@ def read(path, worker, last=None):
         if stopped or version == last:
             break
     return {
-        "reads": reads, "problems": problems[:5], "newest": newest,
-        "retries": store.row[Counter.READ_RETRIES], "counted": store.row[Counter.READS],
-    }  # fmt: skip
+        "reads": reads,
+        "problems": problems[:5],
+        "newest": newest,
+        "retries": store.row[Counter.READ_RETRIES],
+        "counted": store.row[Counter.READS],
+    }
 
 
 @body
@@ -387,12 +392,12 @@ def rule_for(name: str, store: Store, rate, kind: str = "sgd", moment_sizes: tup
 def rule_store(name: str, size: int, workers: int, kind: str = "sgd", moments: int = 0, **more) -> Segment:
     """A store laid out for any rule: room for offers, and in place where a rule is not consistent."""
     pass
-    from slipstream.store.optimizer import state_layout
+    from slipstream.store.optimizer import get_state_layout
 
     in_place = not find_rule(name).Rule.consistent
     if name == "server":  # a seat more, and rings
         workers, more = workers + 1, {"uplink": (4, 4 * size, 0), **more}
-    return make(size, workers, moments, state=state_layout(kind, size), offers=True, in_place=in_place, **more)
+    return make(size, workers, moments, state=get_state_layout(kind, size), offers=True, in_place=in_place, **more)
 
 
 class Host:
@@ -544,11 +549,15 @@ def run(how: str, bodies: list[tuple[str, dict]], seconds: float = 2 * PATIENCE)
     path = os.pathsep.join(p for p in sys.path if p)
     processes = [
         subprocess.Popen(
-            [sys.executable, __file__, "serial" if how == "spawn" else how], stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env={**os.environ, "PYTHONPATH": path},
+            [sys.executable, __file__, "serial" if how == "spawn" else how],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            env={**os.environ, "PYTHONPATH": path},
         )
         for _ in jobs
-    ]  # fmt: skip
+    ]
     try:
         for process, job in zip(processes, jobs, strict=True):
             assert process.stdin is not None
@@ -577,9 +586,12 @@ class Family:
     def __init__(self) -> None:
         path = os.pathsep.join(p for p in sys.path if p)
         self.process = subprocess.Popen(
-            [sys.executable, __file__, "serve"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+            [sys.executable, __file__, "serve"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
             env={**os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
-        )  # fmt: skip
+        )
 
     def run(self, bodies: list[tuple[str, dict]]) -> list[dict]:
         """Execute bodies at once, each in a forked process; returns what each returned, or raises its traceback."""

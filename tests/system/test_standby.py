@@ -14,7 +14,7 @@ import pytest
 from harness import environment, finish, running, start, until
 
 from slipstream.system import standby
-from slipstream.training.processes.launcher import inherited
+from slipstream.training.processes.launcher import get_inherited_state
 
 TRAIN = [f"{Path(sys.executable).parent}/slipstream", "train", "CartPole-v1", "--workers", "1", "--show", "none"]
 
@@ -74,8 +74,8 @@ def test_commands_have_launchers_of_one_process(room: Path, tmp_path: Path) -> N
     os.kill(kept, signal.SIGTERM)
     until(lambda: not waiting(room), 5)
 
-    (room / f"{standby.key_of(inherited())}-1").touch()  # of one that was killed
-    assert standby.adopt(standby.key_of(inherited()), inherited()) is None
+    (room / f"{standby.compute_launcher_key(get_inherited_state())}-1").touch()  # of one that was killed
+    assert standby.adopt(standby.compute_launcher_key(get_inherited_state()), get_inherited_state()) is None
     assert waiting(room) == []
 
 
@@ -87,7 +87,7 @@ def test_a_command_that_has_not_waited_for_its_launcher_hears_nothing_of_it(room
 import os, signal
 from slipstream.training.processes import launcher
 from slipstream.system import standby
-standby.PATIENCE = 0.2
+standby.ANSWER_SECONDS = 0.2
 assert standby.adopt({place.name.partition("-")[0]!r}, launcher.inherited()) is None
 os.kill({kept}, signal.SIGCONT)
 """
@@ -102,9 +102,14 @@ def test_it_ends_with_its_session(room: Path, tmp_path: Path) -> None:
 
     def session(script: str) -> None:
         subprocess.run(
-            ["setsid", "bash", "-c", script], cwd=tmp_path, env=environment(), timeout=90, check=True,
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-        )  # fmt: skip
+            ["setsid", "bash", "-c", script],
+            cwd=tmp_path,
+            env=environment(),
+            timeout=90,
+            check=True,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
 
     command = " ".join([*TRAIN, "--total-steps", "100", "--run"])
     session(f"{command} 1; ls slipstream > there")
@@ -118,19 +123,19 @@ def test_it_ends_with_its_session(room: Path, tmp_path: Path) -> None:
 
 def test_a_launcher_serves_only_identical_commands(room: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What workers inherit is the same, and so is the installed code; what it has not imported may differ."""
-    before = standby.key_of(inherited())
+    before = standby.compute_launcher_key(get_inherited_state())
     monkeypatch.setenv("OLDPWD", "/somewhere")  # by the shell
     monkeypatch.setenv("SDL_AUDIODRIVER", "dsp")  # by gymnasium, where it has drawn a picture
     monkeypatch.syspath_prepend(str(tmp_path))
     (tmp_path / "mine.py").touch()
-    assert standby.key_of(inherited()) == before
+    assert standby.compute_launcher_key(get_inherited_state()) == before
     with monkeypatch.context() as other:
         other.setenv("OMP_WAIT_POLICY", "ACTIVE")
-        assert standby.key_of(inherited()) != before
+        assert standby.compute_launcher_key(get_inherited_state()) != before
     (tmp_path / "numpy").mkdir()
-    assert standby.key_of(inherited()) == before
+    assert standby.compute_launcher_key(get_inherited_state()) == before
     (tmp_path / "numpy" / "__init__.py").touch()
-    assert standby.key_of(inherited()) != before
+    assert standby.compute_launcher_key(get_inherited_state()) != before
 
 
 def test_others_cannot_look_into_the_directory(room: Path) -> None:
@@ -138,8 +143,8 @@ def test_others_cannot_look_into_the_directory(room: Path) -> None:
     room.mkdir(mode=0o755)
     room.chmod(0o755)
     with pytest.raises(PermissionError, match="alone"):
-        standby._room()
-    assert standby.adopt("key", inherited()) is None
+        standby._make_private_directory()
+    assert standby.adopt("key", get_inherited_state()) is None
 
 
 def test_a_time_that_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -112,7 +112,7 @@ def test_a_file_with_a_drive_and_spaces_is_checked_trained_moved_and_resumed(pla
     command("replay", moved / "r")
 
 
-@pytest.mark.skipif(not (library.loaded() or "WINEPREFIX" in os.environ), reason="needs the kernels")
+@pytest.mark.skipif(not (library.get_library() or "WINEPREFIX" in os.environ), reason="needs the kernels")
 @pytest.mark.parametrize("name", ["pendulum-rounds", "car-counts"])
 def test_a_run_from_linux_replays(name):
     assert ss.replay(shutil.copytree(DATA / "runs-format-4" / name, name)).identical

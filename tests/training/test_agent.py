@@ -104,7 +104,7 @@ def test_act_waits_for_no_learner_and_silence_is_no_hang(tmp_path: Path) -> None
     with agent_of(tmp_path, total_steps=4_000, wait=False, limits={"hang_seconds": 3, "lock_seconds": 99}) as agent:
         for _ in range(50):
             play(agent, Cue())
-        os.kill(learner := agent._segments.session.pool.pid(1), signal.SIGSTOP)
+        os.kill(learner := agent._segments.session.pool.get_pid(1), signal.SIGSTOP)
         for _ in range(400):
             play(agent, Cue())
         time.sleep(3.2)

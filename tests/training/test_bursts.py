@@ -56,7 +56,7 @@ def test_one_worker_gives_the_same_record_and_metrics(
     options = SMALL | PPO | {"workers": 1, "algo": EPOCHS | algo, "trace": True}
     results = [ss.train(env, run=tmp_path / "fast", **options)]
     assert sum(made) > results[0].updates / 2
-    monkeypatch.setattr(bursts, "LARGEST", 0)
+    monkeypatch.setattr(bursts, "MAX_BURST_WEIGHTS", 0)
     results.append(ss.train(env, run=tmp_path / "slow", **options))
     fast, slow = (recording.read(tmp_path / name / "schedule.bin") for name in ("fast", "slow"))
     assert fast.tobytes() == slow.tobytes()
@@ -74,7 +74,7 @@ def test_synchronous_workers_give_the_same_record_and_metrics(
     options = SMALL | PPO | {"workers": 3, "update": "sync", "algo": EPOCHS | algo, "total_steps": 1800}
     updates = ss.train("Pendulum-v1", run=tmp_path / "fast", **options).updates
     assert sum(made) > 3 * updates / 2
-    monkeypatch.setattr(bursts, "LARGEST", 0)
+    monkeypatch.setattr(bursts, "MAX_BURST_WEIGHTS", 0)
     ss.train("Pendulum-v1", run=tmp_path / "slow", **options)
     fast, slow = (recording.read(tmp_path / name / "schedule.bin") for name in ("fast", "slow"))
     assert fast.tobytes() == slow.tobytes()

@@ -51,16 +51,21 @@ def test_callbacks_receive_every_event(tmp_path: Path) -> None:
             run.save()
 
     result = ss.train(
-        "CartPole-v1", run=tmp_path / "r", total_steps=6000, hooks=Object(), on_update=on_update,
-        on_checkpoint=lambda run, path: saved.append((path, run.steps)), **QUICK,
-    )  # fmt: skip
+        "CartPole-v1",
+        run=tmp_path / "r",
+        total_steps=6000,
+        hooks=Object(),
+        on_update=on_update,
+        on_checkpoint=lambda run, path: saved.append((path, run.steps)),
+        **QUICK,
+    )
     assert len(versions) > 5
     assert versions == sorted(versions)  # one that came while a hook was called may be seen by it and by the next
     assert len(episodes) == result.episodes > 20
     assert {e.worker for e in episodes} == {0, 1}
     assert np.mean([e.total_reward for e in episodes[-100:]]) == pytest.approx(result.mean_return)
     assert len(saved) >= 2, "the one asked for, and the last"
-    assert saved[-1] == (checkpoint.found(tmp_path / "r")[-1], result.steps)
+    assert saved[-1] == (checkpoint.list_checkpoints(tmp_path / "r")[-1], result.steps)
 
 
 def test_a_callback_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -> None:
@@ -71,7 +76,7 @@ def test_a_callback_that_raises_ends_the_run_with_a_checkpoint(tmp_path: Path) -
     with pytest.raises(KeyError, match="mine") as caught:
         ss.train("CartPole-v1", run=tmp_path / "r", total_steps=10**8, on_update=on_update, **QUICK)
     assert "resume" in caught.value.__notes__[0]
-    steps = checkpoint.newest(tmp_path / "r").state["steps"]
+    steps = checkpoint.load_newest(tmp_path / "r").state["steps"]
     assert ss.resume(tmp_path / "r", total_steps=steps + 500, show="none").steps >= steps + 500
 
 
@@ -136,9 +141,14 @@ def test_the_best_policy_is_kept(tmp_path: Path) -> None:
     """As evaluations find it: its figures are those of `ss.evaluate`, in which the last policy takes part, too."""
     found: list[dict[str, Any]] = []
     result = ss.train(
-        "CartPole-v1", run=tmp_path / "r", total_steps=9_000, evaluate_every=3000, evaluate_episodes=4,
-        on_evaluation=lambda run, one: found.append(one), **QUICK,
-    )  # fmt: skip
+        "CartPole-v1",
+        run=tmp_path / "r",
+        total_steps=9_000,
+        evaluate_every=3000,
+        evaluate_episodes=4,
+        on_evaluation=lambda run, one: found.append(one),
+        **QUICK,
+    )
     steps = [one["steps"] for one in found]
     assert len(steps) >= 2
     assert steps[-1] == result.steps
@@ -161,10 +171,13 @@ def test_the_best_policy_is_kept(tmp_path: Path) -> None:
 )
 def test_evaluations_end_a_run(tmp_path: Path, way: dict[str, Any]) -> None:
     result = ss.train(
-        lambda: Calm(gym.make("Acrobot-v1")), run=tmp_path / "r", total_steps=10**8, evaluate_every=1000,
+        lambda: Calm(gym.make("Acrobot-v1")),
+        run=tmp_path / "r",
+        total_steps=10**8,
+        evaluate_every=1000,
         evaluate_episodes=1,
         **{**QUICK, **({"evaluate_target": -501.0} if "evaluate_target" in way else way)},
-    )  # fmt: skip
+    )
     assert result.steps < 10**7
     assert result.summary["ended"]
 
@@ -183,9 +196,13 @@ class OnlyTwo(gym.Wrapper[Any, Any, Any, Any]):
 def test_a_failed_evaluation_costs_nothing_else(tmp_path: Path) -> None:
     (tmp_path / "place").mkdir()
     result = ss.train(
-        lambda: OnlyTwo(str(tmp_path / "place")), run=tmp_path / "r", total_steps=3000, evaluate_every=1000,
-        **{**QUICK, "workers": 1, "copies": 1, "exclusive": False}, options=ss.Run(),
-    )  # fmt: skip
+        lambda: OnlyTwo(str(tmp_path / "place")),
+        run=tmp_path / "r",
+        total_steps=3000,
+        evaluate_every=1000,
+        **{**QUICK, "workers": 1, "copies": 1, "exclusive": False},
+        options=ss.Run(),
+    )
     assert result.steps >= 3000
     assert "the device is in use" in (tmp_path / "r" / "log.jsonl").read_text()
 
@@ -205,7 +222,7 @@ def test_a_run_in_the_background(tmp_path: Path) -> None:
     assert run.policy().act([0.0, 0.0, 0.0, 0.0]) in (0, 1)
     result = run.stop()
     assert not run.running
-    assert checkpoint.newest(tmp_path / "r").state["steps"] == result.steps
+    assert checkpoint.load_newest(tmp_path / "r").state["steps"] == result.steps
     assert "ended" in repr(run)
     both = ss.start(cartpole, run=tmp_path / "b", total_steps=10**8, **QUICK)
     while not both.metrics().size:
@@ -247,18 +264,20 @@ def test_the_end_is_sent_to_a_url_or_a_command(tmp_path: Path) -> None:
     assert str(tmp_path / "r") in got[0]["text"]
     with pytest.raises(KeyError):
         ss.train(
-            "CartPole-v1", run=tmp_path / "s", total_steps=10**8, notify=f"cat > '{tmp_path / 'said'}'",
-            on_update=lambda run: {}["mine"], **QUICK,
-        )  # fmt: skip
+            "CartPole-v1",
+            run=tmp_path / "s",
+            total_steps=10**8,
+            notify=f"cat > '{tmp_path / 'said'}'",
+            on_update=lambda run: {}["mine"],
+            **QUICK,
+        )
     assert "mine" in json.loads((tmp_path / "said").read_text())["error"]
     server.shutdown()
     ss.train("CartPole-v1", run=tmp_path / "t", total_steps=500, notify="exit 3", **QUICK)
 
 
 def test_videos_on_the_way(tmp_path: Path) -> None:
-    result = ss.train(
-        cartpole, run=tmp_path / "r", total_steps=2000, watch={"video_every": 1500}, **QUICK
-    )  # fmt: skip
+    result = ss.train(cartpole, run=tmp_path / "r", total_steps=2000, watch={"video_every": 1500}, **QUICK)
     videos = sorted((tmp_path / "r" / "videos").glob("*.mp4"))
     assert videos, (tmp_path / "r" / "log.jsonl").read_text()[-500:]
     assert videos[0].stat().st_size > 1000

@@ -24,7 +24,7 @@ def test_early_checkpoints_double_their_interval(
     schedule, times = checkpoint_pauses.Checkpointing(context), []
     for second in range(150):
         now = 1000.0 + second
-        if schedule.due():
+        if schedule.is_due():
             times.append(second)
             schedule.saved = now
     assert times == expected

@@ -25,25 +25,25 @@ import slipstream as ss
 from slipstream.commands.replay.execute import replay
 from slipstream.config.files import load_config
 from slipstream.config.run import Rule
-from slipstream.experience.replay_buffer.buffer import describe, open_replay, size
-from slipstream.store.checkpoint import newest
+from slipstream.experience.replay_buffer.buffer import count_buffer_bytes, describe, open_replay
+from slipstream.store.checkpoint import load_newest
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
-from slipstream.store.layout import LINE, Word
-from slipstream.store.optimizer import SharedOptimizer, state_layout
+from slipstream.store.layout import CACHE_LINE, Word
+from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
-from slipstream.store.running_stats import merge_each, stats_of, stats_size
+from slipstream.store.running_stats import compute_moments, get_stats_size, merge_each
 from slipstream.training.cluster import connection
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, Source
-from slipstream.training.cluster.pool import spread
-from slipstream.training.trials.on_cluster import capacity
+from slipstream.training.cluster.pool import assign_workers_to_nodes
+from slipstream.training.trials.on_cluster import measure_capacity
 
 SIZE, ACTORS, DEPTH = 8, 2, 3
 
 
 def test_a_store_and_its_copy_exchange_their_changes() -> None:
-    form: dict[str, Any] = {"rollouts": (DEPTH, LINE)}
+    form: dict[str, Any] = {"rollouts": (DEPTH, CACHE_LINE)}
     with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
         here, there = Store(a.path), Store(b.path)
         source, copy = Source(here, {}), Copy(there, {})
@@ -55,25 +55,25 @@ def test_a_store_and_its_copy_exchange_their_changes() -> None:
             slot.numbers[1] = 1
         here.rows[0, Counter.STEPS] = 5
         here.control[Word.PAUSE] = 4
-        copy.take(source.down())
+        copy.take(source.collect_news())
         seen = tools.snapshot(there)
         assert there.read(seen) == 1
         assert (seen.weights == 3).all()
         assert there.rows[0, Counter.STEPS] == 5  # of a worker elsewhere
         assert there.control[Word.PAUSE] == 4
-        assert source.down().slot is None  # the same weights travel once
+        assert source.collect_news().slot is None  # the same weights travel once
 
         ring: Any = copy.channels[1]
-        ring.put(Messages([bytes([number]) * LINE for number in (1, 2)], 2))
+        ring.put(Messages([bytes([number]) * CACHE_LINE for number in (1, 2)], 2))
         there.rows[1, Counter.EPISODE_HEAD], there.rings[1, 0, 0] = 1, 42.0
-        source.take(1, copy.up(1, True))
+        source.take(1, copy.collect_results(1, True))
         main: Any = source.channels[1]
         assert main.head[0] == 2
-        assert main.new().data == [bytes([number]) * LINE for number in (1, 2)]
+        assert main.read_new().data == [bytes([number]) * CACHE_LINE for number in (1, 2)]
         assert here.rings[1, 0, 0] == 42
-        assert copy.up(1, False).new is None  # each travels once
+        assert copy.collect_results(1, False).new is None  # each travels once
         main.tail[0] = 2
-        copy.take(source.down())
+        copy.take(source.collect_news())
         assert ring.tail[0] == 2  # there is room again
         here.close()
         there.close()
@@ -84,7 +84,7 @@ def test_replay_buffer_rows_are_transferred(stack: int) -> None:
     """What actors on a node write is in the run's replay as if they had written there; so with one that begins anew."""
     rows, T, rng = 40, 4, np.random.default_rng(stack)
     worlds = [World(T=T, stack=stack, who=who, masked=True) for who in range(ACTORS)]
-    form: dict[str, Any] = {"moments": 5, "replay": (rows, size(worlds[0].row, ACTORS, rows, 5))}
+    form: dict[str, Any] = {"moments": 5, "replay": (rows, count_buffer_bytes(worlds[0].row, ACTORS, rows, 5))}
     with closing(tools.make(SIZE, ACTORS + 1, **form)) as a, closing(tools.make(SIZE, ACTORS + 1, **form)) as b:
         here, there, memory = Store(a.path), Store(b.path), describe(worlds[0].row, stack)
         node = open_replay(there, memory)
@@ -94,7 +94,7 @@ def test_replay_buffer_rows_are_transferred(stack: int) -> None:
             direct = open_replay(Store(c.path), memory)
             for turn in range(60):
                 if turn == 30:  # killed, and started again: what had been sent stays
-                    source.take(1, copy.up(1, False))
+                    source.take(1, copy.collect_results(1, False))
                     worlds[1] = World(T=T, stack=stack, who=1, seed=1, masked=True)
                     copy.join(1, *source.join(1))
                 who = int(rng.integers(ACTORS))
@@ -103,13 +103,13 @@ def test_replay_buffer_rows_are_transferred(stack: int) -> None:
                 (open_replay(here, memory) if who == 0 else node).append(who, r)
                 direct.append(who, r)
                 if rng.random() < 0.4:
-                    source.take(1, copy.up(1, False))
-                    copy.take(source.down())
+                    source.take(1, copy.collect_results(1, False))
+                    copy.take(source.collect_news())
                     assert node.numbers[:, [0, 8]].tolist() == direct.numbers[:, [0, 8]].tolist()
-            source.take(1, copy.up(1, False))
+            source.take(1, copy.collect_results(1, False))
             found = open_replay(here, memory)
             assert found.numbers.tolist() == direct.numbers.tolist()
-            assert found.rollouts(1, 0, 10**6).tolist() == direct.rollouts(1, 0, 10**6).tolist()
+            assert found.read_journal(1, 0, 10**6).tolist() == direct.read_journal(1, 0, 10**6).tolist()
             for name, expected in direct.fields.items():
                 np.testing.assert_array_equal(found.fields[name], expected, err_msg=name)
         here.close()
@@ -119,8 +119,8 @@ def test_replay_buffer_rows_are_transferred(stack: int) -> None:
 def test_own_weights_of_workers_on_two_machines() -> None:
     """What one worker gives another one gets, wherever it is; then both stores are the same but for rounding."""
     workers, rng = 4, np.random.default_rng(3)
-    sizes = (stats_size(2), 2)
-    state = state_layout("adam", SIZE, replicas=workers)
+    sizes = (get_stats_size(2), 2)
+    state = get_state_layout("adam", SIZE, replicas=workers)
     form: dict[str, Any] = {"state": state, "replicas": workers}
     parts = {"moment_sizes": sizes}
     with closing(tools.make(SIZE, workers, sum(sizes), **form)) as a:
@@ -143,20 +143,20 @@ def test_own_weights_of_workers_on_two_machines() -> None:
             for _ in range(200):
                 worker = int(rng.integers(workers))
                 store, stepper = stores[worker % 2], steppers[worker % 2]
-                moments = np.concatenate([stats_of(rng.normal(3, 2, (5, 2))), rng.random(2)])
+                moments = np.concatenate([compute_moments(rng.normal(3, 2, (5, 2))), rng.random(2)])
                 merge_each(everything, moments, sizes)
                 gradient = Contribution(np.zeros(SIZE, np.float32), True, 5, 0, 0, worker, 0, 0, moments)
                 with store.update() as slot:
                     stepper.apply(slot, [gradient], lambda steps: 0.1)  # an average with a neighbour alone
                 steps += 5
                 if rng.random() < 0.3:
-                    copy.take(source.down())
+                    copy.take(source.collect_news())
                 if rng.random() < 0.3:
-                    source.merge(copy.replicas.tell(), 0.0)
+                    source.merge(copy.replicas.collect_news(), 0.0)
             with stores[1].update() as slot:
                 slot.optimizer["exp_avg"][:] = 7  # of which it tells where a checkpoint needs it
-            source.merge(copy.replicas.tell(whole=True), 0.0)
-            news = source.down()
+            source.merge(copy.replicas.collect_news(whole=True), 0.0)
+            news = source.collect_news()
             assert news.changes is not None
             copy.take(news)
             here, there = (store.current for store in stores)
@@ -168,17 +168,19 @@ def test_own_weights_of_workers_on_two_machines() -> None:
             np.testing.assert_allclose(here.optimizer["replicas"], there.optimizer["replicas"], atol=1e-5)
             assert here.optimizer["exp_avg"].reshape(workers, -1)[:, 0].tolist() == [0, 7, 0, 7]
             for _ in range(3):
-                source.merge(copy.replicas.tell(), 0.0)
-                copy.take(source.down())
-            assert source.replicas.tell() is copy.replicas.tell() is None, "nothing new, so nobody writes"
+                source.merge(copy.replicas.collect_news(), 0.0)
+                copy.take(source.collect_news())
+            assert source.replicas.collect_news() is copy.replicas.collect_news() is None, (
+                "nothing new, so nobody writes"
+            )
             stores[1].close()
         stores[0].close()
 
 
 def test_workers_are_spread_by_cores() -> None:
-    places = list(spread(7, {"": 1, "a": 4, "b": 2}).values())
+    places = list(assign_workers_to_nodes(7, {"": 1, "a": 4, "b": 2}).values())
     assert [places.count(node) for node in ("", "a", "b")] == [1, 4, 2]
-    assert set(spread(3, {"": 0, "a": 1}).values()) == {"a"}
+    assert set(assign_workers_to_nodes(3, {"": 0, "a": 1}).values()) == {"a"}
 
 
 @pytest.mark.parametrize(
@@ -259,11 +261,11 @@ def test_a_machine_that_is_no_node_is_rejected_at_once(nodes: Any) -> None:
 def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_path: Path) -> None:
     import ray
 
-    assert capacity(nodes.address, "cpu") == (2, 1, 0)
-    assert capacity(nodes.address, "cuda") == (1, 1, 1)
-    assert [len(connection.cores(gpus)) for gpus in (0, 1, 2)] == [2, 2, 1]
+    assert measure_capacity(nodes.address, "cpu") == (2, 1, 0)
+    assert measure_capacity(nodes.address, "cuda") == (1, 1, 1)
+    assert [len(connection.count_node_cores(gpus)) for gpus in (0, 1, 2)] == [2, 2, 1]
     for algorithm, device, gpus in (("a3c", "cpu", 0), ("a3c", "cuda", 1), ("ppo", "cuda:1", 2), ("impala", "cuda", 0)):
-        assert connection.gpus_of_workers(ss.Run(algorithm=algorithm, device=device)) == gpus
+        assert connection.count_required_gpus(ss.Run(algorithm=algorithm, device=device)) == gpus
     free: list[float] = []
 
     def poll(progress: Any) -> None:
@@ -272,7 +274,7 @@ def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_
             progress.stop()
 
     with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
-        monkeypatch.setattr("slipstream.training.session.services.gpus_of_workers", lambda run: 1)
+        monkeypatch.setattr("slipstream.training.session.services.count_required_gpus", lambda run: 1)
         options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
         ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=poll, **options)
     assert free[-1] == 0
@@ -296,15 +298,25 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
             progress.stop()
 
     done = ss.train(
-        lambda: Calm(gym.make("CartPole-v1")), update="gossip", workers=2, copies=2, algo={"rollout_steps": 16},
-        algorithm="a3c", cluster=nodes.address, total_steps=10**9, target_return=None,
-        run=tmp_path / "r", show="none", limits={"max_seconds": 100}, on_episode=count,
-    )  # fmt: skip
+        lambda: Calm(gym.make("CartPole-v1")),
+        update="gossip",
+        workers=2,
+        copies=2,
+        algo={"rollout_steps": 16},
+        algorithm="a3c",
+        cluster=nodes.address,
+        total_steps=10**9,
+        target_return=None,
+        run=tmp_path / "r",
+        show="none",
+        limits={"max_seconds": 100},
+        on_episode=count,
+    )
     assert min(episodes) >= 5
     metrics = json.loads((tmp_path / "r" / "metrics.jsonl").read_text().splitlines()[-1])
     assert metrics["steps"] == done.steps
     assert metrics["bytes_network"] > 10_000
-    saved = newest(tmp_path / "r").arrays
+    saved = load_newest(tmp_path / "r").arrays
     own = saved["optimizer.replicas"].reshape(2, -1)
     assert (saved["optimizer.step"] > 0).all(), "all have learned"
     assert 0 < np.linalg.norm(own - own.mean(0)) < 0.2 * np.linalg.norm(own)
@@ -326,9 +338,17 @@ def test_ppo_on_two_nodes_is_replayed(options: dict[str, Any], nodes: Any, tmp_p
             progress.stop()
 
     done = ss.train(
-        make, workers=2, cluster=nodes.address, total_steps=20_000, run=tmp_path / "r", show="none", on_episode=count,
-        algorithm="ppo", algo={"epochs": 2}, **options,
-    )  # fmt: skip
+        make,
+        workers=2,
+        cluster=nodes.address,
+        total_steps=20_000,
+        run=tmp_path / "r",
+        show="none",
+        on_episode=count,
+        algorithm="ppo",
+        algo={"epochs": 2},
+        **options,
+    )
     assert len(workers) == 2
     assert load_config(tmp_path / "r" / "config.yaml").split.schedule == (None if options else "independent")
     assert replay(tmp_path / "r", env=make, until_update=20).updates == 20 < done.updates
@@ -354,9 +374,15 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
     thread.start()
     with pytest.raises(ss.Interrupted):
         ss.train(
-            "CartPole-v1", algorithm="impala", cluster=nodes.address, target_return=None, total_steps=10**9,
-            run=tmp_path / "r", show="none", limits={"max_seconds": 100},
-        )  # fmt: skip
+            "CartPole-v1",
+            algorithm="impala",
+            cluster=nodes.address,
+            target_return=None,
+            total_steps=10**9,
+            run=tmp_path / "r",
+            show="none",
+            limits={"max_seconds": 100},
+        )
     thread.join(1)
     nodes.add_node(num_cpus=1, num_gpus=1)  # the fixture is shared
     summary = json.loads((tmp_path / "r" / "summary.json").read_text())
@@ -375,7 +401,7 @@ def test_nothing_is_imported_that_is_not_used() -> None:
 
 def test_copies_of_weights_are_whole() -> None:
     """A slot that is overwritten while it is copied is copied again."""
-    with closing(tools.make(SIZE, 2, rollouts=(DEPTH, LINE))) as segment:
+    with closing(tools.make(SIZE, 2, rollouts=(DEPTH, CACHE_LINE))) as segment:
         store = Store(segment.path)
         writer = Store(segment.path)
         source = Source(store, {})
@@ -389,7 +415,7 @@ def test_copies_of_weights_are_whole() -> None:
                     slot.weights += 1
 
         store.fence = disturbed  # type: ignore[method-assign]
-        slot = source.down().slot
+        slot = source.collect_news().slot
         assert slot is not None
         assert np.unique(slot["weights"]).tolist() == [3]
         store.close()

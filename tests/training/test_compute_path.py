@@ -20,7 +20,7 @@ from slipstream.config import machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import UserObjects
 from slipstream.training.assembly.compute_path import choose
-from slipstream.training.assembly.environment import description_of
+from slipstream.training.assembly.environment import get_description
 
 PIXELS = "slipstream/Catch-v0"
 SMALL: dict[str, Any] = {"workers": 2, "copies": 2, "total_steps": 600, "show": "none", "net": {"hidden": [16]}}
@@ -50,7 +50,7 @@ def log_of(run: Path) -> str:
 )
 def test_the_choice_and_its_reason(options: dict[str, Any], why: str) -> None:
     run = run_from_dict(options).as_new()
-    path = choose(run, UserObjects(), description_of(run, UserObjects()))
+    path = choose(run, UserObjects(), get_description(run, UserObjects()))
     assert why in path if why else path is kernels()
 
 

@@ -26,8 +26,8 @@ from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.pipeline import make_sink
 from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.actor import Actor, ask, oldest
-from slipstream.training.workers.inference_server import Desk, desk, infer
+from slipstream.training.workers.actor import Actor, ask, mark_oldest_version
+from slipstream.training.workers.inference_server import Desk, infer, make_desk
 from slipstream.training.workers.job import Job
 
 
@@ -47,9 +47,9 @@ class Place:
 
     def __init__(self, folder: Any, run: Run) -> None:
         self.run, self.folder = run, folder
-        layout, weights, _ = store_contents.layout(run, UserObjects())
+        layout, weights, _ = store_contents.plan_store(run, UserObjects())
         weights += np.random.default_rng(0).normal(0, 0.3, weights.shape).astype(np.float32)  # sure of what it does
-        self.segment = Segment.create(layout.regions()[1], [str(folder)])
+        self.segment = Segment.create(layout.locate_regions()[1], [str(folder)])
         initialize(self.segment.path, layout, weights)
         self.stores = [Store(self.segment.path, i) for i in range(layout.workers)]
 
@@ -102,10 +102,10 @@ def collected(p: Place, actor: int, rollouts: int) -> list[dict[str, Any]]:
     for _ in range(rollouts):
         store.row[Counter.PHASE] = Phase.COLLECT
         store.read(worker.policy.snapshot)
-        r = outbox.free()
+        r = outbox.get_free_rollout()
         assert worker.collect([r], lambda: False)
         worker.context.count(r, worker.policy.snapshot.tick)
-        oldest(asking, [r])
+        mark_oldest_version(asking, [r])
         found.append({k: np.copy(v) for k, v in vars(r).items() if isinstance(v, np.ndarray | int)})
     store.row[Counter.PHASE] = Phase.WAIT
     return found
@@ -118,10 +118,14 @@ def kept(run: Run) -> Run:
 
 @pytest.mark.parametrize(
     "more",
-    [{}, {"net": {"core": "lstm"}}, {"net": {"core": "attention", "window": 4}, "normalize_observations": True},
-     {"algorithm": "dqn", "algo": {"explore_start": 0.3}, "replay": {"capacity": 1000}}],
+    [
+        {},
+        {"net": {"core": "lstm"}},
+        {"net": {"core": "attention", "window": 4}, "normalize_observations": True},
+        {"algorithm": "dqn", "algo": {"explore_start": 0.3}, "replay": {"capacity": 1000}},
+    ],
     ids=["mlp", "lstm", "attention", "dqn"],
-)  # fmt: skip
+)
 def test_actions_with_an_inference_server_equal_local_ones(more: dict[str, Any], tmp_path: Any) -> None:
     """With the same weights and seeds: actions, probabilities, and what is remembered through ends and rollouts."""
     run = asked(**more)
@@ -153,14 +157,14 @@ def question(p: Place, actor: int, answers: Desk, least: int = 0, seconds_ago: f
 
 def test_weights_are_pulled_when_a_request_needs_later_ones(tmp_path: Any) -> None:
     with place(tmp_path, asked()) as p:
-        answers, said = desk(p.run, UserObjects(), p.stores[3]), []
+        answers, said = make_desk(p.run, UserObjects(), p.stores[3]), []
         for least in (0, 0, 1, 0):
             box, number = question(p, 0, answers, least)
-            assert not box.answered(number)
-            questions, _ = answers.due()
+            assert not box.is_answered(number)
+            questions, _ = answers.select_due_requests()
             answers.answer(questions)
-            assert box.answered(number)
-            assert answers.due()[0] == []
+            assert box.is_answered(number)
+            assert answers.select_due_requests()[0] == []
             said.append((box.version, box.params.copy()))
             if len(said) == 1:
                 p.publish()
@@ -175,7 +179,7 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
         worker = Actor(WorkerContext(p.run, UserObjects(), 0, 0, p.stores[0].row, silent, p.folder))
         (asking,) = ask(worker, p.stores[0])
         given = np.ones((3, 2), np.float32), np.zeros((3, 0), np.float32), np.zeros(3, bool)
-        rollout = make_sink(p.run, p.stores[0], worker.env, worker.policy.network, 0).free()
+        rollout = make_sink(p.run, p.stores[0], worker.env, worker.policy.network, 0).get_free_rollout()
         versions = []
         with serving(p):
             for _ in range(2):
@@ -183,37 +187,37 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
                 p.stores[0].read(worker.policy.snapshot)
                 asking(*given)
                 versions.append(asking.box.version)
-        oldest([asking], [rollout])
+        mark_oldest_version([asking], [rollout])
         assert (versions, rollout.version) == ([1, 2], 1)
         p.publish()
         asking(*given)  # the server has left: by itself, with what it has pulled
-        oldest([asking], [rollout])
+        mark_oldest_version([asking], [rollout])
         assert rollout.version == 2
         assert p.stores[0].row[Counter.ALONE] == 3
 
 
 def test_the_server_waits_no_longer_than_allowed_and_only_for_acting_actors(tmp_path: Any) -> None:
     with place(tmp_path, asked(wait=5.0)) as p:
-        answers = desk(p.run, UserObjects(), p.stores[3])
-        assert answers.due()[0] == []
+        answers = make_desk(p.run, UserObjects(), p.stores[3])
+        assert answers.select_due_requests()[0] == []
         first = question(p, 0, answers)
-        assert [q for q, _ in [answers.due()]] == [[first]]  # the other actor does nothing
+        assert [q for q, _ in [answers.select_due_requests()]] == [[first]]  # the other actor does nothing
         p.stores[1].row[Counter.PHASE] = Phase.COLLECT
-        questions, left = answers.due()
+        questions, left = answers.select_due_requests()
         assert questions == []
         assert 0 < left <= 5
         first[0].time[0] -= 5.0  # it was asked five seconds ago
-        assert answers.due()[0] == [first]
+        assert answers.select_due_requests()[0] == [first]
         second = question(p, 1, answers, seconds_ago=9.0)
-        assert answers.due()[0] == [second, first]  # all there are, the oldest first
+        assert answers.select_due_requests()[0] == [second, first]  # all there are, the oldest first
 
 
 def test_a_pass_is_no_larger_than_allowed(tmp_path: Any) -> None:
     with place(tmp_path, asked(batch=5)) as p:  # rows; an actor has three
-        answers = desk(p.run, UserObjects(), p.stores[3])
+        answers = make_desk(p.run, UserObjects(), p.stores[3])
         second, first = question(p, 0, answers), question(p, 1, answers, seconds_ago=1.0)
         for expected in ([first], [second], []):
-            questions, _ = answers.due()
+            questions, _ = answers.select_due_requests()
             assert questions == expected
             if questions:
                 answers.answer(questions)
@@ -222,16 +226,16 @@ def test_a_pass_is_no_larger_than_allowed(tmp_path: Any) -> None:
 def test_a_question_of_a_killed_actor_or_server_is_not_taken_for_another(tmp_path: Any) -> None:
     """Its successor asks anew; the old answer, or half of one, must not count."""
     with place(tmp_path, asked()) as p:
-        answers = desk(p.run, UserObjects(), p.stores[3])
+        answers = make_desk(p.run, UserObjects(), p.stores[3])
         _, number = question(p, 0, answers)
-        taken, _ = answers.due()
+        taken, _ = answers.select_due_requests()
         box, following = question(p, 0, answers)  # the actor has been replaced while the server computes
         assert following == number + 1
         answers.answer(taken)
-        assert not box.answered(following)
-        successor = desk(p.run, UserObjects(), p.stores[3])
-        successor.answer(successor.due()[0])
-        assert box.answered(following)
+        assert not box.is_answered(following)
+        successor = make_desk(p.run, UserObjects(), p.stores[3])
+        successor.answer(successor.select_due_requests()[0])
+        assert box.is_answered(following)
 
 
 @pytest.mark.parametrize(
@@ -256,4 +260,4 @@ def test_a_device_that_is_not_there_is_named_with_what_is() -> None:
         pytest.skip("there is a GPU")
     run = check_run(run_from_dict({"workers": 1, "device": "cuda:3"}))
     with pytest.raises(ConfigError, match=r"device: 'cuda:3' is not here.*; here is: cpu$"):
-        store_contents.layout(run, UserObjects())
+        store_contents.plan_store(run, UserObjects())

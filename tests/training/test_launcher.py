@@ -25,15 +25,20 @@ def test_a_launcher_that_is_kept_forgets_its_jobs(tmp_path: Path, monkeypatch: p
     kept = Launcher()
 
     def start(number: int, call: Any) -> None:
-        kept.send({
-            "id": number, "call": cloudpickle.dumps(call), "path": sys.path, "output": str(tmp_path / "out"),
-            "error": str(tmp_path / "error"),
-        })  # fmt: skip
+        kept.send(
+            {
+                "id": number,
+                "call": cloudpickle.dumps(call),
+                "path": sys.path,
+                "output": str(tmp_path / "out"),
+                "error": str(tmp_path / "error"),
+            }
+        )
 
     def hear(word: str) -> dict[str, Any]:
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
-            for m in kept.messages():
+            for m in kept.poll_messages():
                 if word in m:
                     return m
             time.sleep(0.01)
@@ -50,7 +55,7 @@ def test_a_launcher_that_is_kept_forgets_its_jobs(tmp_path: Path, monkeypatch: p
         start(0, (time.sleep, (0,)))
         assert hear("ended")["status"] == 0
         kept.keep()
-        assert not kept.messages()
+        assert not kept.poll_messages()
         monkeypatch.setenv("OF_MINE", "1")  # workers would not have it
         new = acquire()
         assert new is not kept

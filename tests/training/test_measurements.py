@@ -14,7 +14,7 @@ from own_envs import Corridor
 
 import slipstream as ss
 from slipstream.envs.core.sync_vector import Copies
-from slipstream.envs.random_play import random_actions
+from slipstream.envs.random_play import sample_random_actions
 from slipstream.envs.remote import Local
 from slipstream.envs.shared_state import Player, find_shared_state
 from slipstream.envs.step_cost import StepCost
@@ -47,7 +47,7 @@ class Plant(gym.Env):
 
 def make_player(plant: Plant, seed: int) -> Player:
     env = Copies(lambda: plant, 1, np.random.SeedSequence(0), 0)
-    player = Player(env, lambda: lambda obs, mask, rng: random_actions(env.head, 1, rng, mask), seed)
+    player = Player(env, lambda: lambda obs, mask, rng: sample_random_actions(env.head, 1, rng, mask), seed)
     player.restart()
     return player
 

@@ -14,7 +14,7 @@ from slipstream.nets.kernels import library
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header
 
-pytestmark = pytest.mark.skipif(not library.loaded(), reason="needs the kernels")
+pytestmark = pytest.mark.skipif(not library.get_library(), reason="needs the kernels")
 PACKAGE = str(Path(ss.__file__).parent)
 
 
@@ -37,7 +37,7 @@ def test_an_actor_and_a_learner_on_one_core_seldom_hand_over(monkeypatch):
         slot, turns = run.store.current, []
 
         def learn(seat):
-            turns.append(updates := max(0, int(run.sink.limiter.ahead())))
+            turns.append(updates := max(0, int(run.sink.limiter.count_allowed_updates())))
             slot.header[Header.VERSION] += updates
             slot.header[Header.STEPS] = slot.applied[0] = run.sink.memory.steps[0]
 

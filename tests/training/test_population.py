@@ -16,7 +16,7 @@ from harness import finish, start
 import slipstream as ss
 from slipstream.commands.report.write import report
 from slipstream.config.files import load_config
-from slipstream.config.search_ranges import Choice, Range, changeable
+from slipstream.config.search_ranges import Choice, Range, get_changeable_ranges
 
 QUICK: dict[str, Any] = {"target_return": None, "show": "none", "copies": 2, "population": 3}
 
@@ -29,9 +29,14 @@ def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
     """Of three members one cannot learn: it is the first to be replaced, by weights and options of the best."""
     episodes = []
     result = ss.train(
-        "CartPole-v1", run=tmp_path / "r", total_steps=6000, population_every=2000,
-        algo={"learning_rate": 1e-9}, on_episode=lambda run, episode: episodes.append(episode), **QUICK,
-    )  # fmt: skip
+        "CartPole-v1",
+        run=tmp_path / "r",
+        total_steps=6000,
+        population_every=2000,
+        algo={"learning_rate": 1e-9},
+        on_episode=lambda run, episode: episodes.append(episode),
+        **QUICK,
+    )
     lives = state(tmp_path / "r")["lives"]
     later = [life for life in lives if life["parent"]]
     assert len(later) == 2
@@ -99,16 +104,16 @@ def test_perturbed_values_stay_in_their_ranges() -> None:
     rng = np.random.default_rng(0)
     wide, whole, choice = Range(1e-4, 1e-2), Range(1, 9), Choice((8, 16, 32))
     for _ in range(300):
-        assert 1e-4 <= wide.perturbed(wide.draw(rng), rng) <= 1e-2
-        assert whole.perturbed(whole.draw(rng), rng) in range(1, 10)
-        assert choice.perturbed(16, rng) in choice.values
-    near = [wide.perturbed(1e-3, rng) for _ in range(300)]
+        assert 1e-4 <= wide.perturb_value(wide.draw(rng), rng) <= 1e-2
+        assert whole.perturb_value(whole.draw(rng), rng) in range(1, 10)
+        assert choice.perturb_value(16, rng) in choice.values
+    near = [wide.perturb_value(1e-3, rng) for _ in range(300)]
     assert np.mean([v in (pytest.approx(8e-4), pytest.approx(1.2e-3)) for v in near]) > 0.85
 
 
 def test_only_what_a_run_may_change_is_perturbed() -> None:
     from slipstream.config.files import run_from_dict
 
-    found = changeable(run_from_dict({"algorithm": "dqn"}))
+    found = get_changeable_ranges(run_from_dict({"algorithm": "dqn"}))
     assert "algo.learning_rate" in found
     assert not [name for name in found if name.startswith("replay")]

@@ -26,8 +26,13 @@ from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.assembly.torch_network import make_network
 from slipstream.training.self_play import opponents as selfplay
-from slipstream.training.self_play.opponents import FLOOR, SHORTLIST, Opponents, prioritized
-from slipstream.training.self_play.pool import DRAWN, SCALE, WINDOW, Pool, Tally, files, score_of
+from slipstream.training.self_play.opponents import (
+    MIN_WEIGHT_FRACTION,
+    OPPONENTS_PER_ROLLOUT,
+    Opponents,
+    prioritize_opponents,
+)
+from slipstream.training.self_play.pool import DECAY_GAMES, PRIOR_DRAWS, SCALE, Pool, Tally, list_files, score_of
 
 pytest.importorskip("pyspiel")
 TTT = "openspiel:tic_tac_toe"
@@ -51,13 +56,13 @@ class Script:
         for row, position, seen, allowed in zip(rows, positions, obs, mask, strict=True):
             assert position.mover == 1 - self.seat[row]
             assert (seen[-1] == position.mover).all()  # it sees its own side
-            move = self.moves[self.at[row]] if self.moves else position.legal()[0]
+            move = self.moves[self.at[row]] if self.moves else position.list_legal_actions()[0]
             assert allowed[move]
             self.at[row] += 1
             out.append(move)
         return out
 
-    def over(self, row: int, result: float) -> None:
+    def record_result(self, row: int, result: float) -> None:
         self.results.append(result)
 
 
@@ -221,17 +226,19 @@ def test_the_latest(tmp_path):
     _, rival = opponents(tmp_path / "pool", a_run(self_play="latest", pool={"share": 1.0}), (0, 100))
     assert set(rival.shortlist) == {1}  # after `random`: version 0
     rival.catch_up(100)
-    assert rival.shortlist == [2] * SHORTLIST
+    assert rival.shortlist == [2] * OPPONENTS_PER_ROLLOUT
 
 
 def test_prioritized_by_hand():
-    hard = prioritized(np.array([1.0, 0.5, 0.0]), "hard")
-    np.testing.assert_allclose(hard, FLOOR / 3 + (1 - FLOOR) * np.array([0, 0.25, 1]) / 1.25)
-    even = prioritized(np.array([1.0, 0.5, 0.0]), "even")
-    np.testing.assert_allclose(even, FLOOR / 3 + (1 - FLOOR) * np.array([0, 1, 0]))
-    np.testing.assert_allclose(prioritized(np.array([1.0, 1.0]), "hard"), [0.5, 0.5])
+    hard = prioritize_opponents(np.array([1.0, 0.5, 0.0]), "hard")
+    np.testing.assert_allclose(
+        hard, MIN_WEIGHT_FRACTION / 3 + (1 - MIN_WEIGHT_FRACTION) * np.array([0, 0.25, 1]) / 1.25
+    )
+    even = prioritize_opponents(np.array([1.0, 0.5, 0.0]), "even")
+    np.testing.assert_allclose(even, MIN_WEIGHT_FRACTION / 3 + (1 - MIN_WEIGHT_FRACTION) * np.array([0, 1, 0]))
+    np.testing.assert_allclose(prioritize_opponents(np.array([1.0, 1.0]), "hard"), [0.5, 0.5])
     for scores in ([1.0, 0.0], [0.0, 0.0], [0.3, 0.3, 0.9]):
-        assert prioritized(np.array(scores), "hard").sum() == pytest.approx(1)
+        assert prioritize_opponents(np.array(scores), "hard").sum() == pytest.approx(1)
 
 
 def test_pfsp_prefers_opponents_that_are_hard_to_beat(tmp_path):
@@ -240,11 +247,11 @@ def test_pfsp_prefers_opponents_that_are_hard_to_beat(tmp_path):
     for number, result in ((1, 1), (2, 1), (3, -1)):
         rival.number[0] = number
         for _ in range(300):
-            rival.over(0, result)
+            rival.record_result(0, result)
     assert rival.members[0].score == pytest.approx(1, abs=0.15)
     assert rival.members[2].score == pytest.approx(0, abs=0.15)
-    drawn = np.bincount([rival._drawn() for _ in range(2000)], minlength=3) / 2000
-    wanted = prioritized(np.array([m.score for m in rival.members]), "hard")
+    drawn = np.bincount([rival._sample_opponent() for _ in range(2000)], minlength=3) / 2000
+    wanted = prioritize_opponents(np.array([m.score for m in rival.members]), "hard")
     np.testing.assert_allclose(drawn, wanted, atol=0.03)
     assert drawn[2] > 0.9
 
@@ -260,7 +267,7 @@ def test_opponents_never_make_a_move_that_is_not_allowed(tmp_path, algorithm):
 
     def reply(rows, positions, obs, mask):
         chosen = whole(rows, positions, obs, mask)
-        asked.extend(a in p.legal() for a, p in zip(chosen, positions, strict=True))
+        asked.extend(a in p.list_legal_actions() for a, p in zip(chosen, positions, strict=True))
         return chosen
 
     env.rival.reply = reply  # type: ignore[union-attr,method-assign]
@@ -309,7 +316,7 @@ def test_saved_and_restored_games_continue_alike(tmp_path, kind):
 
 def a_store(tmp_path: Path) -> Store:
     layout = Layout(weights=4, optimizer=(), moments=0, workers=1)
-    segment = Segment.create(layout.regions()[1], [str(tmp_path)], nameless=False)
+    segment = Segment.create(layout.locate_regions()[1], [str(tmp_path)], nameless=False)
     initialize(segment.path, layout, np.zeros(4, np.float32))
     return Store(segment.path)
 
@@ -329,13 +336,13 @@ def test_versions_join_in_their_turn_and_a_resumed_run_makes_later_ones_again(tm
         at(store, steps)
         pool.poll()
         pool.poll()
-    assert [n for n, _ in files(tmp_path / "pool")] == [0, 100, 200, 400]  # nobody looked between 250 and 420
-    values, arrays = checkpoint.read_part(files(tmp_path / "pool")[2][1])
+    assert [n for n, _ in list_files(tmp_path / "pool")] == [0, 100, 200, 400]  # nobody looked between 250 and 420
+    values, arrays = checkpoint.read_part(list_files(tmp_path / "pool")[2][1])
     assert values["steps"] == 250
     assert (arrays["weights"] == 250).all()
     at(store, 260)  # as after a resume from a checkpoint before
     again = Pool(run, tmp_path, store, print)
-    assert [n for n, _ in files(tmp_path / "pool")] == [0, 100, 200]
+    assert [n for n, _ in list_files(tmp_path / "pool")] == [0, 100, 200]
     assert len(again.tallies) == 3
     assert said == []
 
@@ -356,23 +363,23 @@ def test_a_full_disk_is_reported_once_and_tried_again(tmp_path, monkeypatch):
     assert "No space left" in said[0][1]
     monkeypatch.setattr(checkpoint, "write_part", whole)
     pool.poll()
-    assert [n for n, _ in files(tmp_path / "pool")] == [0, 10]
+    assert [n for n, _ in list_files(tmp_path / "pool")] == [0, 10]
 
 
 def test_ratings_by_hand(tmp_path):
     pool = Pool(a_run(pool={"anchors": ["random", "greedy"]}), tmp_path, a_store(tmp_path), print)
-    assert pool.rating() == 0
+    assert pool.estimate_rating() == 0
     assert [t.rating for t in pool.tallies] == [0, 0, 0]
     # one opponent of rating 0: the odds of the score, with DRAWN drawn games added
     pool.take([(1, 1.0)] * 3 + [(1, -1.0)])
     tally = pool.tallies[0]
-    keep = 1 - 1 / WINDOW
+    keep = 1 - 1 / DECAY_GAMES
     assert tally.games == pytest.approx(keep**3 + keep**2 + keep + 1)
-    share = (tally.points + DRAWN / 2) / (tally.games + DRAWN)
-    assert pool.rating() == pytest.approx(SCALE * np.log(share / (1 - share)), abs=1e-6)
-    before = pool.rating()
+    share = (tally.points + PRIOR_DRAWS / 2) / (tally.games + PRIOR_DRAWS)
+    assert pool.estimate_rating() == pytest.approx(SCALE * np.log(share / (1 - share)), abs=1e-6)
+    before = pool.estimate_rating()
     pool.take([(2, -1.0)] * 50)  # `greedy` has no rating: says nothing of ours
-    assert pool.rating() == before
+    assert pool.estimate_rating() == before
     shown = pool.metrics()
     assert shown["pool_score_random"] == pytest.approx(tally.points / tally.games)
     assert shown["pool_score_greedy"] == 0
@@ -382,7 +389,7 @@ def test_ratings_by_hand(tmp_path):
     pool.tallies.append(Tally(300.0))
     pool.tallies[0].points = pool.tallies[0].games = 0.0
     pool.take([(4, 1.0), (4, -1.0)] * 200)
-    assert pool.rating() == pytest.approx(300, abs=2)
+    assert pool.estimate_rating() == pytest.approx(300, abs=2)
 
 
 def test_scores():
@@ -419,7 +426,7 @@ def test_options_of_the_pool_are_checked(options, said):
 )
 def test_a_pool_where_there_is_no_opponent_is_rejected_before_the_run(options, said):
     with pytest.raises(ConfigError, match="^" + said):
-        store_contents.layout(a_run(**options), UserObjects())
+        store_contents.plan_store(a_run(**options), UserObjects())
 
 
 # -- masks -----------------------------------------------------------------------------------------
@@ -439,8 +446,11 @@ def test_a_forbidden_action_has_no_probability_and_is_never_chosen_in_a_million_
         params[~mask] += np.float32(5 * scale)  # what is forbidden looks best
         greedy = EpsilonGreedy(head, len(params))
         greedy.epsilon[:] = 0.5
-        for chosen in (distributions.sample(head, params, rng, mask), distributions.mode(head, params, mask),
-                       greedy(params, rng, mask)):  # fmt: skip
+        for chosen in (
+            distributions.sample(head, params, rng, mask),
+            distributions.compute_mode(head, params, mask),
+            greedy(params, rng, mask),
+        ):
             assert np.take_along_axis(mask, chosen[:, None], 1).all()
         every = np.broadcast_to(np.arange(7), (1000, 7))
         some = [torch.from_numpy(np.repeat(x[:1000, None], 7, 1)) for x in (params, mask)]

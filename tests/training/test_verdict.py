@@ -64,7 +64,7 @@ def test_a_policy_samples_where_deterministic_actions_fail(tmp_path: Path, capsy
 def test_the_verdict_changes_no_weight(tmp_path: Path) -> None:
     on, off = (train(Match, tmp_path / str(on), total_steps=2_000, verdict=on) for on in (True, False))
     assert (on.verdict.fresh, off.verdict.fresh) == (True, False)
-    assert np.array_equal(*(checkpoint.newest(run.directory).arrays["weights"] for run in (on, off)))
+    assert np.array_equal(*(checkpoint.load_newest(run.directory).arrays["weights"] for run in (on, off)))
 
 
 def test_endless_episodes_are_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

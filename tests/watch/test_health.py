@@ -15,10 +15,20 @@ from slipstream.watch.health import Health
 
 DISCRETE, GAUSSIAN = {"kind": "categorical", "sizes": [2]}, {"kind": "gaussian", "sizes": [1, 1]}
 LINE: dict[str, Any] = {
-    "steps_per_second": 10_000.0, "updates_per_second": 80.0, "memory_mib": 300.0, "memory_workers_mib": 200.0,
-    "memory_parent_mib": 100.0, "entropy": 0.6, "return": 100.0, "gradient_norm": 1.0, "staleness_mean": 1.0,
-    "cores_busy": 2.0, "environment_share": 0.4, "worker_losses": [1.0, 1.0], "worker_returns": [100.0, 100.0],
-}  # fmt: skip
+    "steps_per_second": 10_000.0,
+    "updates_per_second": 80.0,
+    "memory_mib": 300.0,
+    "memory_workers_mib": 200.0,
+    "memory_parent_mib": 100.0,
+    "entropy": 0.6,
+    "return": 100.0,
+    "gradient_norm": 1.0,
+    "staleness_mean": 1.0,
+    "cores_busy": 2.0,
+    "environment_share": 0.4,
+    "worker_losses": [1.0, 1.0],
+    "worker_returns": [100.0, 100.0],
+}
 Change = Callable[[int], dict[str, Any]]
 
 
@@ -40,11 +50,15 @@ def test_an_ordinary_run_has_no_alarm() -> None:
     def line(t: int) -> dict[str, Any]:
         at = t / 400
         return {
-            "steps_per_second": 0.0 if not t else 10_000 * (1 + noise(t, 0.15)), "memory_mib": 250 + min(t, 100),
-            "entropy": 0.69 * (1 - 0.9 * at), "return": 20 + 450 * at, "gradient_norm": 10 ** noise(t, 0.8),
-            "worker_losses": [noise(t), noise(t + 1000)], "return_interval": None,
+            "steps_per_second": 0.0 if not t else 10_000 * (1 + noise(t, 0.15)),
+            "memory_mib": 250 + min(t, 100),
+            "entropy": 0.69 * (1 - 0.9 * at),
+            "return": 20 + 450 * at,
+            "gradient_norm": 10 ** noise(t, 0.8),
+            "worker_losses": [noise(t), noise(t + 1000)],
+            "return_interval": None,
             "worker_returns": [20 + 450 * at * (1 + noise(t + i, 0.3)) for i in (2000, 3000)],
-        }  # fmt: skip
+        }
 
     assert said(line) == []
 
@@ -154,6 +168,6 @@ def test_long_runs_keep_few_lines() -> None:
     ill.alarms.clear()
     for t in range(20_000):
         ill.poll({"wall": float(t), **LINE})
-    assert health.KEPT / 2 <= len(ill.past) <= health.KEPT
+    assert health.MAX_PAST_LINES / 2 <= len(ill.past) <= health.MAX_PAST_LINES
     assert ill.past[0]["wall"] == 0
-    assert len(ill.recent) <= health.WINDOW + 1
+    assert len(ill.recent) <= health.WINDOW_SECONDS + 1

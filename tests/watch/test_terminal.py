@@ -15,10 +15,16 @@ from slipstream.watch.terminal import Live, Plain
 def poll(steps: Callable[[int], int], second: int) -> dict[str, Any]:
     """The metrics after so many seconds, of a run that is looked at once in each."""
     return {
-        "wall": float(second), "steps": steps(second), "steps_per_second": steps(second) - steps(second - 1),
-        "updates": 0, "updates_per_second": 0, "return_episodes": 0, "staleness_mean": 0, "staleness_p99": 0,
+        "wall": float(second),
+        "steps": steps(second),
+        "steps_per_second": steps(second) - steps(second - 1),
+        "updates": 0,
+        "updates_per_second": 0,
+        "return_episodes": 0,
+        "staleness_mean": 0,
+        "staleness_p99": 0,
         "wait_share": 0,
-    }  # fmt: skip
+    }
 
 
 def speeds(steps: Callable[[int], int]) -> list[int]:

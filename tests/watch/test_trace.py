@@ -58,7 +58,7 @@ def test_a_span_is_a_record_and_seconds_in_the_row(tmp_path: Path) -> None:
 
 
 def test_a_full_file_keeps_the_newest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(timing, "KEPT", 8)
+    monkeypatch.setattr(timing, "MAX_SPANS", 8)
     assert kept(tmp_path / "a", 7)[0]["version"].tolist() == list(range(7))
     found, lost = kept(tmp_path / "b", 21)
     assert found["version"].tolist() == list(range(14, 21))  # one place may be half overwritten
@@ -90,14 +90,22 @@ def test_a_full_disk_means_no_trace_and_a_line_in_the_log(tmp_path: Path, monkey
 # -- the timeline --------------------------------------------------------------------------------------
 
 LIFE = made(
-    (C.T_PULL, 10.0, 10.1, 3), (C.T_ENVIRONMENT, 10.3, 10.4), (C.T_ENVIRONMENT, 10.5, 10.7),
-    (C.T_COLLECT, 10.2, 10.8, 3, 16), (C.T_GRADIENT, 10.8, 11.0, 3), (C.T_WAIT, 11.0, 11.1),
-    (C.T_APPLY, 11.1, 11.2, 6, 2), (C.T_PULL, 11.3, 11.4, 6), (C.T_ENVIRONMENT, 11.6, 11.7),
-)  # fmt: skip
+    (C.T_PULL, 10.0, 10.1, 3),
+    (C.T_ENVIRONMENT, 10.3, 10.4),
+    (C.T_ENVIRONMENT, 10.5, 10.7),
+    (C.T_COLLECT, 10.2, 10.8, 3, 16),
+    (C.T_GRADIENT, 10.8, 11.0, 3),
+    (C.T_WAIT, 11.0, 11.1),
+    (C.T_APPLY, 11.1, 11.2, 6, 2),
+    (C.T_PULL, 11.3, 11.4, 6),
+    (C.T_ENVIRONMENT, 11.6, 11.7),
+)
 
 
 def test_the_timeline_of_a_life() -> None:
-    events = list(trace.timeline({0: {0: LIFE, 1: made((C.T_PULL, 12.0, 12.5, 9))}}, {0: "worker 0"}, "run", 10.0))
+    events = list(
+        trace.build_timeline({0: {0: LIFE, 1: made((C.T_PULL, 12.0, 12.5, 9))}}, {0: "worker 0"}, "run", 10.0)
+    )
     assert_wellformed(events)
     spans_of = {name: [(e["ts"], e["dur"]) for e in events if e["name"] == name] for name in ("act", "collect")}
     assert spans_of["collect"] == [(200_000.0, 600_000.0)]
@@ -118,15 +126,23 @@ def test_times_add_up() -> None:
     row = np.zeros(ROW)
     row[[C.T_COLLECT, C.T_ENVIRONMENT, C.T_GRADIENT, C.T_PULL, C.T_APPLY]] = 5.0, 3.0, 4.0, 0.5, 0.25
     row[[C.T_WAIT, C.T_BLOCKED, C.T_SEND, C.T_PAUSED]] = 1.5, 1.0, 0.125, 0.0625
-    found = budget.times(row, hub=False)
+    found = budget.sum_phase_seconds(row, hub=False)
     assert found == {
-        "environment": 3.0, "act": 2.0, "batch": 0.0, "gradient": 4.0, "apply": 0.25, "pull": 0.5, "send": 0.125,
-        "lock": 0.5, "wait": 1.0, "pause": 0.0625,
-    }  # fmt: skip
+        "environment": 3.0,
+        "act": 2.0,
+        "batch": 0.0,
+        "gradient": 4.0,
+        "apply": 0.25,
+        "pull": 0.5,
+        "send": 0.125,
+        "lock": 0.5,
+        "wait": 1.0,
+        "pause": 0.0625,
+    }
     assert set(found) == set(budget.WHAT)
-    assert sum(budget.shares(found).values()) == pytest.approx(1)
+    assert sum(budget.to_fractions(found).values()) == pytest.approx(1)
     row[[C.T_COLLECT, C.T_ENVIRONMENT, C.T_IDLE, C.T_BLOCKED, C.T_WAIT]] = 5.0, 0.0, 4.0, 0.0, 0.0
-    learner = budget.times(row, hub=True)  # it waits for rollouts while it collects a batch
+    learner = budget.sum_phase_seconds(row, hub=True)  # it waits for rollouts while it collects a batch
     assert (learner["wait"], learner["batch"], learner["act"]) == (4.0, 1.0, 0.0)
 
 
@@ -165,7 +181,7 @@ CASES = [
 
 @pytest.mark.parametrize(("options", "workers", "hub", "kind", "text"), CASES, ids=[c[4][:40] for c in CASES])
 def test_the_bottleneck_is_named(options: Any, workers: Any, hub: Any, kind: str, text: str) -> None:
-    found = budget.bottleneck(run_from_dict({**options, "workers": len(workers)}), workers, hub)
+    found = budget.find_bottleneck(run_from_dict({**options, "workers": len(workers)}), workers, hub)
     assert found.kind == kind
     assert text in found.text
     assert 0 < found.share <= 1

@@ -20,7 +20,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict, save_config
 from slipstream.errors import ConfigError
 from slipstream.watch.log import Log, read
-from slipstream.watch.trackers import Trackers, mlflow_name
+from slipstream.watch.trackers import Trackers, to_mlflow_name
 
 LINES = [{"steps": 100 * i, "loss": 1 / i, "return": None, "worker_steps_per_second": [5.0, i]} for i in range(1, 5)]
 
@@ -127,12 +127,18 @@ def test_mlflow_takes_any_metric_name_and_knows_how_the_run_ended(
         if progress.steps > 1_000:
             raise ZeroDivisionError
 
-    monkeypatch.setattr("slipstream.watch.writer.PATIENCE", 120.0)
+    monkeypatch.setattr("slipstream.watch.writer.FLUSH_SECONDS", 120.0)
     with pytest.raises(ZeroDivisionError):
         ss.train(
-            lambda: Informative(gym.make("CartPole-v1")), algorithm="a3c", workers=1, backend="thread", show="none",
-            run=tmp_path / "run", watch={"mlflow": "experiment"}, on_update=fail,
-        )  # fmt: skip
+            lambda: Informative(gym.make("CartPole-v1")),
+            algorithm="a3c",
+            workers=1,
+            backend="thread",
+            show="none",
+            run=tmp_path / "run",
+            watch={"mlflow": "experiment"},
+            on_update=fail,
+        )
     client = mlflow.MlflowClient()
     (run,) = client.search_runs([client.get_experiment_by_name("experiment").experiment_id])
     assert run.info.status == "FAILED"
@@ -142,8 +148,8 @@ def test_mlflow_takes_any_metric_name_and_knows_how_the_run_ended(
 @given(st.text(), st.integers(0, 300))
 def test_mlflow_accepts_every_name(text: str, padding: int) -> None:
     validation = pytest.importorskip("mlflow.utils.validation", reason="needs the extra mlflow")
-    validation._validate_metric(mlflow_name(f"environment/{text}{'é' * padding}"), 1.0, 0, 0)
-    assert mlflow_name("loss/total") == "loss/total"
+    validation._validate_metric(to_mlflow_name(f"environment/{text}{'é' * padding}"), 1.0, 0, 0)
+    assert to_mlflow_name("loss/total") == "loss/total"
 
 
 BROKEN = {
@@ -171,9 +177,14 @@ def test_training_starts_its_tracker_and_ends_without_it(tmp_path: Path, monkeyp
     monkeypatch.syspath_prepend(str(tmp_path))
     (tmp_path / "wandb.py").write_text("raise ImportError('half installed')")
     made = ss.train(
-        "CartPole-v1", run=tmp_path / "run", total_steps=500, workers=1, backend="thread", show="none",
+        "CartPole-v1",
+        run=tmp_path / "run",
+        total_steps=500,
+        workers=1,
+        backend="thread",
+        show="none",
         watch={"wandb": "project"},
-    )  # fmt: skip
+    )
     assert made.steps >= 500
     warnings = [line["message"] for line in read(made.directory) if line["level"] == "warning"]
     assert warnings == ["wandb takes no metrics, training continues: half installed"]

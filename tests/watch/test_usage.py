@@ -32,12 +32,14 @@ def test_each_process_is_told_apart(tmp_path: Path) -> None:
         deadline, cores = time.monotonic() + 60, [0.0, 0.0]
         # all have begun, and what only sleeps has done so for a while
         while not (
-            cores[0] > 0 and cores[1] < max(0.1, cores[0])
-            and usage.groups.get("workers", 0) > 60 and usage.groups.get("learner", 0) > 30
-        ):  # fmt: skip
+            cores[0] > 0
+            and cores[1] < max(0.1, cores[0])
+            and usage.groups.get("workers", 0) > 60
+            and usage.groups.get("learner", 0) > 30
+        ):
             assert time.monotonic() < deadline, (cores, usage.groups)
             time.sleep(0.2)
-            total = usage.memory(pids)
+            total = usage.measure_memory(pids)
             found = usage.poll(pids)
             cores = found["worker_cores"]
     finally:
@@ -55,10 +57,12 @@ def test_each_process_is_told_apart(tmp_path: Path) -> None:
 def nvml(**calls: Any) -> Any:
     """A stand-in for the driver's library with two GPUs, as there is none here."""
     there = {
-        "nvmlInit": lambda: None, "nvmlDeviceGetCount": lambda: 2, "nvmlDeviceGetHandleByIndex": lambda i: i,
+        "nvmlInit": lambda: None,
+        "nvmlDeviceGetCount": lambda: 2,
+        "nvmlDeviceGetHandleByIndex": lambda i: i,
         "nvmlDeviceGetUtilizationRates": lambda i: SimpleNamespace(gpu=(10, 70)[i]),
         "nvmlDeviceGetMemoryInfo": lambda i: SimpleNamespace(used=(i + 1) << 30),
-    }  # fmt: skip
+    }
     return SimpleNamespace(**{**there, **calls})
 
 

@@ -22,9 +22,16 @@ def test_a_failed_compilation_and_an_ignored_option(
 
     monkeypatch.setattr(torch, "compile", lambda f: no_compiler)
     ss.train(
-        "CartPole-v1", compile=True, net={"core_size": 7}, workers=2, backend="thread", total_steps=500,
-        run=tmp_path / "run", show=show, **options,
-    )  # fmt: skip
+        "CartPole-v1",
+        compile=True,
+        net={"core_size": 7},
+        workers=2,
+        backend="thread",
+        total_steps=500,
+        run=tmp_path / "run",
+        show=show,
+        **options,
+    )
     printed = capsys.readouterr()
     text = printed.err if show == "json" else printed.out
     assert text.count("warning: compile: the learner's network is not compiled") == 1
@@ -42,7 +49,7 @@ def test_each_kind_of_warning_is_shown_once_and_only_when_whole(tmp_path: Path) 
     with log.path.open("a") as file:
         file.write('{"level": "warning", "mess')
         file.flush()
-        assert warnings.new() == ["warning: update 0: not finite", "entropy: is 0"]
+        assert warnings.poll_lines() == ["warning: update 0: not finite", "entropy: is 0"]
         file.write('age": "late"}\n')
-    assert warnings.new() == ["warning: late"]
+    assert warnings.poll_lines() == ["warning: late"]
     log.close()

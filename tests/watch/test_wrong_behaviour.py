@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from slipstream.watch.digits import figure
-from slipstream.watch.wrong_behaviour import EndsEarly, below_sampled
+from slipstream.watch.digits import format_figure
+from slipstream.watch.wrong_behaviour import EndsEarly, explain_evaluation_gap
 
 
 @pytest.mark.parametrize(
@@ -21,11 +21,11 @@ def test_episodes_that_shrink_from_200_to_20_steps(before: float, after: float, 
 
 
 def test_noise_and_small_gaps_are_not_far_below() -> None:
-    assert below_sampled([0.0] * 10, [14.0, 16.0] * 10, 0)
-    assert not below_sampled([90.0] * 10, [100.0] * 20, 0)
-    assert not below_sampled([0.0] * 10, [0.0, 1.0] * 10, 0)
+    assert explain_evaluation_gap([0.0] * 10, [14.0, 16.0] * 10, 0)
+    assert not explain_evaluation_gap([90.0] * 10, [100.0] * 20, 0)
+    assert not explain_evaluation_gap([0.0] * 10, [0.0, 1.0] * 10, 0)
 
 
 def test_returns_keep_three_digits() -> None:
     values = [475.04, -12.345, 0.25, 0.00123, 3.1e-6, 0.0, float("nan")]
-    assert [figure(v) for v in values] == ["475.0", "-12.3", "0.250", "0.00123", "3.10e-06", "0.0", "nan"]
+    assert [format_figure(v) for v in values] == ["475.0", "-12.3", "0.250", "0.00123", "3.10e-06", "0.0", "nan"]

@@ -27,7 +27,7 @@ import numpy as np
 from gymnasium.vector.utils import batch_space, concatenate, create_empty_array, iterate
 
 import slipstream as ss
-from slipstream.config.machine import this_machine, usable_cores
+from slipstream.config.machine import count_usable_cores, describe_machine
 
 EPISODES = 100
 GOAL = 0.9
@@ -214,7 +214,7 @@ def main() -> None:
     a = parser.parse_args()
     warnings.simplefilter("ignore")
     kinds = importlib.import_module(f"{__package__}.{a.module}").ALL
-    print(f"{usable_cores()} cores;", ", ".join(f"{name} {value}" for name, value in this_machine().items()))
+    print(f"{count_usable_cores()} cores;", ", ".join(f"{name} {value}" for name, value in describe_machine().items()))
     for part in a.parts:
         for workers in a.workers if part == "workers" else ():
             scores(kinds, 100_000, a.seeds, workers=workers)

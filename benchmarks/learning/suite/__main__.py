@@ -17,7 +17,7 @@ import numpy as np
 from benchmarks.common.figures import about
 from benchmarks.learning.suite.scoring import measure_default, measure_random_play, silence_packages
 from benchmarks.learning.suite.tasks import DEVELOPMENT
-from slipstream.watch.iqm import iqm
+from slipstream.watch.iqm import compute_iqm
 
 
 def measure_peer_by_steps(name: str, seed: int) -> float:
@@ -41,7 +41,7 @@ def print_table(names: list[str], seeds: int, peer_seeds: int, jobs: int) -> Non
             cells = " | ".join(" · ".join(f"{score:.2f}" for score in side) for side in scores[-1])
             print(f"| {name} | {task.steps:,} | {low:,.4g} | {task.reference:,g} | {cells} |", flush=True)
     each = [np.array(side) for side in zip(*scores, strict=True)]
-    print(f"| interquartile mean | | | | {' | '.join(f'{float(iqm(side.ravel())):.2f}' for side in each)} |")
+    print(f"| interquartile mean | | | | {' | '.join(f'{float(compute_iqm(side.ravel())):.2f}' for side in each)} |")
     print(f"| worst median | | | | {' | '.join(f'{min(map(statistics.median, side)):.2f}' for side in each)} |")
 
 

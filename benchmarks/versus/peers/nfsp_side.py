@@ -15,10 +15,15 @@ from open_spiel.python.algorithms import exploitability
 from open_spiel.python.pytorch import nfsp
 
 HYPERPARAMETERS = {
-    "hidden_layers_sizes": [128], "reservoir_buffer_capacity": 2_000_000, "anticipatory_param": 0.1,
-    "replay_buffer_capacity": 200_000, "update_target_network_every": 19_200, "epsilon_decay_duration": 20_000_000,
-    "epsilon_start": 0.06, "epsilon_end": 0.001,
-}  # fmt: skip
+    "hidden_layers_sizes": [128],
+    "reservoir_buffer_capacity": 2_000_000,
+    "anticipatory_param": 0.1,
+    "replay_buffer_capacity": 200_000,
+    "update_target_network_every": 19_200,
+    "epsilon_decay_duration": 20_000_000,
+    "epsilon_start": 0.06,
+    "epsilon_end": 0.001,
+}
 
 
 def main(name: str, seconds: float, seed: int) -> None:

@@ -53,11 +53,22 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as place:
         register_env(GAME, make)
         options = {
-            "algo": "APPO", "env": GAME, "experiment": "side", "train_dir": place, "device": "cpu", "seed": a.seed,
-            "async_rl": True, "num_workers": 2, "num_envs_per_worker": 8, "worker_num_splits": 2, "rollout": 32,
-            "batch_size": 256, "num_batches_per_epoch": 2, "num_epochs": a.epochs,
+            "algo": "APPO",
+            "env": GAME,
+            "experiment": "side",
+            "train_dir": place,
+            "device": "cpu",
+            "seed": a.seed,
+            "async_rl": True,
+            "num_workers": 2,
+            "num_envs_per_worker": 8,
+            "worker_num_splits": 2,
+            "rollout": 32,
+            "batch_size": 256,
+            "num_batches_per_epoch": 2,
+            "num_epochs": a.epochs,
             "train_for_env_steps": a.steps * SKIP,
-        }  # fmt: skip
+        }
         _, runner = make_runner(parse_atari_args([f"--{name}={value}" for name, value in options.items()]))
         runner.register_observer(Clock())
         runner.init()

@@ -25,11 +25,22 @@ def ppo(env: str, seed: int) -> Any:
     torch.set_num_threads(1)  # with two it is slower, see mujoco.py
     network = {"pi": [256, 256], "vf": [256, 256]}
     return PPO(
-        "MlpPolicy", VecNormalize(make_vec_env(env, 1, seed=seed), gamma=0.98), n_steps=512, batch_size=64,
-        n_epochs=20, gamma=0.98, gae_lambda=0.92, learning_rate=2.0633e-5, ent_coef=0.000401762, clip_range=0.1,
-        max_grad_norm=0.8, vf_coef=0.58096, seed=seed, device="cpu",
+        "MlpPolicy",
+        VecNormalize(make_vec_env(env, 1, seed=seed), gamma=0.98),
+        n_steps=512,
+        batch_size=64,
+        n_epochs=20,
+        gamma=0.98,
+        gae_lambda=0.92,
+        learning_rate=2.0633e-5,
+        ent_coef=0.000401762,
+        clip_range=0.1,
+        max_grad_norm=0.8,
+        vf_coef=0.58096,
+        seed=seed,
+        device="cpu",
         policy_kwargs={"log_std_init": -2, "ortho_init": False, "activation_fn": torch.nn.ReLU, "net_arch": network},
-    )  # fmt: skip
+    )
 
 
 def games(env: str, seed: int, copies: int) -> Any:
@@ -50,10 +61,18 @@ def ppo_from_pixels(env: str, seed: int, threads: int = 2) -> Any:
 
     torch.set_num_threads(threads)  # two are half as fast again as one, see atari.py
     return PPO(
-        "CnnPolicy", games(env, seed, 8), n_steps=128, n_epochs=4, batch_size=256,
-        learning_rate=lambda left: 2.5e-4 * left, clip_range=lambda left: 0.1 * left, vf_coef=0.5, ent_coef=0.01,
-        seed=seed, device="cpu",
-    )  # fmt: skip
+        "CnnPolicy",
+        games(env, seed, 8),
+        n_steps=128,
+        n_epochs=4,
+        batch_size=256,
+        learning_rate=lambda left: 2.5e-4 * left,
+        clip_range=lambda left: 0.1 * left,
+        vf_coef=0.5,
+        ent_coef=0.01,
+        seed=seed,
+        device="cpu",
+    )
 
 
 def timed(env: str) -> Any:
@@ -74,11 +93,20 @@ def tqc(env: str, seed: int) -> Any:
 
     torch.set_num_threads(2)  # a third faster than one
     return TQC(
-        "MultiInputPolicy", timed(env), replay_buffer_class=HerReplayBuffer, buffer_size=1_000_000, batch_size=256,
-        replay_buffer_kwargs={"goal_selection_strategy": "future", "n_sampled_goal": 4}, gamma=0.95, tau=0.05,
-        learning_rate=1e-3, learning_starts=1_000, seed=seed, device="cpu",
+        "MultiInputPolicy",
+        timed(env),
+        replay_buffer_class=HerReplayBuffer,
+        buffer_size=1_000_000,
+        batch_size=256,
+        replay_buffer_kwargs={"goal_selection_strategy": "future", "n_sampled_goal": 4},
+        gamma=0.95,
+        tau=0.05,
+        learning_rate=1e-3,
+        learning_starts=1_000,
+        seed=seed,
+        device="cpu",
         policy_kwargs={"net_arch": [256, 256, 256], "n_critics": 2},
-    )  # fmt: skip
+    )
 
 
 MODELS = {"HalfCheetah-v5": ppo, "PongNoFrameskip-v4": ppo_from_pixels, "FetchPush-v4": tqc}

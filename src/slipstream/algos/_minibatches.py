@@ -29,7 +29,7 @@ def into_minibatches(
 ) -> dict[str, Array]:
     """The rollout with the arrays in `estimates`, and the order of its minibatches.
 
-    `beyond_magnet` is log pi(a|s) - log magnet(a|s); see `with_magnet_penalty`.
+    `beyond_magnet` is log pi(a|s) - log magnet(a|s); see `add_magnet_penalty`.
     """
     r, T = rollout, len(rollout.action)
     advantage = estimates["advantage"] if r.bonus is None else estimates["advantage"] + r.bonus
@@ -43,7 +43,7 @@ def into_minibatches(
         later = hyper.normalize_advantages and hyper.normalize_over == "minibatch"
         unit = math.sqrt(np.square(advantage[r.valid], dtype=np.float64).mean()) if later else 1.0
         estimates["beyond_magnet"] = np.where(r.valid, beyond_magnet, 0)
-        estimates["advantage"] = with_magnet_penalty(hyper, estimates, unit)
+        estimates["advantage"] = add_magnet_penalty(hyper, estimates, unit)
     data = {**estimates, "action": r.action, "valid": r.valid, "starts": r.starts[:T]}
     if r.mask is not None:
         data["mask"] = r.mask
@@ -70,7 +70,7 @@ def into_minibatches(
     return {**data, "state": state, "order": order.reshape(hyper.epochs * parts, width)}
 
 
-def with_magnet_penalty(hyper: Hyperparameters, data: dict[str, Array], unit: float = 1.0) -> Array:
+def add_magnet_penalty(hyper: Hyperparameters, data: dict[str, Array], unit: float = 1.0) -> Array:
     """The advantages with the magnet's penalty, in the `unit` by which the loss divides them.
 
     The gradient of KL(pi || magnet) is the policy gradient with log pi(a|s) - log magnet(a|s) as the advantage.
@@ -110,12 +110,12 @@ def standardize(hyper: Hyperparameters, policy: Policy | CompiledPolicy, data: d
     if hyper.normalize_over == "minibatch":
         data["standard"] = standard[1 : 1 + len(data["order"])]
     elif "unscaled" in data:
-        data["advantage"] = _scaled(data["unscaled"], policy.networks(data.get("obs")), standard[0])
+        data["advantage"] = _scale_advantages(data["unscaled"], policy.networks(data.get("obs")), standard[0])
         if "beyond_magnet" in data:
-            data["advantage"] = with_magnet_penalty(hyper, data)
+            data["advantage"] = add_magnet_penalty(hyper, data)
 
 
-def _scaled(advantage: Array, networks: Sequence[slice | Array], standard: Array) -> Array:
+def _scale_advantages(advantage: Array, networks: Sequence[slice | Array], standard: Array) -> Array:
     scaled = advantage.copy()
     for mine, (mean, scale) in zip(networks, standard, strict=True):
         scaled[:, mine] = (advantage[:, mine] - mean) * scale
@@ -123,7 +123,7 @@ def _scaled(advantage: Array, networks: Sequence[slice | Array], standard: Array
 
 
 def minibatch(data: dict[str, Array], part: int) -> dict[str, Array]:
-    """One minibatch of what `prepare` returned: the columns in row `part` of its order."""
+    """Select one minibatch of the prepared data: the columns in row `part` of its order."""
     chosen = data["order"][part]
     chosen = chosen[chosen >= 0]
     # five times as fast as `v[:, chosen]`

@@ -28,10 +28,14 @@ if TYPE_CHECKING:
 DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-4, 1e-2), "rollout_steps": [8, 16, 32, 64], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
-    "gae_lambda": [0.9, 0.95, 1.0], "entropy": (1e-5, 0.03), "value_coefficient": (0.2, 1.0),
+    "learning_rate": (1e-4, 1e-2),
+    "rollout_steps": [8, 16, 32, 64],
+    "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
+    "gae_lambda": [0.9, 0.95, 1.0],
+    "entropy": (1e-5, 0.03),
+    "value_coefficient": (0.2, 1.0),
     "max_gradient_norm": (0.3, 5.0),
-}  # fmt: skip
+}
 
 
 @dataclass(frozen=True)
@@ -72,12 +76,20 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps",),
             fractions=("gamma", "gae_lambda", "rmsprop_decay"),
-            not_negative=("learning_rate", "epsilon", "entropy", "value_coefficient", "max_gradient_norm",
-                "schedule_steps", "hindsight"),
-        )  # fmt: skip
+            not_negative=(
+                "learning_rate",
+                "epsilon",
+                "entropy",
+                "value_coefficient",
+                "max_gradient_norm",
+                "schedule_steps",
+                "hindsight",
+            ),
+        )
         if self.hindsight and self.normalize_advantages:
             raise ConfigError("algo.normalize_advantages: True is incompatible with algo.hindsight")
 

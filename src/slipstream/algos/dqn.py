@@ -30,10 +30,15 @@ ENSEMBLE = True  # supports an ensemble of Q-heads
 BONUS = True  # adds the exploration bonus to the Q-values itself
 NEVER = np.float32(-np.inf)  # the Q-value of a masked action
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-5, 3e-3), "n_step": [1, 3, 5], "gamma": [0.95, 0.98, 0.99, 0.995],
-    "target_every": [100, 300, 1000, 3000], "explore_end": (0.01, 0.1), "explore_steps": (1_000, 50_000),
-    "dueling": [False, True], "replay.samples_per_insert": [4.0, 8.0, 16.0, 32.0],
-}  # fmt: skip
+    "learning_rate": (1e-5, 3e-3),
+    "n_step": [1, 3, 5],
+    "gamma": [0.95, 0.98, 0.99, 0.995],
+    "target_every": [100, 300, 1000, 3000],
+    "explore_end": (0.01, 0.1),
+    "explore_steps": (1_000, 50_000),
+    "dueling": [False, True],
+    "replay.samples_per_insert": [4.0, 8.0, 16.0, 32.0],
+}
 
 
 @dataclass(frozen=True)
@@ -88,12 +93,19 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps", "n_step", "target_every"),
             fractions=("gamma", "rmsprop_decay", "explore_start", "explore_end", "ladder_base", "tau"),
-            not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "explore_steps",
-                "ladder_alpha"),
-        )  # fmt: skip
+            not_negative=(
+                "learning_rate",
+                "epsilon",
+                "max_gradient_norm",
+                "schedule_steps",
+                "explore_steps",
+                "ladder_alpha",
+            ),
+        )
         if self.quantiles < 0:
             raise ConfigError(f"algo.quantiles: {self.quantiles} is negative; 0 learns none")
         if self.tau == 0:
@@ -155,10 +167,10 @@ def loss(
     members = getattr(policy, "ensemble", None) is not None
     several = hyper.quantiles > 0 or members
     if isinstance(batch, BatchTensors):
-        q, chooser, later = _single(hyper, policy, batch, target)
+        q, chooser, later = _compute_transition_q_values(hyper, policy, batch, target)
         valid, weight = None, batch.weight
     else:
-        q, chooser, later = _in_order(hyper, policy, batch, target)
+        q, chooser, later = _compute_sequence_q_values(hyper, policy, batch, target)
         valid = batch.valid.reshape(-1)
         weight = torch.where(batch.valid, batch.weight, 0).reshape(-1)
     if batch.bonus is not None:
@@ -194,7 +206,7 @@ def loss(
     }
 
 
-def _single(
+def _compute_transition_q_values(
     hyper: Hyperparameters, policy: Policy, batch: BatchTensors, target: Policy
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Q-values `[N, A, ...]` of `obs`, and of `next_obs` under the selecting network and the target network."""
@@ -207,26 +219,26 @@ def _single(
     return values(hyper, policy, batch.obs), chooser, later
 
 
-def _in_order(
+def _compute_sequence_q_values(
     hyper: Hyperparameters, policy: Policy, batch: SequenceTensors, target: Policy
 ) -> tuple[Tensor, Tensor, Tensor]:
-    """As `_single` for sequences `[L * N, A, ...]`: both networks start from the actor's stored hidden state."""
+    """Compute the Q-values `[L * N, A, ...]` of sequences; both networks start from the actor's stored hidden state."""
     import torch
 
     first, (L, N) = batch.burn_in, batch.valid.shape
     obs, starts, begun = batch.obs, batch.starts, batch.state
 
-    def unrolled(network: Policy) -> Tensor:
+    def unroll_network(network: Policy) -> Tensor:
         state = begun
         if first:
             with torch.no_grad():
                 _, state = network(obs[:first], state, starts[:first])
-        return _values(hyper, network, obs[first:], state, starts[first:])
+        return _unroll_q_values(hyper, network, obs[first:], state, starts[first:])
 
     then, columns = batch.then - first, torch.arange(N, device=obs.device)
     with torch.no_grad():
-        later = unrolled(target)[then, columns].flatten(0, 1)
-    q = unrolled(policy)
+        later = unroll_network(target)[then, columns].flatten(0, 1)
+    q = unroll_network(policy)
     chooser = q.detach()[then, columns].flatten(0, 1) if hyper.double else later
     return q[:L].flatten(0, 1), chooser, later
 
@@ -236,12 +248,12 @@ def values(hyper: Hyperparameters, policy: Policy, obs: Tensor) -> Tensor:
     import torch
 
     n = len(obs)
-    return _values(hyper, policy, obs[None], torch.zeros(n, 0, device=obs.device), torch.zeros(1, n, dtype=torch.bool))[
-        0
-    ]
+    return _unroll_q_values(
+        hyper, policy, obs[None], torch.zeros(n, 0, device=obs.device), torch.zeros(1, n, dtype=torch.bool)
+    )[0]
 
 
-def _values(hyper: Hyperparameters, policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> Tensor:
+def _unroll_q_values(hyper: Hyperparameters, policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> Tensor:
     """As `values` over time, `[T, B, ...]`, from the hidden state `[B, S]`."""
     from slipstream.nets import heads
 

@@ -29,10 +29,14 @@ DEFAULTS_OF = "impala"
 SPLIT = True  # separate actors and a learner
 BONUS = TURNS = True  # adds the exploration bonus to the advantage; `vtrace` handles agents that wait for their turn
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-4, 1e-2), "rollout_steps": [10, 20, 40], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
-    "trace_lambda": [0.9, 0.95, 1.0], "entropy": (1e-5, 0.03), "value_coefficient": (0.2, 1.0),
+    "learning_rate": (1e-4, 1e-2),
+    "rollout_steps": [10, 20, 40],
+    "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
+    "trace_lambda": [0.9, 0.95, 1.0],
+    "entropy": (1e-5, 0.03),
+    "value_coefficient": (0.2, 1.0),
     "max_gradient_norm": (0.3, 5.0),
-}  # fmt: skip
+}
 
 
 @dataclass(frozen=True)
@@ -75,12 +79,22 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps",),
             fractions=("gamma", "trace_lambda", "rmsprop_decay"),
-            not_negative=("learning_rate", "epsilon", "entropy", "value_coefficient", "max_gradient_norm",
-                "schedule_steps", "rho_bar", "c_bar", "hindsight"),
-        )  # fmt: skip
+            not_negative=(
+                "learning_rate",
+                "epsilon",
+                "entropy",
+                "value_coefficient",
+                "max_gradient_norm",
+                "schedule_steps",
+                "rho_bar",
+                "c_bar",
+                "hindsight",
+            ),
+        )
         if self.rho_bar < self.c_bar:
             raise ConfigError(
                 f"algo.c_bar: {self.c_bar} is more than rho_bar {self.rho_bar} (Espeholt et al., sec. 4.1)"

@@ -29,9 +29,12 @@ DEFAULTS_OF = "nstep_q"
 FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # final epsilons, sec. 5.1
 OFTEN = np.array([0.4, 0.7, 1.0])  # cumulative probabilities of the three epsilons
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-4, 1e-2), "rollout_steps": [4, 8, 16, 32], "gamma": [0.95, 0.98, 0.99, 0.995],
-    "target_every": [50, 100, 300, 1000], "explore_steps": (2_000, 100_000),
-}  # fmt: skip
+    "learning_rate": (1e-4, 1e-2),
+    "rollout_steps": [4, 8, 16, 32],
+    "gamma": [0.95, 0.98, 0.99, 0.995],
+    "target_every": [50, 100, 300, 1000],
+    "explore_steps": (2_000, 100_000),
+}
 
 
 @dataclass(frozen=True)
@@ -72,11 +75,12 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps", "target_every"),
             fractions=("gamma", "rmsprop_decay", "tau"),
             not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "explore_steps"),
-        )  # fmt: skip
+        )
         if self.tau == 0:
             raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
         if self.explore_end is not None and not 0 <= self.explore_end <= 1:

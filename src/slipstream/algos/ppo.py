@@ -40,10 +40,15 @@ TURNS = True  # see `prepare`
 LOG_IMPORTANCE = math.log(100)  # the decoupled objective caps pi / mu
 LOG_RATIO = 20.0  # and keeps pi / p from overflowing, which leaves w rho = pi / mu as it is
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-5, 3e-3), "rollout_steps": [32, 64, 128, 256, 512], "epochs": [4, 8, 16],
-    "minibatches": [2, 4, 8, 16, 32], "gamma": [0.95, 0.98, 0.99, 0.995, 0.999], "gae_lambda": [0.9, 0.95, 0.98],
-    "clip_range": [0.1, 0.2, 0.3], "entropy": (1e-5, 0.03),
-}  # fmt: skip
+    "learning_rate": (1e-5, 3e-3),
+    "rollout_steps": [32, 64, 128, 256, 512],
+    "epochs": [4, 8, 16],
+    "minibatches": [2, 4, 8, 16, 32],
+    "gamma": [0.95, 0.98, 0.99, 0.995, 0.999],
+    "gae_lambda": [0.9, 0.95, 0.98],
+    "clip_range": [0.1, 0.2, 0.3],
+    "entropy": (1e-5, 0.03),
+}
 
 
 @dataclass(frozen=True)
@@ -106,12 +111,24 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps", "epochs", "minibatches"),
             fractions=("gamma", "gae_lambda", "rmsprop_decay", "magnet_tau"),
-            not_negative=("learning_rate", "epsilon", "entropy", "value_coefficient", "max_gradient_norm",
-                "schedule_steps", "clip_range", "value_clip", "target_kl", "magnet", "desired_kl"),
-        )  # fmt: skip
+            not_negative=(
+                "learning_rate",
+                "epsilon",
+                "entropy",
+                "value_coefficient",
+                "max_gradient_norm",
+                "schedule_steps",
+                "clip_range",
+                "value_clip",
+                "target_kl",
+                "magnet",
+                "desired_kl",
+            ),
+        )
 
 
 def magnet_update(hyper: Hyperparameters) -> float | None:

@@ -48,9 +48,13 @@ PRESETS: dict[str, dict[str, Any]] = {
     }
 }
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-4, 3e-3), "gamma": [0.95, 0.98, 0.99, 0.995], "tau": [0.005, 0.01, 0.02, 0.05],
-    "n_step": [1, 3], "layer_norm": [False, True], "replay.updates_per_step": [0.25, 0.5, 1.0],
-}  # fmt: skip
+    "learning_rate": (1e-4, 3e-3),
+    "gamma": [0.95, 0.98, 0.99, 0.995],
+    "tau": [0.005, 0.01, 0.02, 0.05],
+    "n_step": [1, 3],
+    "layer_norm": [False, True],
+    "replay.updates_per_step": [0.25, 0.5, 1.0],
+}
 
 
 @dataclass(frozen=True)
@@ -105,12 +109,21 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps", "n_step", "critics"),
             fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
-            not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "temperature",
-                "random_steps", "chosen", "weight_decay"),
-        )  # fmt: skip
+            not_negative=(
+                "learning_rate",
+                "epsilon",
+                "max_gradient_norm",
+                "schedule_steps",
+                "temperature",
+                "random_steps",
+                "chosen",
+                "weight_decay",
+            ),
+        )
         if self.tau == 0:
             raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
         if not self.initial_temperature > 0:

@@ -30,11 +30,18 @@ if TYPE_CHECKING:
 DEFAULTS_OF = "td3"
 PRESETS: dict[str, dict[str, Any]] = SAC
 __all__ = [
-    "PRESETS", "REPLAY", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss",
+    "PRESETS",
+    "REPLAY",
+    "SPLIT",
+    "TURNS",
+    "Hyperparameters",
+    "critics",
+    "explore",
+    "loss",
     "target_update",
-]  # fmt: skip
+]
 SEARCH = {**SAC_SEARCH, "noise": [0.05, 0.1, 0.2], "policy_every": [1, 2]}
-FLAT = 4.0  # beyond this, the derivative of tanh is at most about 0.001
+TANH_SATURATION = 4.0  # beyond this, the derivative of tanh is at most about 0.001
 
 
 @dataclass(frozen=True)
@@ -91,12 +98,23 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps", "n_step", "critics", "policy_every"),
             fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
-            not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "noise", "target_noise",
-                "target_noise_clip", "random_steps", "action_cost", "weight_decay"),
-        )  # fmt: skip
+            not_negative=(
+                "learning_rate",
+                "epsilon",
+                "max_gradient_norm",
+                "schedule_steps",
+                "noise",
+                "target_noise",
+                "target_noise_clip",
+                "random_steps",
+                "action_cost",
+                "weight_decay",
+            ),
+        )
         if self.tau == 0:
             raise ConfigError("algo.tau: 0 would keep the target network as it began; the maximum is 1")
         check_rewards(self.lowest_reward, self.highest_reward)
@@ -150,13 +168,13 @@ def loss(
         if hyper.action_cost:  # Andrychowicz et al. 2017, appendix A
             actor_loss = actor_loss + hyper.action_cost * outputs.square().mean()
         total = total + actor_loss
-        terms |= {"policy_loss": actor_loss, "saturation": (outputs.abs() > FLAT).float().mean()}
+        terms |= {"policy_loss": actor_loss, "saturation": (outputs.abs() > TANH_SATURATION).float().mean()}
     return total, terms
 
 
 def saturation(outputs: Array) -> float:
     """The fraction of the policy's outputs at which the tanh is saturated."""
-    return int(np.count_nonzero(np.abs(outputs) > FLAT)) / outputs.size
+    return int(np.count_nonzero(np.abs(outputs) > TANH_SATURATION)) / outputs.size
 
 
 __getattr__ = former_names("td3")

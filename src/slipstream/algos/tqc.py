@@ -32,9 +32,17 @@ if TYPE_CHECKING:
     from slipstream.nets.tensors import BatchTensors, Terms
 
 __all__ = [
-    "PRESETS", "REPLAY", "SEARCH", "SPLIT", "TURNS", "Hyperparameters", "critics", "explore", "loss",
+    "PRESETS",
+    "REPLAY",
+    "SEARCH",
+    "SPLIT",
+    "TURNS",
+    "Hyperparameters",
+    "critics",
+    "explore",
+    "loss",
     "target_update",
-]  # fmt: skip
+]
 DEFAULTS_OF = "tqc"
 SEARCH = {**sac.SEARCH, "dropped": [0, 2, 5]}
 

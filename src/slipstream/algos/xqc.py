@@ -49,9 +49,12 @@ PRESETS: dict[str, dict[str, Any]] = {
     }
 }
 SEARCH = {  # search space: (low, high), or a list of choices
-    "learning_rate": (1e-4, 3e-3), "gamma": [0.95, 0.98, 0.99, 0.995], "tau": [0.005, 0.01, 0.02], "n_step": [1, 3],
+    "learning_rate": (1e-4, 3e-3),
+    "gamma": [0.95, 0.98, 0.99, 0.995],
+    "tau": [0.005, 0.01, 0.02],
+    "n_step": [1, 3],
     "replay.updates_per_step": [0.5, 1.0, 2.0],
-}  # fmt: skip
+}
 
 
 @dataclass(frozen=True)
@@ -102,11 +105,12 @@ class Hyperparameters:
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""
         check_ranges(
-            self, "algo.",
+            self,
+            "algo.",
             at_least_one=("rollout_steps", "n_step", "critics", "policy_delay"),
             fractions=("gamma", "rmsprop_decay", "tau", "random_share"),
             not_negative=("learning_rate", "epsilon", "max_gradient_norm", "schedule_steps", "random_steps"),
-        )  # fmt: skip
+        )
         for name, value in (
             ("tau", self.tau),
             ("initial_temperature", self.initial_temperature),

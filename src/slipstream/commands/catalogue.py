@@ -1,4 +1,4 @@
-"""What can be chosen by name: environments, algorithms, update rules, samplers, compressions."""
+"""Lists the environments, algorithms, update rules, samplers and compressions that can be chosen by name."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ import tyro
 
 from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
-from slipstream.config.machine import installed
-from slipstream.config.presets import preset_for
-from slipstream.config.registry import KINDS, announced, find_algorithm, is_path, names
+from slipstream.config.machine import is_installed
+from slipstream.config.presets import find_preset
+from slipstream.config.registry import KINDS, find_algorithm, is_path, list_entry_points, names
 from slipstream.config.values import Json
 
 NEEDS = {  # module of an entry point -> (package it imports, extra or None)
@@ -25,12 +25,16 @@ NEEDS = {  # module of an entry point -> (package it imports, extra or None)
     "gymnasium.envs.tabular": ("jax", None),
 }
 ZOO_NEEDS = {  # of PettingZoo's, beyond the extra
-    "atari/": "multi_agent_ale_py", "butterfly/pistonball": "pymunk", "classic/chess": "chess",
-    "classic/leduc": "rlcard", "classic/texas": "rlcard", "classic/hanabi": "shimmy",
-}  # fmt: skip
+    "atari/": "multi_agent_ale_py",
+    "butterfly/pistonball": "pymunk",
+    "classic/chess": "chess",
+    "classic/leduc": "rlcard",
+    "classic/texas": "rlcard",
+    "classic/hanabi": "shimmy",
+}
 
 
-def environments() -> list[Json]:
+def list_environments() -> list[Json]:
     """Every registered environment: its id, whether it has a preset or a vectorized version, and what is missing."""
     import gymnasium as gym
 
@@ -43,7 +47,7 @@ def environments() -> list[Json]:
     listed = []
     families.load_all()
     for start, package in families.FAMILIES.items():
-        if not installed(package):
+        if not is_installed(package):
             needs = f"needs {package}: pip install 'slipstream-rl[{EXTRAS[package]}]'"
             listed.append({"id": f"{start}*", "preset": False, "vector": package == "ale_py", "needs": needs})
     for name, spec in sorted(gym.registry.items()):
@@ -51,50 +55,50 @@ def environments() -> list[Json]:
             continue  # the same games without the usual preprocessing
         needs = "" if not callable(spec.entry_point) else "moved to a package of its own"
         for module, (package, extra) in NEEDS.items():
-            if str(spec.entry_point or spec.vector_entry_point).startswith(module) and not installed(package):
+            if str(spec.entry_point or spec.vector_entry_point).startswith(module) and not is_installed(package):
                 needs = f"needs {package}" + (f": pip install 'slipstream-rl[{extra}]'" if extra else "")
         vector = spec.vector_entry_point is not None or atari.owns(name)
-        listed.append({"id": name, "preset": bool(preset_for(name)), "vector": vector, "needs": needs})
-    for name in pettingzoo_envs.names():
-        lacks = next((p for start, p in ZOO_NEEDS.items() if name.startswith(start) and not installed(p)), "")
+        listed.append({"id": name, "preset": bool(find_preset(name)), "vector": vector, "needs": needs})
+    for name in pettingzoo_envs.list_names():
+        lacks = next((p for start, p in ZOO_NEEDS.items() if name.startswith(start) and not is_installed(p)), "")
         needs, name = f"needs {lacks}: pip install {lacks}" if lacks else "", f"{pettingzoo_envs.PREFIX}{name}"
-        listed.append({"id": name, "preset": bool(preset_for(name)), "vector": False, "needs": needs})
-    games = dict.fromkeys(spiel.names(), "")
+        listed.append({"id": name, "preset": bool(find_preset(name)), "vector": False, "needs": needs})
+    games = dict.fromkeys(spiel.list_names(), "")
     games = games or {"openspiel:*": "needs OpenSpiel: pip install 'slipstream-rl[openspiel]'"}
-    listed += [{"id": n, "preset": bool(preset_for(n)), "vector": False, "needs": needs} for n, needs in games.items()]
-    needs = "" if installed("libsumo") else "needs SUMO: pip install 'slipstream-rl[sumo]'"
+    listed += [{"id": n, "preset": bool(find_preset(n)), "vector": False, "needs": needs} for n, needs in games.items()]
+    needs = "" if is_installed("libsumo") else "needs SUMO: pip install 'slipstream-rl[sumo]'"
     ours = (f"{scenes.PREFIX}{scene}" for scene in scenes.SCENES)
-    listed += [{"id": name, "preset": bool(preset_for(name)), "vector": True, "needs": needs} for name in ours]
+    listed += [{"id": name, "preset": bool(find_preset(name)), "vector": True, "needs": needs} for name in ours]
     for library in jax_envs.LIBRARIES:  # their names are known only to JAX, which takes seconds to import
-        needs = "" if installed(library) else f"needs {library}: pip install 'slipstream-rl[jax]'"
+        needs = "" if is_installed(library) else f"needs {library}: pip install 'slipstream-rl[jax]'"
         listed.append({"id": f"{library}:*", "preset": False, "vector": True, "needs": needs})
     return listed
 
 
-def parts() -> dict[str, dict[str, str]]:
+def list_components() -> dict[str, dict[str, str]]:
     """Algorithms, rules, samplers and compressions, each with the first line of its documentation."""
     by_kind: dict[str, dict[str, str]] = {}
     for option, kind in KINDS.items():
-        ours = {name: _first_line(kind.folder / f"{name}.py") for name in names(option)}
-        others = {name: _announced_line(module) for name, module in announced(option).items()}
+        ours = {name: _read_summary_line(kind.folder / f"{name}.py") for name in names(option)}
+        others = {name: _describe_entry_point(module) for name, module in list_entry_points(option).items()}
         by_kind[kind.what] = ours | others
     return by_kind
 
 
-def _first_line(file: Path) -> str:
+def _read_summary_line(file: Path) -> str:
     tree = ast.parse(file.read_text(encoding="utf-8"))  # importing a rule would import torch
     text = (ast.get_docstring(tree) or "").partition("\n")[0]
     return text.split(": ", 1)[-1]
 
 
-def _announced_line(module: str) -> str:
+def _describe_entry_point(module: str) -> str:
     try:
         spec = find_spec(module)
     except ImportError as e:
         return f"{module} cannot be imported: {e}"
     if spec is None or spec.origin is None:
         return f"there is no module {module}"
-    return f"{_first_line(Path(spec.origin))} ({module})"
+    return f"{_read_summary_line(Path(spec.origin))} ({module})"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -106,11 +110,11 @@ class Envs:
     """Print one JSON object."""
 
 
-def envs_command(arguments: list[str]) -> int:
+def run_envs_command(arguments: list[str]) -> int:
     """`slipstream envs`."""
     a = parse_options(Envs, arguments, "slipstream envs")
     word = a.word.lower()  # "fetchreach" finds "Fetch*" where that family is not installed
-    matches = [e for e in environments() if word in e["id"].lower() or fnmatchcase(word, e["id"].lower())]
+    matches = [e for e in list_environments() if word in e["id"].lower() or fnmatchcase(word, e["id"].lower())]
     if a.json:
         put({"environments": matches})
         return 0
@@ -133,12 +137,12 @@ class Algos:
     """Print one JSON object."""
 
 
-def algos_command(arguments: list[str]) -> int:
+def run_algos_command(arguments: list[str]) -> int:
     """`slipstream algos`."""
     a = parse_options(Algos, arguments, "slipstream algos")
     if a.name:
-        return _one(a.name, a.json)
-    by_kind = parts()
+        return _print_component(a.name, a.json)
+    by_kind = list_components()
     if a.json:
         put(by_kind)
         return 0
@@ -150,7 +154,7 @@ def algos_command(arguments: list[str]) -> int:
     return 0
 
 
-def _one(name: str, as_json: bool) -> int:
+def _print_component(name: str, as_json: bool) -> int:
     hyper = find_algorithm(name).Hyperparameters()
     if as_json:
         put({"name": name, "hyperparameters": dataclasses.asdict(hyper)})

@@ -20,27 +20,37 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
 from slipstream.config.plan import Source
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.typed_options import TrainOptions
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.envs import random_play, registry, shared_state
-from slipstream.envs.core.spaces import bounded, leaves
+from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.random_play import RandomPlay
-from slipstream.errors import ConfigError, SlipstreamError, brief
+from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.training.assembly.environment import make_environment, request
 from slipstream.training.session import probe
 from slipstream.training.session.planning import make_plan, make_request
-from slipstream.training.session.precision import with_precision
+from slipstream.training.session.precision import decide_precision
 
-SECONDS = 2.0  # of the random play that the figures are of
-SLOW = 500  # steps/s below which the environment is the bottleneck
+RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
+SLOW_STEPS_PER_SECOND = 500  # steps/s below which the environment is the bottleneck
 CONVENTIONS = (  # warnings of Gymnasium's checker that normalization makes needless, or that this check repeats
-    "recommend using a symmetric", "value is -infinity", "value is infinity", "not having a spec",
-    "is different from the unwrapped", "not within the observation space", "expecting a numpy array",
-    "expecting numpy array dtype", "Casting input x", "eterministic", "is a NaN value", "is an inf value",
-    "No render fps was declared", "super().reset(seed=seed)",
-)  # fmt: skip
+    "recommend using a symmetric",
+    "value is -infinity",
+    "value is infinity",
+    "not having a spec",
+    "is different from the unwrapped",
+    "not within the observation space",
+    "expecting a numpy array",
+    "expecting numpy array dtype",
+    "Casting input x",
+    "eterministic",
+    "is a NaN value",
+    "is an inf value",
+    "No render fps was declared",
+    "super().reset(seed=seed)",
+)
 USAGE = """usage: slipstream check ENV [options]
 
 Check an environment in seconds, without training it: Gymnasium's checker, values outside their space, NaN, seeding,
@@ -52,7 +62,7 @@ state that copies share, ranges, episode lengths, the return of random play, spe
 
 @dataclass(frozen=True)
 class Problem:
-    """Something wrong with an environment; `severity` is `error` where training would fail or be wrong."""
+    """A problem of an environment; `severity` is `error` if training would fail or be wrong."""
 
     severity: str
     text: str
@@ -61,7 +71,7 @@ class Problem:
 
 @dataclass
 class EnvCheck:
-    """What `check_env` found; `print` shows it.
+    """The result of `check_env`; `print` shows it.
 
     Attributes:
         problems: errors first, then warnings.
@@ -84,22 +94,29 @@ class EnvCheck:
         return all(problem.severity != "error" for problem in self.problems)
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return {"ok": self.ok, **asdict(self)}
 
     def __str__(self) -> str:
         count = len(self.problems)
         lines = [f"{self.env}: {count or 'no'} problem{'' if count == 1 else 's'}"]
         lines += [f"  {p.severity}: {p.text}\n    remedy: {p.remedy}" for p in self.problems]
-        parts = [lines, _figures(self.measured) if self.measured else [], self.reasons, self._format_sources()]
+        parts = [
+            lines,
+            _format_measurements(self.measured) if self.measured else [],
+            self.reasons,
+            self._format_sources(),
+        ]
         return "\n\n".join("\n".join(part) for part in parts if part)
 
     def _format_sources(self) -> list[str]:
         """List the options that are not defaults, grouped by their source and reason."""
-        values, groups = flat(self.config), dict[str, list[str]]()
+        values, groups = flatten_options(self.config), dict[str, list[str]]()
         for name, origin in self.sources.items():
             if origin["source"] not in (Source.DEFAULT, Source.CONFIGURATION):
-                groups.setdefault("{source}: {reason}".format(**origin), []).append(f"  {name} {brief(values[name])}")
+                groups.setdefault("{source}: {reason}".format(**origin), []).append(
+                    f"  {name} {abbreviate_value(values[name])}"
+                )
         return [line for heading, options in sorted(groups.items()) for line in (heading, *options)]
 
 
@@ -123,10 +140,12 @@ def check_env(
         try:
             examined.append(_examine(run, objects, outcome))
         except SlipstreamError as e:
-            outcome.problems.append(_unusable(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e))
+            outcome.problems.append(
+                _make_fatal_problem(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e)
+            )
             raise _Unusable from e
         except Exception as e:
-            outcome.problems.append(_unusable(e))
+            outcome.problems.append(_make_fatal_problem(e))
             raise _Unusable from e
         return examined[0]
 
@@ -135,7 +154,7 @@ def check_env(
             plan = make_plan(asked, objects, examine=examine)
             if not examined:
                 examine(plan.run, objects)
-            plan = with_precision(plan, objects, None)
+            plan = decide_precision(plan, objects, None)
     except _Unusable:
         pass
     else:
@@ -151,7 +170,7 @@ class _Unusable(Exception):
     """The environment cannot be created or stepped; the cause is already listed as a problem."""
 
 
-def _unusable(error: BaseException) -> Problem:
+def _make_fatal_problem(error: BaseException) -> Problem:
     if isinstance(error, SlipstreamError):
         text, _, remedy = str(error).removeprefix("env: ").partition("; ")
         return Problem("error", text, remedy or "correct the environment, or the space that it declares")
@@ -164,62 +183,70 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
     """Run every check, with one environment at a time except for the test of shared state."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Gymnasium's passive checker repeats its full checker
-        run, env = probe.opened(run, objects)
+        run, env = probe.open_environment(run, objects)
         with closing(env):
-            relabels, played = probe.relabels(env), probe.play(run, objects, env)
-            facts = probe.compare_copies(run, objects, env, played, probe.facts_of(run, played, relabels))
-            longer = _play_longer(env, played, np.random.default_rng(seeds(run, Role.EVALUATION, 6)))
-        found.measured = _measured(longer)
-        found.problems += _of_play(longer, relabels)
+            relabels, played = probe.supports_hindsight(env), probe.play(run, objects, env)
+            facts = probe.compare_copies(run, objects, env, played, probe.collect_facts(run, played, relabels))
+            longer = _play_longer(env, played, np.random.default_rng(derive_seeds(run, Role.EVALUATION, 6)))
+        found.measured = _collect_measurements(longer)
+        found.problems += _check_random_play(longer, relabels)
         if facts.conflict:
             remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
             found.problems.append(Problem("error", facts.conflict, remedy))
         if not longer.failures:
             seeding = shared_state.check_seeding(lambda: _record_fresh_episode(run, objects))
-            found.problems += _of_seeding(seeding)
+            found.problems += _check_seeding(seeding)
             found.measured["seed_repeats_episode"] = seeding.repeats
     if (
         longer.description.team is None
         and not longer.description.two_players
-        and registry.family_of(objects.env or run.env).wraps
+        and registry.find_family(objects.env or run.env).wraps
     ):
-        found.problems += _of_gymnasium(run, objects)
+        found.problems += _run_gymnasium_checker(run, objects)
     return facts
 
 
 def _record_fresh_episode(run: Run, objects: UserObjects) -> bytes:
-    env = make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 5), training=True)
+    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True)
     return random_play.record_trajectory(env, shared_state.MAX_COMPARED_STEPS)
 
 
 def _play_longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
     """Play more than a small budget allows the run itself, unless the run's own play has taken long enough."""
-    if played.seconds > SECONDS and played.steps >= probe.FLAT:
+    if played.seconds > RANDOM_PLAY_SECONDS and played.steps >= probe.MIN_SPARSE_STEPS:
         return played
     if played.description.team is None:
         env.encoder = played.description.encoder
-    longer = random_play.play(env, 10_000, 100, rng, lambda more: more.seconds > SECONDS and more.steps >= played.steps)
+    longer = random_play.play(
+        env, 10_000, 100, rng, lambda more: more.seconds > RANDOM_PLAY_SECONDS and more.steps >= played.steps
+    )
     return longer if longer.returns or not played.returns else played
 
 
-def _measured(played: RandomPlay) -> Json:
-    def spread(values: Any) -> dict[str, float] | None:
+def _collect_measurements(played: RandomPlay) -> Json:
+    def summarize_values(values: Any) -> dict[str, float] | None:
         finite = np.asarray(values, np.float64)[np.isfinite(values)]
         figures = {"mean": np.mean, "std": np.std, "min": np.min, "max": np.max}
         return {name: float(of(finite)) for name, of in figures.items()} if finite.size else None  # type: ignore[operator]
 
     d = played.description
     return {
-        "observation_space": str(d.observation_space), "action_space": str(d.action_space), "agents": d.agents,
-        "action_masks": played.masks, "steps": played.steps, "episodes": len(played.returns),
+        "observation_space": str(d.observation_space),
+        "action_space": str(d.action_space),
+        "agents": d.agents,
+        "action_masks": played.masks,
+        "steps": played.steps,
+        "episodes": len(played.returns),
         "steps_per_second": played.steps / max(played.seconds, 1e-9),
         "observations": {f.name: {"min": f.low.tolist(), "max": f.high.tolist()} for f in played.features},
-        "reward": spread(played.rewards), "length": spread(played.lengths), "return": spread(played.returns),
-    }  # fmt: skip
+        "reward": summarize_values(played.rewards),
+        "length": summarize_values(played.lengths),
+        "return": summarize_values(played.returns),
+    }
 
 
-def _figures(m: Json) -> list[str]:
-    def ranges(seen: dict[str, list[float]]) -> str:
+def _format_measurements(m: Json) -> list[str]:
+    def format_ranges(seen: dict[str, list[float]]) -> str:
         each = [f"{low:.4g} to {high:.4g}" for low, high in zip(seen["min"], seen["max"], strict=True)]
         overall = f"{np.fmin.reduce(seen['min']):.4g} to {np.fmax.reduce(seen['max']):.4g} in {len(each)} features"
         return ", ".join(each) if len(each) <= 8 else overall
@@ -229,7 +256,7 @@ def _figures(m: Json) -> list[str]:
         "action space": m["action_space"] + (", with action masks" if m["action_masks"] else ""),
         **({"agents": str(m["agents"])} if m["agents"] > 1 else {}),
         "random play": f"{m['steps']:,} steps, {m['episodes']} episodes, {m['steps_per_second']:,.0f} steps/s",
-        **{name: ranges(seen) for name, seen in m["observations"].items()},
+        **{name: format_ranges(seen) for name, seen in m["observations"].items()},
         **{
             title: f"mean {s['mean']:.4g}, std {s['std']:.3g}, {s['min']:.4g} to {s['max']:.4g}"
             for title, name in (("reward", "reward"), ("episode length", "length"), ("episode return", "return"))
@@ -241,15 +268,15 @@ def _figures(m: Json) -> list[str]:
     return [f"{name:<{max(map(len, rows))}}  {text}" for name, text in rows.items()]
 
 
-def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
+def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     d, speed = played.description, played.steps / max(played.seconds, 1e-9)
     if played.raised:
         yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:
         yield Problem("error", played.not_finite, "return finite numbers; rollouts with NaN are not learned from")
-    if unsaved := probe.unsaved_statistics(played):
+    if unsaved := probe.explain_unsaved_statistics(played):
         yield Problem("warning", *unsaved.split("; "))
-    for text in filter(None, (feature.outside() for feature in played.features)):
+    for text in filter(None, (feature.describe_out_of_bounds() for feature in played.features)):
         yield Problem("warning", text, "widen the observation space, or clip the observation")
     if played.blind:
         yield Problem(
@@ -264,18 +291,21 @@ def _of_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     elif len(set(played.returns)) == 1 and len(played.returns) > 1 and not (d.two_players or d.turns):
         text = f"every episode of random play had the return {played.returns[0]:g}"
         yield Problem("warning", text, "check that actions matter; for sparse rewards try explore=counts or rnd")
-    if any(isinstance(leaf, gym.spaces.Box) and not bounded(leaf).all() for leaf in leaves(d.action_space)):
+    if any(
+        isinstance(leaf, gym.spaces.Box) and not find_bounded_components(leaf).all()
+        for leaf in list_leaves(d.action_space)
+    ):
         text = "continuous actions have no bounds, so the policy starts with actions of size 1"
         yield Problem("warning", text, "declare the real range in the action space; SAC, TD3 and TQC need it")
     if d.relabels and not relabels:
         text = "observations have goals, but there is no compute_reward, so HER cannot be used"
         yield Problem("warning", text, "add compute_reward(achieved_goal, desired_goal, info)")
-    if speed < SLOW:
+    if speed < SLOW_STEPS_PER_SECOND:
         text = f"at {speed:,.0f} steps/s, 100,000 steps of one environment take {1e5 / max(speed, 1e-3) / 60:,.0f} min"
         yield Problem("warning", text, "give a small total_steps, to which the defaults adapt, or more workers")
 
 
-def _of_seeding(found: shared_state.Seeding) -> Iterator[Problem]:
+def _check_seeding(found: shared_state.Seeding) -> Iterator[Problem]:
     seeding = "call super().reset(seed=seed) in reset, and take every random number from self.np_random"
     if not found.repeats:
         text = "the same seed and actions gave another episode, so runs cannot be replayed bit for bit"
@@ -286,11 +316,11 @@ def _of_seeding(found: shared_state.Seeding) -> Iterator[Problem]:
         )
 
 
-def _of_gymnasium(run: Run, objects: UserObjects) -> Iterator[Problem]:
-    """What `gymnasium.utils.env_checker.check_env` raises or warns of, without rendering or opening a second copy."""
+def _run_gymnasium_checker(run: Run, objects: UserObjects) -> Iterator[Problem]:
+    """Collect the errors and warnings of Gymnasium's `check_env`, without rendering or opening a second copy."""
     from gymnasium.utils.env_checker import check_env as gymnasium_check
 
-    asked = request(run, objects, 1, seeds(run, Role.EVALUATION, 7))
+    asked = request(run, objects, 1, derive_seeds(run, Role.EVALUATION, 7))
     rows = registry.make_single(asked)
     assert isinstance(rows, Copies)
     env = rows.envs[0]
@@ -307,14 +337,14 @@ def _of_gymnasium(run: Run, objects: UserObjects) -> Iterator[Problem]:
         yield Problem("warning", f"Gymnasium's checker: {text}", "follow Gymnasium's API for custom environments")
 
 
-def command(arguments: list[str]) -> int:
+def run_command(arguments: list[str]) -> int:
     """`slipstream check ENV`; returns the exit code."""
-    from slipstream.commands.train_options import asked_for
+    from slipstream.commands.train_options import parse_train_arguments
 
     if not arguments or {"-h", "--help"} & set(arguments):
         print(USAGE, end="", file=sys.stdout if arguments else sys.stderr)
         return 0 if arguments else 2
-    asked = asked_for(arguments, "slipstream check")
+    asked = parse_train_arguments(arguments, "slipstream check")
     outcome = check_env(asked.env, preset=asked.preset, **asked.settings)
     if asked.parsed.json:
         put(outcome.to_dict())

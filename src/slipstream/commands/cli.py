@@ -18,21 +18,21 @@ from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
 from slipstream.commands.train_options import (
     Mapping,
-    asked_for,
-    canonical,
-    first_named,
-    named,
+    expand_alias,
+    move_subject_to_front,
     parse,
+    parse_train_arguments,
+    select_options,
+    split_env_argument,
     train_options,
-    without_env,
 )
 from slipstream.config.checks import check_run
 from slipstream.config.files import load_config
 from slipstream.config.run import EXTERNAL
-from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, shell_word
+from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest, quote_shell_word
 from slipstream.training.processes.launcher import Launcher
 from slipstream.version import __version__
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
@@ -144,7 +144,7 @@ def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
 def _train(arguments: list[str], launcher: Launcher | None) -> int:
     from slipstream.training.train import train
 
-    asked = asked_for(arguments)
+    asked = parse_train_arguments(arguments)
     parsed, show = asked.parsed, "json" if asked.parsed.json else asked.parsed.show
     result = train(
         asked.env,
@@ -160,20 +160,22 @@ def _train(arguments: list[str], launcher: Launcher | None) -> int:
 
 
 def _resume(arguments: list[str], launcher: Launcher | None) -> int:
-    from slipstream.commands.report.run_files import is_run, near
+    from slipstream.commands.report.run_files import is_run, suggest_run
     from slipstream.training.train import resume
 
     if {"-h", "--help"} & set(arguments) and arguments[0].startswith("-"):
         print(RESUME, end="")
         return 0
-    env, arguments = without_env([canonical(argument) for argument in arguments])
-    arguments = first_named(arguments, "resume: which run? For example: slipstream resume runs/CartPole-v1-a3c-…")
+    env, arguments = split_env_argument([expand_alias(argument) for argument in arguments])
+    arguments = move_subject_to_front(
+        arguments, "resume: which run? For example: slipstream resume runs/CartPole-v1-a3c-…"
+    )
     directory = Path(arguments[0])
     if not is_run(directory):
-        raise ConfigError(f"{directory}: no run there{near(directory)}")
+        raise ConfigError(f"{directory}: no run there{suggest_run(directory)}")
     old = load_config(directory / "config.yaml")
     parsed = parse(old, [old.env, *arguments[1:]], "slipstream resume RUN")
-    changed = {"env": env, "config": parsed.config, **named(arguments, parsed)}
+    changed = {"env": env, "config": parsed.config, **select_options(arguments, parsed)}
     show = "json" if parsed.json else parsed.show
     result = resume(directory, show=show, launcher=launcher, notify=parsed.notify, **changed)
     return _print_result(result, parsed.json, show != "none")
@@ -195,11 +197,11 @@ def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int
     if s["solved_at"] is not None:
         after = s["seconds_to_solved"]  # None: solved before the resume
         print(
-            f"solved: mean return {figure(s['mean_return'])} over {s['episodes_in_mean']} episodes at step "
+            f"solved: mean return {format_figure(s['mean_return'])} over {s['episodes_in_mean']} episodes at step "
             f"{s['solved_at']:,}{'' if after is None else f', {after:.1f} s after the start'}"
         )
     elif s["episodes"]:
-        print(f"mean return of the last {s['episodes_in_mean']} episodes: {figure(s['mean_return'])}")
+        print(f"mean return of the last {s['episodes_in_mean']} episodes: {format_figure(s['mean_return'])}")
     else:
         print("no episode has ended yet")
     lapped = s.get("reads_overlapped_share")
@@ -221,16 +223,19 @@ def _print_result(result: Any, as_json: bool, verdict_shown: bool = True) -> int
             f"{100 * s['wait_share']:.1f} % of the workers' time{torn}"
         )
     d = s["run"]
-    again = f"  slipstream replay {shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
+    again = f"  slipstream replay {quote_shell_word(d)}\n" if (Path(d) / "schedule.bin").exists() else ""
     use = "serve" if s["env"] == EXTERNAL else "eval"
-    print(f"\nrun: {d}\nnext:\n  slipstream {use} {shell_word(d)}\n{again}  tensorboard --logdir {shell_word(d)}")
+    print(
+        f"\nrun: {d}\nnext:\n  slipstream {use} {quote_shell_word(d)}\n{again}  tensorboard --logdir "
+        f"{quote_shell_word(d)}"
+    )
     return code
 
 
 # -- the other commands ----------------------------------------------------------------------------
 
 
-def _eval(arguments: list[str]) -> int:
+def _run_eval(arguments: list[str]) -> int:
     from slipstream.commands.evaluate import run_command
 
     return run_command(arguments)
@@ -269,16 +274,24 @@ def _watch(arguments: list[str]) -> int:
     from slipstream.commands.video.record import record_video
 
     v = record_video(
-        a.run, a.episodes, out=a.out, fps=a.fps, deterministic=False if a.stochastic else None, seed=a.seed,
-        max_steps=a.max_steps, live=a.live, env=a.env, env_kwargs=a.env_kwargs,
-    )  # fmt: skip
+        a.run,
+        a.episodes,
+        out=a.out,
+        fps=a.fps,
+        deterministic=False if a.stochastic else None,
+        seed=a.seed,
+        max_steps=a.max_steps,
+        live=a.live,
+        env=a.env,
+        env_kwargs=a.env_kwargs,
+    )
     if a.json:
         put(v.to_dict())
         return 0
     how = "deterministic actions" if v.deterministic else "sampled actions"
     print(f"{v.episodes} episodes, {how}, checkpoint {v.checkpoint} ({v.steps:,} steps)")
     for i, (total, length) in enumerate(zip(v.returns, v.lengths, strict=True)):
-        print(f"episode {i + 1}  return {figure(total, 2)}  length {length}")
+        print(f"episode {i + 1}  return {format_figure(total, 2)}  length {length}")
     if v.cut:
         print(f"{v.cut} episodes did not end within the limit of steps")
     if v.file:
@@ -287,9 +300,9 @@ def _watch(arguments: list[str]) -> int:
 
 
 def _check(arguments: list[str]) -> int:
-    from slipstream.commands.check import command
+    from slipstream.commands.check import run_command
 
-    return command(arguments)
+    return run_command(arguments)
 
 
 def _replay(arguments: list[str]) -> int:
@@ -298,10 +311,10 @@ def _replay(arguments: list[str]) -> int:
     return replay_command(arguments)
 
 
-def _diff(arguments: list[str]) -> int:
-    from slipstream.commands.replay.cli import diff_command
+def _run_diff(arguments: list[str]) -> int:
+    from slipstream.commands.replay.cli import run_diff_command
 
-    return diff_command(arguments)
+    return run_diff_command(arguments)
 
 
 def _compare(arguments: list[str]) -> int:
@@ -332,16 +345,16 @@ def _tune_workers(arguments: list[str]) -> int:
     if configuration.cluster:
         join_cluster(configuration)
     with TrialRunner() as runner:
-        tuned = tuning.command(options, runner.train_one, configuration, tell)
+        tuned = tuning.run_command(options, runner.train_one, configuration, tell)
     if options.json:
         put(tuned)
     return 0
 
 
 def _export(arguments: list[str]) -> int:
-    from slipstream.commands.export.export import command
+    from slipstream.commands.export.export import run_command
 
-    return command(arguments)
+    return run_command(arguments)
 
 
 def _report(arguments: list[str]) -> int:
@@ -350,22 +363,22 @@ def _report(arguments: list[str]) -> int:
     return report_command(arguments)
 
 
-def _dashboard(arguments: list[str]) -> int:
-    from slipstream.commands.report.cli import dashboard_command
+def _run_dashboard(arguments: list[str]) -> int:
+    from slipstream.commands.report.cli import run_dashboard_command
 
-    return dashboard_command(arguments)
-
-
-def _arena(arguments: list[str]) -> int:
-    from slipstream.commands.arena.cli import arena_command
-
-    return arena_command(arguments)
+    return run_dashboard_command(arguments)
 
 
-def _trace(arguments: list[str]) -> int:
-    from slipstream.commands.trace import trace_command
+def _run_arena(arguments: list[str]) -> int:
+    from slipstream.commands.arena.cli import run_arena_command
 
-    return trace_command(arguments)
+    return run_arena_command(arguments)
+
+
+def _run_trace(arguments: list[str]) -> int:
+    from slipstream.commands.trace import run_trace_command
+
+    return run_trace_command(arguments)
 
 
 def _play(arguments: list[str]) -> int:
@@ -374,16 +387,16 @@ def _play(arguments: list[str]) -> int:
     return play_command(arguments)
 
 
-def _envs(arguments: list[str]) -> int:
-    from slipstream.commands.catalogue import envs_command
+def _run_envs(arguments: list[str]) -> int:
+    from slipstream.commands.catalogue import run_envs_command
 
-    return envs_command(arguments)
+    return run_envs_command(arguments)
 
 
-def _algos(arguments: list[str]) -> int:
-    from slipstream.commands.catalogue import algos_command
+def _run_algos(arguments: list[str]) -> int:
+    from slipstream.commands.catalogue import run_algos_command
 
-    return algos_command(arguments)
+    return run_algos_command(arguments)
 
 
 @dataclass(frozen=True)
@@ -394,7 +407,7 @@ class Doctor:
     """Print one JSON object."""
 
 
-def _doctor(arguments: list[str]) -> int:
+def _run_doctor(arguments: list[str]) -> int:
     a = parse_options(Doctor, arguments, "slipstream doctor")
     from slipstream.commands.doctor import examine
 
@@ -424,21 +437,21 @@ def _serve(arguments: list[str]) -> int:
 COMMANDS: dict[str, Callable[[list[str]], int]] = {
     "check": _check,
     "serve": _serve,
-    "eval": _eval,
+    "eval": _run_eval,
     "watch": _watch,
     "export": _export,
     "replay": _replay,
-    "trace": _trace,
-    "diff": _diff,
+    "trace": _run_trace,
+    "diff": _run_diff,
     "compare": _compare,
     "search": _search,
     "tune-workers": _tune_workers,
     "federate": _federate,
     "report": _report,
-    "dashboard": _dashboard,
-    "arena": _arena,
+    "dashboard": _run_dashboard,
+    "arena": _run_arena,
     "play": _play,
-    "envs": _envs,
-    "algos": _algos,
-    "doctor": _doctor,
+    "envs": _run_envs,
+    "algos": _run_algos,
+    "doctor": _run_doctor,
 }

@@ -1,4 +1,4 @@
-"""What works on this machine: packages, cores, memory, the parameter store, extras."""
+"""`slipstream doctor` checks this machine's packages, cores, memory, parameter store and extras."""
 
 from __future__ import annotations
 
@@ -8,14 +8,22 @@ import shutil
 import sys
 from importlib.metadata import PackageNotFoundError, version
 
-from slipstream.config.machine import installed, usable_cores
+from slipstream.config.machine import count_usable_cores, is_installed
 from slipstream.config.values import Json
-from slipstream.system.shared_memory import usual_places
+from slipstream.system.shared_memory import list_segment_directories
 
 
 def examine() -> list[Json]:
-    """One check a line: name, ok, text, and whether training needs it."""
-    checks = [_versions(), _cores(), _bfloat16(), _kernels(), _gpu(), _memory(), _store()]
+    """Run all checks. Each result has a name, a status, a text, and whether training needs it."""
+    checks = [
+        _check_versions(),
+        _check_cores(),
+        _check_bfloat16(),
+        _check_kernels(),
+        _check_gpu(),
+        _check_shared_memory(),
+        _store(),
+    ]
     for extra, package, what in (
         ("box2d", "Box2D", "LunarLander, BipedalWalker, CarRacing"),
         ("classic", "pygame", "rendering of classic control"),
@@ -44,13 +52,13 @@ def examine() -> list[Json]:
         ("search", "optuna", "slipstream search"),
         ("gpu", "pynvml", "use of GPUs among a run's metrics"),
     ):
-        here = installed(package)
+        here = is_installed(package)
         text = f"{what}" if here else f"would add {what}: pip install 'slipstream-rl[{extra}]'"
         checks.append({"name": f"extra {extra}", "ok": here, "text": text, "needed": False})
     return checks
 
 
-def _versions() -> Json:
+def _check_versions() -> Json:
     names = []
     for package in ("torch", "gymnasium", "numpy", "tensorboard"):
         try:
@@ -66,16 +74,16 @@ def _versions() -> Json:
     }
 
 
-def _cores() -> Json:
-    cores, host = usable_cores(), os.cpu_count()
+def _check_cores() -> Json:
+    cores, host = count_usable_cores(), os.cpu_count()
     text = f"{cores} usable" + (f" of the host's {host} (affinity and cgroup limits)" if host != cores else "")
     return {"name": "cores", "ok": True, "text": text, "needed": True}
 
 
-def _bfloat16() -> Json:
-    from slipstream.config.machine import native_bfloat16
+def _check_bfloat16() -> Json:
+    from slipstream.config.machine import detect_native_bfloat16
 
-    native = native_bfloat16()
+    native = detect_native_bfloat16()
     if native is None:
         text = "the CPU does not report whether it supports bfloat16"
     elif native:
@@ -85,7 +93,7 @@ def _bfloat16() -> Json:
     return {"name": "bfloat16", "ok": bool(native), "text": text, "needed": False}
 
 
-def _kernels() -> Json:
+def _check_kernels() -> Json:
     from slipstream.nets.kernels import library
 
     kernels = library.find()
@@ -96,7 +104,7 @@ def _kernels() -> Json:
     return {"name": "compiled kernels", "ok": not isinstance(kernels, str), "text": text, "needed": False}
 
 
-def _gpu() -> Json:
+def _check_gpu() -> Json:
     import torch
 
     names = [torch.cuda.get_device_name(i) for i in range(torch.cuda.device_count())]
@@ -105,8 +113,8 @@ def _gpu() -> Json:
     return {"name": "GPU", "ok": bool(names), "text": text, "needed": False}
 
 
-def _memory() -> Json:
-    place = [*usual_places(), "."][0]
+def _check_shared_memory() -> Json:
+    place = [*list_segment_directories(), "."][0]
     free = shutil.disk_usage(place).free / 2**20
     text = f"{place} has {free:,.0f} MiB free"
     if free < 64:
@@ -119,12 +127,12 @@ def _store() -> Json:
     import numpy as np
 
     from slipstream.store.layout import Layout, Snapshot
-    from slipstream.store.optimizer import SharedOptimizer, state_layout
+    from slipstream.store.optimizer import SharedOptimizer, get_state_layout
     from slipstream.store.parameters import Segment, Store, initialize
 
     try:
-        layout = Layout(1024, state_layout("adam", 1024), 0, 1)
-        segment = Segment.create(layout.regions()[1], usual_places())
+        layout = Layout(1024, get_state_layout("adam", 1024), 0, 1)
+        segment = Segment.create(layout.locate_regions()[1], list_segment_directories())
         initialize(segment.path, layout, np.zeros(1024, np.float32))
         handle = Store(segment.path, 0)
         optimizer = SharedOptimizer(handle, "adam", 1e-8, 0.99)

@@ -13,7 +13,7 @@ from slipstream.training.evaluation import traffic_baselines
 from slipstream.training.evaluation.evaluate import evaluate
 from slipstream.training.evaluation.intervals import Comparison
 from slipstream.training.evaluation.result import Evaluation, keep_evaluation
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 MAX_SHOWN_INFOS = 20
 
@@ -79,13 +79,14 @@ def _format_returns(e: Evaluation) -> list[str]:
     spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
     lines = [
         f"{e.episodes} episodes, {player}",
-        "return  " + "  ".join(f"{name} {figure(value, 2)}" for name, value in spread.items()),
-        f"IQM     {figure(e.iqm, 2)}  (95 % bootstrap interval {figure(e.iqm_low, 2)} to {figure(e.iqm_high, 2)})",
+        "return  " + "  ".join(f"{name} {format_figure(value, 2)}" for name, value in spread.items()),
+        f"IQM     {format_figure(e.iqm, 2)}  (95 % bootstrap interval {format_figure(e.iqm_low, 2)} "
+        f"to {format_figure(e.iqm_high, 2)})",
         f"length  mean {e.length:.1f}",
     ]
     if e.success_rate is not None:
         lines.append(f"success {100 * e.success_rate:.1f} % of episodes")
-    lines += [f"of {name}  mean return {figure(mean, 2)}" for name, mean in e.agents.items()]
+    lines += [f"of {name}  mean return {format_figure(mean, 2)}" for name, mean in e.agents.items()]
     if e.cut:
         lines.append(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
     return lines
@@ -98,7 +99,8 @@ def _format_info(e: Evaluation) -> list[str]:
         if e.against is not None and name in e.against_info_ranges:
             rows[f"{name}, of {e.against.name}"] = e.against_info_ranges[name]
     lines = [
-        f"info {name:<{max(map(len, rows))}}  " + "  ".join(f"{key} {figure(value, 2)}" for key, value in row.items())
+        f"info {name:<{max(map(len, rows))}}  "
+        + "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items())
         for name, row in rows.items()
     ]
     return lines + ["--json has the other numbers of info"] * (len(e.info_ranges) > MAX_SHOWN_INFOS)
@@ -107,7 +109,7 @@ def _format_info(e: Evaluation) -> list[str]:
 def _format_comparisons(e: Evaluation) -> list[str]:
     lines = [] if e.against is None else [str(e.against)]
     if any("delay" in figures for figures in e.baselines.values()):
-        return [*lines, traffic_baselines.table(e.baselines)]
+        return [*lines, traffic_baselines.format_table(e.baselines)]
     for name, row in e.baselines.items():
         margin = row.get("high", math.inf) - row["difference"]
         cut = f"; its episodes were cut at {row['cut_at']:,} steps" if "cut_at" in row else ""

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import tyro
 
-from slipstream.config.reference import descriptions, kind_of
+from slipstream.config.reference import describe_type, read_field_docs
 
 Options = TypeVar("Options")
 TEXT_COLUMN, MAX_WIDTH = 28, 120
@@ -48,7 +48,7 @@ def _answer_help(cls: type, arguments: list[str], prog: str) -> None:
     plain, annotated = typing.get_type_hints(cls), typing.get_type_hints(cls, include_extras=True)
     usage, lines = [prog], []
     for field in dataclasses.fields(cls):
-        marks, text = typing.get_args(annotated[field.name])[1:], descriptions(cls).get(field.name, "")
+        marks, text = typing.get_args(annotated[field.name])[1:], read_field_docs(cls).get(field.name, "")
         if tyro.conf.Suppress in marks:
             continue
         settings = {key: value for mark in marks if hasattr(mark, "aliases") for key, value in vars(mark).items()}
@@ -60,7 +60,7 @@ def _answer_help(cls: type, arguments: list[str], prog: str) -> None:
             if plain[field.name] is bool:
                 head += f", --no-{name}"
             else:
-                head += f" {settings.get('metavar') or kind_of(plain[field.name])}"
+                head += f" {settings.get('metavar') or describe_type(plain[field.name])}"
         if field.default and field.default is not dataclasses.MISSING:
             values = field.default if isinstance(field.default, tuple) else [field.default]
             text += f" (default: {' '.join(map(str, values))})"

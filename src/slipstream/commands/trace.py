@@ -22,17 +22,27 @@ from slipstream.config.files import load_config
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.system.files import replace_path
-from slipstream.watch.budget import WHAT, budget, seats, traced
+from slipstream.watch.budget import WHAT, budget, list_process_names, read_traces
 
 NAMES = {
-    Counter.T_COLLECT: "collect", Counter.T_ENVIRONMENT: "environment", Counter.T_GRADIENT: "gradient",
-    Counter.T_APPLY: "apply", Counter.T_PULL: "pull", Counter.T_SEND: "send", Counter.T_WAIT: "lock",
-    Counter.T_BLOCKED: "wait", Counter.T_IDLE: "wait", Counter.T_PAUSED: "pause",
-}  # fmt: skip
+    Counter.T_COLLECT: "collect",
+    Counter.T_ENVIRONMENT: "environment",
+    Counter.T_GRADIENT: "gradient",
+    Counter.T_APPLY: "apply",
+    Counter.T_PULL: "pull",
+    Counter.T_SEND: "send",
+    Counter.T_WAIT: "lock",
+    Counter.T_BLOCKED: "wait",
+    Counter.T_IDLE: "wait",
+    Counter.T_PAUSED: "pause",
+}
 ARGUMENTS = {  # what `version` and `amount` of a span are; None: nothing
-    Counter.T_COLLECT: ("version", "steps"), Counter.T_GRADIENT: ("version", None), Counter.T_PULL: ("version", None),
-    Counter.T_SEND: ("version", None), Counter.T_APPLY: ("version", "staleness"),
-}  # fmt: skip
+    Counter.T_COLLECT: ("version", "steps"),
+    Counter.T_GRADIENT: ("version", None),
+    Counter.T_PULL: ("version", None),
+    Counter.T_SEND: ("version", None),
+    Counter.T_APPLY: ("version", "staleness"),
+}
 Spans = NDArray[np.void]
 
 
@@ -50,7 +60,7 @@ class TraceOptions:
     """Print one JSON object."""
 
 
-def trace_command(arguments: list[str]) -> int:
+def run_trace_command(arguments: list[str]) -> int:
     """`slipstream trace RUN`; returns the exit code."""
     a = parse_options(TraceOptions, arguments, "slipstream trace")
     spent = budget(a.run)
@@ -58,7 +68,7 @@ def trace_command(arguments: list[str]) -> int:
     if a.json:
         put({**spent, "timeline": made})
         return 0
-    print(f"{table(spent['workers'])}\n\n{spent['bottleneck']['text']}\n")
+    print(f"{format_table(spent['workers'])}\n\n{spent['bottleneck']['text']}\n")
     if made is None:
         print("no timeline: this run was not trained with --trace")
         return 0
@@ -68,7 +78,7 @@ def trace_command(arguments: list[str]) -> int:
     return 0
 
 
-def table(workers: list[Json]) -> str:
+def format_table(workers: list[Json]) -> str:
     """Fractions of each worker's time, one line each; unused phases are left out."""
     kinds = [k for k in WHAT if any(w["shares"][k] >= 0.0005 for w in workers)]
     wide = max(len(w["name"]) for w in workers)
@@ -84,7 +94,7 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
 
     It is None where the run was not traced. `last`: only so many seconds before the end; 0: all that is kept.
     """
-    by_worker = traced(directory)
+    by_worker = read_traces(directory)
     if not by_worker:
         return None
     lives = [kept for incarnations in by_worker.values() for kept, _ in incarnations.values()]
@@ -96,7 +106,7 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     }
     run = load_config(directory / "config.yaml")
     title = f"{run.env} {run.algorithm} ({run.update})"
-    events = list(timeline(tracks, dict(enumerate(seats(run))), title, begin))
+    events = list(build_timeline(tracks, dict(enumerate(list_process_names(run))), title, begin))
     out = out or directory / "trace.json"
     part = out.with_name(f".{out.name}.part")
     part.write_text(
@@ -104,12 +114,16 @@ def write(directory: Path, out: Path | None = None, last: float = 0.0) -> Json |
     )
     replace_path(part, out)
     return {
-        "file": str(out), "spans": sum(e["ph"] == "X" for e in events), "seconds": end - begin,
+        "file": str(out),
+        "spans": sum(e["ph"] == "X" for e in events),
+        "seconds": end - begin,
         "lost": sum(lost for incarnations in by_worker.values() for _, lost in incarnations.values()),
-    }  # fmt: skip
+    }
 
 
-def timeline(tracks: dict[int, dict[int, Spans]], names: dict[int, str], title: str, begin: float) -> Iterator[Json]:
+def build_timeline(
+    tracks: dict[int, dict[int, Spans]], names: dict[int, str], title: str, begin: float
+) -> Iterator[Json]:
     """Events of the spans of each worker and incarnation; times are since `begin`, which is in their clock."""
     yield {"ph": "M", "name": "process_name", "pid": 1, "tid": 0, "ts": 0, "args": {"name": title}}
     for index, lives in tracks.items():
@@ -118,23 +132,23 @@ def timeline(tracks: dict[int, dict[int, Spans]], names: dict[int, str], title: 
         yield {"ph": "M", "name": "thread_sort_index", **place, "ts": 0, "args": {"sort_index": index}}
         for incarnation, spans in lives.items():
             if incarnation and len(spans):
-                at = nanoseconds(spans["begun"][:1], begin)[0] / 1000
+                at = to_nanoseconds(spans["begun"][:1], begin)[0] / 1000
                 yield {"ph": "i", "s": "t", "name": f"started again ({incarnation})", **place, "ts": at}
-            yield from _events(spans, place, begin)
-    yield from _counters([s for lives in tracks.values() for s in lives.values()], begin)
+            yield from _make_span_events(spans, place, begin)
+    yield from _make_counter_events([s for lives in tracks.values() for s in lives.values()], begin)
 
 
-def nanoseconds(seconds: Any, begin: float) -> Any:
+def to_nanoseconds(seconds: Any, begin: float) -> Any:
     """Whole nanoseconds since `begin`, so that spans which touch do not overlap by rounding."""
     return np.rint((seconds - begin) * 1e9).astype(np.int64)
 
 
-def _events(spans: Spans, place: dict[str, int], begin: float) -> Iterator[Json]:
-    """One event a span; what a collection does between steps of the environment is an event `act` of its own."""
-    for start, end in acting(spans):
-        first, last = nanoseconds(np.array([start, end]), begin).tolist()
+def _make_span_events(spans: Spans, place: dict[str, int], begin: float) -> Iterator[Json]:
+    """Make one event per span, and an `act` event for the time between environment steps."""
+    for start, end in find_acting_spans(spans):
+        first, last = to_nanoseconds(np.array([start, end]), begin).tolist()
         yield {"ph": "X", "name": "act", **place, "ts": first / 1000, "dur": (last - first) / 1000}
-    columns = [nanoseconds(spans["begun"], begin), nanoseconds(spans["ended"], begin)]
+    columns = [to_nanoseconds(spans["begun"], begin), to_nanoseconds(spans["ended"], begin)]
     columns += [spans[name] for name in ("what", "version", "amount")]
     for first, last, what, *values in zip(*(c.tolist() for c in columns), strict=True):
         event = {"ph": "X", "name": NAMES[what], **place, "ts": first / 1000, "dur": (last - first) / 1000}
@@ -143,7 +157,7 @@ def _events(spans: Spans, place: dict[str, int], begin: float) -> Iterator[Json]
         yield event
 
 
-def acting(spans: Spans) -> NDArray[np.float64]:
+def find_acting_spans(spans: Spans) -> NDArray[np.float64]:
     """Begin and end `[N, 2]` of the time before each step of the environment in which actions were chosen.
 
     A span is written when it ends, so the one before a step ended last before it. What a worker did between that and
@@ -159,7 +173,7 @@ def acting(spans: Spans) -> NDArray[np.float64]:
     return np.stack([start, spans["begun"][steps]], 1)
 
 
-def _counters(tracks: list[Spans], begin: float, most: int = 500) -> Iterator[Json]:
+def _make_counter_events(tracks: list[Spans], begin: float, most: int = 500) -> Iterator[Json]:
     """Steps and updates a second, and the mean staleness of the updates, over the whole timeline."""
     updates = np.concatenate([s[s["what"] == Counter.T_APPLY] for s in tracks])
     # a learner takes rollouts, too, but makes no steps
@@ -168,14 +182,15 @@ def _counters(tracks: list[Spans], begin: float, most: int = 500) -> Iterator[Js
     end = max((float(s["ended"].max()) for s in (updates, rollouts) if len(s)), default=begin)
     width = max(0.1, (end - begin) / most)
 
-    def binned(spans: Spans, weights: Any = None) -> Any:
+    def sum_by_bin(spans: Spans, weights: Any = None) -> Any:
         return np.bincount(((spans["ended"] - begin) / width).astype(np.int64), weights, int((end - begin) / width) + 1)
 
-    made = binned(updates)
+    made = sum_by_bin(updates)
     series = {
-        "steps/s": binned(rollouts, rollouts["amount"]) / width, "updates/s": made / width,
-        "staleness": binned(updates, updates["amount"]) / np.maximum(1, made),
-    }  # fmt: skip
+        "steps/s": sum_by_bin(rollouts, rollouts["amount"]) / width,
+        "updates/s": made / width,
+        "staleness": sum_by_bin(updates, updates["amount"]) / np.maximum(1, made),
+    }
     for name, values in series.items():
         for i, value in enumerate(values.tolist()):
             at = round(i * width * 1e6, 3)

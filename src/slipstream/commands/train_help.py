@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from slipstream.commands.parsing import format_entry
 from slipstream.config.reference import Option, groups
-from slipstream.config.registry import short_name
+from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
 from slipstream.errors import unknown
@@ -36,7 +36,7 @@ More options, with their current values: --help GROUP, or --help all
 """
 
 
-def help_text(run: Run, prog: str, group: str | None) -> str:
+def format_help(run: Run, prog: str, group: str | None) -> str:
     """The first screen, or the options of a group with the values that `run` has.
 
     Raises:
@@ -50,12 +50,12 @@ def help_text(run: Run, prog: str, group: str | None) -> str:
     lines = []
     for name, (title, options) in by_group.items():
         if group in (name, "all"):
-            lines.append(f"{name}: {title}" + (f" ({short_name(run.algorithm)})" if name == "algo" else ""))
-            lines += [line for option in options if option.name != "env" for line in _described(option)] + [""]
+            lines.append(f"{name}: {title}" + (f" ({shorten_name(run.algorithm)})" if name == "algo" else ""))
+            lines += [line for option in options if option.name != "env" for line in _format_option(option)] + [""]
     return "\n".join(lines)
 
 
-def _described(option: Option) -> list[str]:
+def _format_option(option: Option) -> list[str]:
     flags = [option.name, *(alias for alias, name in ALIASES.items() if name == option.name)]
     head = ", ".join(f"--{flag.replace('_', '-')}" for flag in flags)
     value = " ".join(map(str, option.value)) if isinstance(option.value, tuple) else str(option.value)

@@ -14,15 +14,15 @@ from typing import Annotated, Any
 import tyro
 
 from slipstream.commands.arguments import OptionalEnvName
-from slipstream.commands.train_help import help_text
+from slipstream.commands.train_help import format_help
 from slipstream.config import hints
-from slipstream.config.arguments import stored_form
+from slipstream.config.arguments import to_stored_form
 from slipstream.config.facts import Access
 from slipstream.config.registry import hyperparameters, names
 from slipstream.config.request import read_request
 from slipstream.config.resolver import draft_run
 from slipstream.config.run import Run
-from slipstream.config.values import ALIASES, Json, option_types
+from slipstream.config.values import ALIASES, Json, get_option_types
 from slipstream.config.yaml_files import parse_yaml
 from slipstream.errors import ConfigError
 
@@ -44,8 +44,8 @@ TRUTH = {
 ENV_WANTED = "train: which environment? For example: slipstream train CartPole-v1"
 
 
-def yaml_option(kind: type, asked: str) -> Any:
-    """An option written in YAML as a value of this kind; `asked` says what is needed."""
+def parse_yaml_option(kind: type, asked: str) -> Any:
+    """Parse an option written in YAML as a value of `kind`; `asked` describes the expected form."""
 
     def parse(texts: list[str]) -> Any:
         try:
@@ -57,40 +57,52 @@ def yaml_option(kind: type, asked: str) -> Any:
         return value
 
     return tyro.constructors.PrimitiveConstructorSpec(
-        nargs=1, metavar="YAML", instance_from_str=parse, is_instance=lambda x: isinstance(x, kind),
-        str_from_instance=lambda x: [json.dumps(stored_form(x) if isinstance(x, dict) else x)],
-    )  # fmt: skip
+        nargs=1,
+        metavar="YAML",
+        instance_from_str=parse,
+        is_instance=lambda x: isinstance(x, kind),
+        str_from_instance=lambda x: [json.dumps(to_stored_form(x) if isinstance(x, dict) else x)],
+    )
 
 
-Mapping = Annotated[dict[str, Any], yaml_option(dict, "a YAML mapping is needed, such as '{gravity: -5.0}'")]
+Mapping = Annotated[dict[str, Any], parse_yaml_option(dict, "a YAML mapping is needed, such as '{gravity: -5.0}'")]
 
 
 def parse(options: Run, arguments: list[str], prog: str) -> Any:
     """`arguments` over `options`, by tyro: errors name the nearest options and exit with code 2."""
     if asks := [i for i, a in enumerate(arguments) if a in ("-h", "--help")]:
         group = next((a for a in arguments[asks[0] + 1 :][:1] if not a.startswith("-") and a != options.env), None)
-        print(help_text(options, prog, group), end="")
+        print(format_help(options, prog, group), end="")
         sys.exit(0)
     hyper = type(options.algo)
-    cls = _options_class(hyper)
+    cls = _make_options_class(hyper)
     check_flags(arguments, options, prog)
     values = {f.name: getattr(options, f.name) for f in dataclasses.fields(Run)}
     default = cls(**values, **OF_THE_COMMAND)
-    return tyro.cli(cls, default=default, args=_spell_booleans(_plain_values(arguments), cls), prog=prog)
+    return tyro.cli(cls, default=default, args=_spell_booleans(_normalize_none_values(arguments), cls), prog=prog)
 
 
-def _options_class(hyper: type) -> type:
+def _make_options_class(hyper: type) -> type:
     """The command line of a run whose algorithm has the hyperparameters `hyper`."""
 
     class Options(Run):
         pass
 
-    hints = option_types(Run)
+    hints = get_option_types(Run)
     Options.__annotations__ = {
-        **hints, "env": OptionalEnvName, "env_kwargs": Mapping, "evaluate_env_kwargs": Mapping, "algo": hyper,
-        "preset": bool, "run": str | None, "config": str | None, "show": typing.Literal["auto", "plain", "none"],
-        "notify": str, "json": bool, "resume": bool,
-    }  # fmt: skip
+        **hints,
+        "env": OptionalEnvName,
+        "env_kwargs": Mapping,
+        "evaluate_env_kwargs": Mapping,
+        "algo": hyper,
+        "preset": bool,
+        "run": str | None,
+        "config": str | None,
+        "show": typing.Literal["auto", "plain", "none"],
+        "notify": str,
+        "json": bool,
+        "resume": bool,
+    }
     for f in dataclasses.fields(Run):
         missing = f.default is dataclasses.MISSING
         setattr(Options, f.name, dataclasses.field(default_factory=f.default_factory) if missing else f.default)  # type: ignore[arg-type]
@@ -99,14 +111,14 @@ def _options_class(hyper: type) -> type:
     return dataclass(frozen=True)(Options)
 
 
-def options_of(cls: type, where: str = "") -> Json:
+def list_option_types(cls: type, where: str = "") -> Json:
     """Every option by its name on the command line, without dashes, and its type."""
     kinds: Json = {}
-    hints = option_types(cls)
+    hints = get_option_types(cls)
     for f in dataclasses.fields(cls):
         name, hint = f"{where}{f.name}".replace("_", "-"), hints[f.name]
         if dataclasses.is_dataclass(hint):
-            kinds |= options_of(typing.cast(type, hint), f"{name}.")
+            kinds |= list_option_types(typing.cast(type, hint), f"{name}.")
         else:
             kinds[name] = hint
     return kinds
@@ -118,7 +130,7 @@ def check_flags(arguments: list[str], run: Run, prog: str) -> None:
     Raises:
         ConfigError: there is one.
     """
-    known = options_of(_options_class(type(run.algo)))
+    known = list_option_types(_make_options_class(type(run.algo)))
     known |= {_negate(name): kind for name, kind in known.items() if kind in BOOLEANS} | {"help": bool}
     for name in (a[2:].partition("=")[0].replace("_", "-") for a in arguments if a.startswith("--")):
         if name not in known:
@@ -138,14 +150,14 @@ def _negate(flag: str) -> str:
 
 def _list_boolean_flags() -> set[str]:
     """List every boolean option by its name on the command line, also those of all built-in algorithms."""
-    kinds = [*options_of(Run).items(), *((name, type(value)) for name, value in OF_THE_COMMAND.items())]
-    kinds += [pair for name in names("algorithm") for pair in options_of(hyperparameters(name), "algo.").items()]
+    kinds = [*list_option_types(Run).items(), *((name, type(value)) for name, value in OF_THE_COMMAND.items())]
+    kinds += [pair for name in names("algorithm") for pair in list_option_types(hyperparameters(name), "algo.").items()]
     return {f"--{name}" for name, kind in kinds if kind in BOOLEANS}
 
 
-def _plain_values(arguments: list[str]) -> list[str]:
+def _normalize_none_values(arguments: list[str]) -> list[str]:
     """`none` and `null`, as files have it, where a number may be None."""
-    kinds = {name: typing.get_args(hint) for name, hint in options_of(Run).items()}
+    kinds = {name: typing.get_args(hint) for name, hint in list_option_types(Run).items()}
     known = {f"--{name}" for name, union in kinds.items() if type(None) in union and str not in union}
     out = list(arguments)
     for i, argument in enumerate(arguments):
@@ -161,7 +173,7 @@ def _plain_values(arguments: list[str]) -> list[str]:
 
 def _spell_booleans(arguments: list[str], cls: type) -> list[str]:
     """Write `--flag`, `--no-flag` and `--flag false` as the parser needs them for each boolean option."""
-    kinds = {f"--{name}": kind for name, kind in options_of(cls).items() if kind in BOOLEANS}
+    kinds = {f"--{name}": kind for name, kind in list_option_types(cls).items() if kind in BOOLEANS}
     negated = {f"--{_negate(flag[2:])}": flag for flag in kinds}
     spelled, rest = [], list(arguments)
     while rest:
@@ -181,7 +193,7 @@ def _spell_booleans(arguments: list[str], cls: type) -> list[str]:
     return spelled
 
 
-def _value_of(arguments: list[str], *names: str) -> str | None:
+def _find_option_value(arguments: list[str], *names: str) -> str | None:
     for i, a in enumerate(arguments):
         for name in names:
             if a == name and i + 1 < len(arguments):
@@ -206,63 +218,65 @@ class Asked:
     parsed: Any
 
 
-def option_names(arguments: list[str]) -> list[str]:
+def list_given_options(arguments: list[str]) -> list[str]:
     """The options of a run that a command line gives, by their dotted names."""
     words = (a[2:].partition("=")[0].replace("_", "-") for a in arguments if a.startswith("--"))
     dotted = (re.sub(r"(^|\.)no-", r"\1", word).replace("-", "_") for word in words)
     return [name for name in dotted if name not in (*OF_THE_COMMAND, "help")]
 
 
-def named(arguments: list[str], parsed: object) -> Json:
-    """These options with their values."""
-    return {name: functools.reduce(getattr, name.split("."), parsed) for name in option_names(arguments)}
+def select_options(arguments: list[str], parsed: object) -> Json:
+    """Return the options that the command line gives, with their parsed values."""
+    return {name: functools.reduce(getattr, name.split("."), parsed) for name in list_given_options(arguments)}
 
 
 def _draft_for_parser(env: str | None, arguments: list[str]) -> Run:
     """Return the run that the flags are parsed over, which gives their types and the values in --help."""
-    texts = {name: _value_of(arguments, f"--{name}") for name in ("config", "algorithm", "update", "explore")}
+    texts = {name: _find_option_value(arguments, f"--{name}") for name in ("config", "algorithm", "update", "explore")}
     settings: Json = {name: text for name, text in texts.items() if text is not None}
-    if (every := _value_of(arguments, "--hierarchy.every") or "").isdecimal():
+    if (every := _find_option_value(arguments, "--hierarchy.every") or "").isdecimal():
         settings["hierarchy.every"] = int(every)
     request = read_request(env, settings, preset="--no-preset" not in arguments)
-    return draft_run(request, Access(by_id=bool(env or texts["config"])), option_names(arguments))
+    return draft_run(request, Access(by_id=bool(env or texts["config"])), list_given_options(arguments))
 
 
-def asked_for(arguments: list[str], prog: str = "slipstream train") -> Asked:
+def parse_train_arguments(arguments: list[str], prog: str = "slipstream train") -> Asked:
     """Parse the arguments of `slipstream train`."""
-    env, arguments = without_env([canonical(a) for a in arguments])  # as other tools have it
-    file = _value_of(arguments, "--config")
+    env, arguments = split_env_argument([expand_alias(a) for a in arguments])  # as other tools have it
+    file = _find_option_value(arguments, "--config")
     if env is None:
         try:
-            env, *arguments = first_named(arguments, ENV_WANTED)
+            env, *arguments = move_subject_to_front(arguments, ENV_WANTED)
         except ConfigError:
             if file is None and not {"-h", "--help"} & set(arguments):
                 raise
     draft = _draft_for_parser(env, arguments)
     parsed = parse(draft, [draft.env, *arguments], prog)
-    return Asked(draft.env, named(arguments, parsed) | ({"config": file} if file else {}), parsed.preset, parsed)
+    return Asked(
+        draft.env, select_options(arguments, parsed) | ({"config": file} if file else {}), parsed.preset, parsed
+    )
 
 
 def train_options(arguments: list[str]) -> tuple[Run, Any]:
     """The run that `slipstream train` would make of its options, and all options: also where and how to show it."""
     from slipstream.training.session.planning import make_plan, make_request
-    from slipstream.training.session.precision import with_precision
+    from slipstream.training.session.precision import decide_precision
 
-    asked = asked_for(arguments)
+    asked = parse_train_arguments(arguments)
     request, objects = make_request(asked.env, None, asked.settings, preset=asked.preset)
-    return with_precision(make_plan(request, objects), objects, None).run, asked.parsed
+    return decide_precision(make_plan(request, objects), objects, None).run, asked.parsed
 
 
-def without_env(arguments: list[str]) -> tuple[str | None, list[str]]:
+def split_env_argument(arguments: list[str]) -> tuple[str | None, list[str]]:
     """The value of `--env`, and the other arguments."""
-    env = _value_of(arguments, "--env", "--env-id")
+    env = _find_option_value(arguments, "--env", "--env-id")
     if env is None:
         return None, arguments
     at = next(i for i, a in enumerate(arguments) if a.partition("=")[0] in ("--env", "--env-id"))
     return env, [*arguments[:at], *arguments[at + (1 if "=" in arguments[at] else 2) :]]
 
 
-def canonical(argument: str) -> str:
+def expand_alias(argument: str) -> str:
     """An argument with an alias replaced by its option; `--update.quorum` stands for `--rule.quorum`."""
     flag, equals, value = argument.partition("=")
     if flag.startswith("--") and (name := (ALIASES | {"algo": "algorithm"}).get(flag[2:].replace("-", "_"))):
@@ -270,8 +284,8 @@ def canonical(argument: str) -> str:
     return f"--rule.{argument[9:]}" if argument.startswith("--update.") else argument
 
 
-def first_named(arguments: list[str], wanted: str) -> list[str]:
-    """Move what a command is about, an environment's id or a run, to the front, where it is looked up.
+def move_subject_to_front(arguments: list[str], wanted: str) -> list[str]:
+    """Move a command's positional argument, an environment id or a run, to the front.
 
     Raises:
         ConfigError: there is nothing but options; `wanted` says what is missing.

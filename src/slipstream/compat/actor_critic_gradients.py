@@ -19,10 +19,14 @@ if TYPE_CHECKING:
     from slipstream.compat.critics_backprop import ActorCriticDerivative
 
 
-def of_sac(
-    hyper: sac.Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
+def differentiate_sac(
+    hyper: sac.Hyperparameters,
+    net: ActorCriticDerivative,
+    batch: Batch,
+    steps: int,
+    horizon: int,
     target: ActorCriticDerivative,
-) -> dict[str, float]:  # fmt: skip
+) -> dict[str, float]:
     """The gradient of `sac.loss`, derived by hand."""
 
     def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:
@@ -40,10 +44,14 @@ def of_sac(
 
 
 def differentiate_with(
-    hyper: sac.Hyperparameters, net: ActorCriticDerivative, batch: Batch, target: ActorCriticDerivative,
-    critics_grad: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]], average: bool = False,
-) -> dict[str, float]:  # fmt: skip
-    """As `of_sac`, with the critic loss given by `critics_grad`.
+    hyper: sac.Hyperparameters,
+    net: ActorCriticDerivative,
+    batch: Batch,
+    target: ActorCriticDerivative,
+    critics_grad: Callable[[Array, Array, Array], tuple[Array, dict[str, float]]],
+    average: bool = False,
+) -> dict[str, float]:
+    """As `differentiate_sac`, with the critic loss given by `critics_grad`.
 
     That function takes the Q-values `[critics, N, quantiles]`, the target critics' Q-values of the next actions, and
     those actions' entropy cost `[N]`. It returns the gradient with respect to the Q-values, and its metrics. `average`
@@ -96,10 +104,14 @@ def draw(params: Array, noise: Array) -> tuple[Array, Array, Array]:
     return np.tanh(raw), log_prob.sum(-1), deviation
 
 
-def of_td3(
-    hyper: td3.Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
+def differentiate_td3(
+    hyper: td3.Hyperparameters,
+    net: ActorCriticDerivative,
+    batch: Batch,
+    steps: int,
+    horizon: int,
     target: ActorCriticDerivative,
-) -> dict[str, float]:  # fmt: skip
+) -> dict[str, float]:
     """The gradient of `td3.loss`, derived by hand."""
     n, obs, action, most = batch.samples, batch.obs, batch.action, hyper.target_noise_clip
     noise = np.clip(hyper.target_noise * batch.rng.standard_normal(action.shape, dtype=np.float32), -most, most)
@@ -135,10 +147,14 @@ def of_td3(
     return {**terms, "policy_loss": policy_loss, "saturation": saturation(outputs)}
 
 
-def of_tqc(
-    hyper: tqc.Hyperparameters, net: ActorCriticDerivative, batch: Batch, steps: int, horizon: int,
+def differentiate_tqc(
+    hyper: tqc.Hyperparameters,
+    net: ActorCriticDerivative,
+    batch: Batch,
+    steps: int,
+    horizon: int,
     target: ActorCriticDerivative,
-) -> dict[str, float]:  # fmt: skip
+) -> dict[str, float]:
     """The gradient of `tqc.loss`, derived by hand."""
 
     def critics_grad(q: Array, later: Array, cost: Array) -> tuple[Array, dict[str, float]]:

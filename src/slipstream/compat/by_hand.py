@@ -18,14 +18,14 @@ from slipstream.nets.multi_policy import Network
 TOLERANCE = 1e-3  # of the gradient's norm
 
 
-def derivatives(run: Run, networks: Sequence[Network], log: Callable[..., None]) -> list[Any]:
+def make_derivatives(run: Run, networks: Sequence[Network], log: Callable[..., None]) -> list[Any]:
     """The backward passes in NumPy of a network and its target network; empty if they need autograd."""
     sparse = run.net.sparse and run.net.activation == "relu" and run.split.threads == 1
-    layers = sparse_backprop.SparseLayers if sparse and library.loaded() else critics_backprop.Layers
+    layers = sparse_backprop.SparseLayers if sparse and library.get_library() else critics_backprop.Layers
     each = [
-        critics_backprop.derivative_of(network, i == 0, layers)
+        critics_backprop.make_derivative(network, i == 0, layers)
         if isinstance(network, ActorCritic)
-        else (numpy_backprop.derivative_of(network) if run.split.threads == 1 else None)  # NumPy has one thread
+        else (numpy_backprop.make_derivative(network) if run.split.threads == 1 else None)  # NumPy has one thread
         for i, network in enumerate(networks)
     ]
     if None in each:
@@ -35,7 +35,7 @@ def derivatives(run: Run, networks: Sequence[Network], log: Callable[..., None])
     return each
 
 
-def disagreement(run: Run, networks: Sequence[Network], in_numpy: list[Any], batch: object, steps: int) -> str:
+def compare_with_autograd(run: Run, networks: Sequence[Network], in_numpy: list[Any], batch: object, steps: int) -> str:
     """How `differentiate` departs from `loss` on a batch; empty if it does not. Gradients are zero before and after."""
     algorithm, gradients = (
         find_algorithm(run.algorithm),

@@ -19,8 +19,8 @@ from slipstream.rollout import Array
 
 Room = dict[int, list[Array]]  # buffers for the hidden activations, by batch size
 Gradients = list[tuple[Tensor, Tensor]]  # by weights and biases of each layer
-LARGE = 192 * 192  # the layer size from which skipping inactive units pays,
-PICKING = 180  # and the cost of gathering the active ones, in rows of the matrix multiplication
+MIN_SPARSE_LAYER_SIZE = 192 * 192  # the layer size from which skipping inactive units pays,
+GATHER_COST_ROWS = 180  # and the cost of gathering the active ones, in rows of the matrix multiplication
 THROUGH_RELU, THROUGH_TANH = torch.ops.aten.threshold_backward.grad_input, torch.ops.aten.tanh_backward.grad_input
 SILU, THROUGH_SILU = torch.ops.aten.silu.out, torch.ops.aten.silu_backward.grad_input
 
@@ -34,7 +34,12 @@ class Layers:
         self.turned = [w.t() for w in weights]
         self.widths = [w.shape[0] for w in weights]
         self.results: Room = {}
-        self.folds = self.relu and len(weights) > 2 and weights[-1].shape[1] == 1 and weights[-2].numel() >= LARGE
+        self.folds = (
+            self.relu
+            and len(weights) > 2
+            and weights[-1].shape[1] == 1
+            and weights[-2].numel() >= MIN_SPARSE_LAYER_SIZE
+        )
         self.seen: list[Array] = []  # what went into each layer
         self.sums: list[Tensor] = []  # the pre-activations, which SiLU's derivative needs
 
@@ -72,7 +77,11 @@ class Layers:
             self._fill(layer, seen[layer][:learned], found[:learned])
             if not layer:
                 return found.numpy()
-            if self.folds and layer == len(seen) - 1 and (two := self._last_two(found, seen, learned)) is not None:
+            if (
+                self.folds
+                and layer == len(seen) - 1
+                and (two := self._backpropagate_last_layers(found, seen, learned)) is not None
+            ):
                 found, layer = two, layer - 1
             else:  # of one column the product is quicker without the library's
                 found = found * self.turned[layer] if found.shape[1] == 1 else found @ self.turned[layer]
@@ -108,19 +117,19 @@ class Layers:
             w.copy_(seen.t() @ grad)
         torch.sum(grad, 0, out=b)
 
-    def _last_two(self, grad: Tensor, seen: list[Tensor], learned: int) -> Tensor | None:
+    def _backpropagate_last_layers(self, grad: Tensor, seen: list[Tensor], learned: int) -> Tensor | None:
         """Fill the last hidden layer's gradients and return its input gradient; None if that saves nothing.
 
         With one output, a unit's gradient is the output's times the unit's weight where the unit is active. So units
         that are active in all rows share one column, as do those that are never active: often half of a critic's units.
         """
         rows = len(grad) + learned  # of both products
-        if rows < 2 * PICKING:
+        if rows < 2 * GATHER_COST_ROWS:
             return None
         *_, before, units = seen
         always = units.amin(0).numpy() > 0
         (others,) = ((units.amax(0).numpy() > 0) ^ always).nonzero()
-        if rows * (1 - len(others) / len(always)) < PICKING:
+        if rows * (1 - len(others) / len(always)) < GATHER_COST_ROWS:
             return None
         # columns: off, on, the others, and some more for a width that the library is quick with
         picked, column = np.zeros(-(-(2 + len(others)) // 8) * 8, np.int64), always.astype(np.int64)
@@ -148,17 +157,21 @@ class ActorCriticDerivative:
         self.policy, self.inputs, activation = policy, policy.torso.numpy_inputs, policy.net.activation
         linear: list[Any] = [*cast(Any, policy.torso).layers, policy.pi]
         self.actor = layers(
-            [layer.weight.detach().t() for layer in linear], [layer.bias.detach() for layer in linear],
-            [(layer.weight.grad.t(), layer.bias.grad) for layer in linear], activation,
-        )  # fmt: skip
+            [layer.weight.detach().t() for layer in linear],
+            [layer.bias.detach() for layer in linear],
+            [(layer.weight.grad.t(), layer.bias.grad) for layer in linear],
+            activation,
+        )
         pairs: list[Any] = list(zip(policy.weights, policy.biases, strict=True))
         self.critics = [
             layers(
-                [w.detach()[c] for w, _ in pairs], [b.detach()[c, 0] for _, b in pairs],
-                [(w.grad[c], b.grad[c, 0]) for w, b in pairs], activation,
+                [w.detach()[c] for w, _ in pairs],
+                [b.detach()[c, 0] for _, b in pairs],
+                [(w.grad[c], b.grad[c, 0]) for w, b in pairs],
+                activation,
             )
             for c in range(policy.critics.count)
-        ]  # fmt: skip
+        ]
         if not learns:
             for critic in self.critics:  # one critic at a time, so that its buffers stay in the CPU cache
                 critic.results = self.critics[0].results
@@ -194,7 +207,7 @@ class ActorCriticDerivative:
         return np.asarray(sum(f for f in found if len(f)))
 
 
-def derivative_of(
+def make_derivative(
     policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers
 ) -> ActorCriticDerivative | None:
     """The derivative where torso and critics are plain layers; None for any other."""

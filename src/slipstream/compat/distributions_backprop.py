@@ -26,35 +26,40 @@ def differentiable(
         z = (action - mean) * inverse
         log_prob = (-0.5 * z * z - log_std).sum(-1) - 0.5 * math.log(2 * math.pi) * z.shape[-1]
 
-        def gaussian(by_log_prob: Array, by_entropy: Array) -> Array:
+        def differentiate_gaussian(by_log_prob: Array, by_entropy: Array) -> Array:
             g, h = by_log_prob[..., None], by_entropy[..., None]
             return np.concatenate([g * z * inverse, g * (z * z - 1) + h], -1)
 
-        return log_prob, log_std.sum(-1) + 0.5 * math.log(2 * math.pi * math.e) * z.shape[-1], gaussian
+        return log_prob, log_std.sum(-1) + 0.5 * math.log(2 * math.pi * math.e) * z.shape[-1], differentiate_gaussian
     if head.kind == "categorical":
-        return _choice(params, action, mask)
+        return _evaluate_categorical(params, action, mask)
     if head.kind == "mixed":
         (choices, numbers), ((logits, chosen, allowed), rest) = head.halves, head.cut(params, action, mask)
         one = differentiable(choices, logits, chosen.astype(np.int64), allowed)
         other = differentiable(numbers, *rest)
 
-        def both(by_log_prob: Array, by_entropy: Array) -> Array:
+        def differentiate_hybrid(by_log_prob: Array, by_entropy: Array) -> Array:
             return np.concatenate([grad(by_log_prob, by_entropy) for grad in (one[2], other[2])], -1)
 
-        return one[0] + other[0], one[1] + other[1], both
+        return one[0] + other[0], one[1] + other[1], differentiate_hybrid
     cuts = np.cumsum(head.sizes)[:-1]
     masks = [None] * len(head.sizes) if mask is None else np.split(mask, cuts, -1)
     components = [
-        _choice(p, action[..., i], m) for i, (p, m) in enumerate(zip(np.split(params, cuts, -1), masks, strict=True))
+        _evaluate_categorical(p, action[..., i], m)
+        for i, (p, m) in enumerate(zip(np.split(params, cuts, -1), masks, strict=True))
     ]
 
-    def several(by_log_prob: Array, by_entropy: Array) -> Array:
+    def differentiate_multi_discrete(by_log_prob: Array, by_entropy: Array) -> Array:
         return np.concatenate([grad(by_log_prob, by_entropy) for _, _, grad in components], -1)
 
-    return np.add.reduce([f[0] for f in components]), np.add.reduce([f[1] for f in components]), several
+    return (
+        np.add.reduce([f[0] for f in components]),
+        np.add.reduce([f[1] for f in components]),
+        differentiate_multi_discrete,
+    )
 
 
-def _choice(logits: Array, action: Array, mask: Array | None) -> tuple[Array, Array, Backward]:
+def _evaluate_categorical(logits: Array, action: Array, mask: Array | None) -> tuple[Array, Array, Backward]:
     if mask is not None:
         logits = np.where(mask, logits, np.float32(MASKED))
     logp = logits - logits.max(-1, keepdims=True)

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from slipstream.nets import blas
 from slipstream.rollout import Array
 
-LARGE = 128  # units from which it learns every rollout, not only those within which an episode begins
+LARGE_LSTM_UNITS = 128  # units from which it learns every rollout, not only those within which an episode begins
 
 
 class Seen(NamedTuple):
@@ -73,7 +73,7 @@ def run(x: Tensor, state: Tensor, starts: Tensor, weights: list[Array]) -> tuple
     return outputs, c, seen
 
 
-def grads(grad: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
+def compute_gate_gradients(grad: Array, seen: Seen, starts: Array, w_rec: Array) -> Array:
     """The gradient of the gates' pre-activations `[4 H, T * B]`, from that of the outputs `[T, H, B]`."""
     T, H, B = grad.shape
     i, f, new, out = seen.gates.reshape(T, 4, H, B).swapaxes(0, 1)
@@ -109,9 +109,9 @@ class Recurrence(torch.autograd.Function):
     @staticmethod
     @torch.autograd.function.once_differentiable  # type: ignore[untyped-decorator]
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
-        """See `grads`."""
+        """See `compute_gate_gradients`."""
         seen, (w_in, w_rec, *_) = ctx.seen, ctx.weights
-        by_gates = grads(np.ascontiguousarray(grad.numpy().swapaxes(1, 2)), seen, ctx.starts, w_rec)
+        by_gates = compute_gate_gradients(np.ascontiguousarray(grad.numpy().swapaxes(1, 2)), seen, ctx.starts, w_rec)
         T, H, B = seen.hidden.shape
         x = torch.from_numpy((by_gates.T @ w_in).reshape(T, B, -1)) if ctx.needs_input_grad[0] else None
         before = seen.hidden.swapaxes(1, 2).reshape(T * B, H)
@@ -130,8 +130,10 @@ def act(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor
     return torch.from_numpy(outputs.swapaxes(1, 2).copy()), torch.from_numpy(np.concatenate([outputs[-1], c]).T.copy())
 
 
-def accelerate(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor, carry: bool) -> tuple[Tensor, Tensor] | None:
+def run_lstm(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor, carry: bool) -> tuple[Tensor, Tensor] | None:
     """Compute an LSTM as a `cores.Accelerator`."""
     if not carry:
-        return (learn(cell, x, state, starts), state) if starts[1:].any() or cell.hidden_size >= LARGE else None
+        return (
+            (learn(cell, x, state, starts), state) if starts[1:].any() or cell.hidden_size >= LARGE_LSTM_UNITS else None
+        )
     return None if torch.is_grad_enabled() else act(cell, x, state, starts)

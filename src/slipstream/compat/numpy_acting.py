@@ -8,7 +8,7 @@ from typing import Any, cast
 import numpy as np
 
 from slipstream.nets import blas
-from slipstream.nets.acting import torch_forward
+from slipstream.nets.acting import make_torch_forward
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM
@@ -17,48 +17,48 @@ from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array, Forward
 
 
-def numpy_forward(policy: Policy) -> tuple[Forward, Forward]:
+def make_numpy_forward(policy: Policy) -> tuple[Forward, Forward]:
     """(parameters, values) of one step, computed in NumPy from views of the policy's parameters."""
     blas.warm_up()
-    torso = _numpy_mlp(cast(MLP, policy.torso))
-    value_torso = _numpy_mlp(cast(MLP, policy.value_torso)) if policy.value_torso is not None else None
-    core = _numpy_lstm(policy) if policy.core is not None else None
-    pi_w, pi_b = _view(policy.pi.weight).T, _view(policy.pi.bias)
+    torso = _make_numpy_mlp(cast(MLP, policy.torso))
+    value_torso = _make_numpy_mlp(cast(MLP, policy.value_torso)) if policy.value_torso is not None else None
+    core = _make_numpy_lstm(policy) if policy.core is not None else None
+    pi_w, pi_b = _view_as_array(policy.pi.weight).T, _view_as_array(policy.pi.bias)
     judged = isinstance(policy, ActorCritic)
-    v_w, v_b = (None, None) if judged else (_view(policy.v.weight).T, _view(policy.v.bias))
-    log_std = _view(policy.deviations) if policy.deviations is not None else None
+    v_w, v_b = (None, None) if judged else (_view_as_array(policy.v.weight).T, _view_as_array(policy.v.bias))
+    log_std = _view_as_array(policy.deviations) if policy.deviations is not None else None
 
     own = policy.own
 
-    def features(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+    def compute_features(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         x = torso(obs if own is None else obs[:, :own])
         return core(x, state, starts) if core is not None else (x, state)
 
     def act(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
-        x, state = features(obs, state, starts)
+        x, state = compute_features(obs, state, starts)
         params = x @ pi_w
         params += pi_b
         if log_std is not None:
             params = np.concatenate([params, np.broadcast_to(log_std, (len(params), len(log_std)))], -1)
         return params, state
 
-    def value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+    def compute_value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         if value_torso is not None:
             x = value_torso(obs)
         else:
-            x, state = features(obs, state, starts)
+            x, state = compute_features(obs, state, starts)
         return (x @ v_w + v_b)[:, 0], state
 
-    return act, torch_forward(policy)[1] if judged else value
+    return act, make_torch_forward(policy)[1] if judged else compute_value
 
 
-def _view(p: Any) -> Array:
+def _view_as_array(p: Any) -> Array:
     return cast(Array, p.detach().numpy())  # shares memory: sees every pull
 
 
-def _numpy_mlp(mlp: MLP) -> Callable[[Array], Array]:
-    layers = [(_view(layer.weight).T, _view(layer.bias)) for layer in cast(Any, mlp.layers)]
-    inputs, activation = mlp.numpy_inputs, IN_NUMPY[mlp.activation_name]
+def _make_numpy_mlp(mlp: MLP) -> Callable[[Array], Array]:
+    layers = [(_view_as_array(layer.weight).T, _view_as_array(layer.bias)) for layer in cast(Any, mlp.layers)]
+    inputs, activation = mlp.prepare_numpy_inputs, IN_NUMPY[mlp.activation_name]
 
     def forward(x: Array) -> Array:
         x = inputs(x)
@@ -71,10 +71,10 @@ def _numpy_mlp(mlp: MLP) -> Callable[[Array], Array]:
     return forward
 
 
-def _numpy_lstm(policy: Policy) -> Callable[[Array, Array, Array], tuple[Array, Array]]:
+def _make_numpy_lstm(policy: Policy) -> Callable[[Array, Array, Array], tuple[Array, Array]]:
     core = cast(LSTM, policy.core).cell
-    w_in, w_rec = _view(core.weight_ih_l0).T, _view(core.weight_hh_l0).T
-    b_in, b_rec = _view(core.bias_ih_l0), _view(core.bias_hh_l0)
+    w_in, w_rec = _view_as_array(core.weight_ih_l0).T, _view_as_array(core.weight_hh_l0).T
+    b_in, b_rec = _view_as_array(core.bias_ih_l0), _view_as_array(core.bias_hh_l0)
     n = core.hidden_size
 
     def forward(x: Array, state: Array, starts: Array) -> tuple[Array, Array]:

@@ -17,7 +17,7 @@ from slipstream.nets.policy import Policy
 from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array
 
-MOST = 300_000
+MAX_WEIGHTS = 300_000
 """Weights up to which this is faster than autograd."""
 
 
@@ -41,7 +41,7 @@ class Linear(NamedTuple):
         np.add.reduce(grad, 0, out=self.db)  # half the time of `np.sum`
 
 
-def linear(layer: Any) -> Linear:
+def view_linear_layer(layer: Any) -> Linear:
     """The views of an nn.Linear of a flattened policy."""
     parameters = layer.weight, layer.bias
     return Linear(*(p.detach().numpy() for p in parameters), *(p.grad.numpy() for p in parameters))
@@ -52,7 +52,10 @@ class Torso:
 
     def __init__(self, torso: MLP) -> None:
         blas.warm_up()
-        self.layers, self.relu = [linear(layer) for layer in cast(Any, torso.layers)], torso.activation_name == "relu"
+        self.layers, self.relu = (
+            [view_linear_layer(layer) for layer in cast(Any, torso.layers)],
+            torso.activation_name == "relu",
+        )
         self.relative = torso.relative
         self.seen: list[Array] = []  # what went into each layer, and the features
         self.zeros = [np.zeros_like(layer.b) for layer in self.layers]  # `maximum` is slow with a single 0
@@ -60,7 +63,7 @@ class Torso:
     def forward(self, x: Array) -> Array:
         """Features `[N, F]`."""
         if self.relative is not None:
-            x = self.relative.of_array(x)
+            x = self.relative.transform_array(x)
         self.seen = [x]
         for layer, zeros in zip(self.layers, self.zeros, strict=True):
             x = layer.forward(x)
@@ -87,7 +90,7 @@ class Derivative:
         self.head, self.shape, self.own = policy.head, policy.shape, policy.own
         self.torso = Torso(cast(MLP, policy.torso))
         self.critic = None if policy.value_torso is None else Torso(cast(MLP, policy.value_torso))
-        self.pi, self.v = linear(policy.pi), linear(policy.v)
+        self.pi, self.v = view_linear_layer(policy.pi), view_linear_layer(policy.v)
         self.seen = np.zeros((0, 0), np.float32)  # observations, for the critic
         self.log_std = None if policy.log_std is None else policy.log_std.detach().numpy()
         self.log_std_gradient = None if policy.log_std is None else cast(Any, policy.log_std.grad).numpy()
@@ -140,11 +143,11 @@ class Derivative:
         self.torso.backward(grad)
 
 
-def derivative_of(policy: Network) -> Derivative | None:
+def make_derivative(policy: Network) -> Derivative | None:
     """The derivative of a small plain MLP without SiLU, core, quantiles or members; None for any other, or several."""
     if type(policy) is not Policy or policy.net.activation == "silu":
         return None
     plain = all(type(t) is MLP for t in (policy.torso, policy.value_torso or policy.torso))
-    small = sum(p.numel() for name, p in policy.named_parameters() if not name.startswith("novelty.")) <= MOST
+    small = sum(p.numel() for name, p in policy.named_parameters() if not name.startswith("novelty.")) <= MAX_WEIGHTS
     several = policy.spread is not None or policy.ensemble is not None
     return Derivative(policy) if plain and small and policy.core is None and not several else None

@@ -19,13 +19,15 @@ if TYPE_CHECKING:
     from slipstream.compat.numpy_backprop import Derivative
 
 
-def of_a3c(hyper: a3c.Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:
+def differentiate_a3c(
+    hyper: a3c.Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int
+) -> dict[str, float]:
     """The gradient of `a3c.loss`, derived by hand.
 
     dL/d log pi(a|s) = -A, dL/dH = -beta, dL/dV = c_v (V - R).
     """
     if hyper.hindsight:
-        return of_impala(hyper.corrected(), net, rollout, steps, horizon)
+        return differentiate_impala(hyper.corrected(), net, rollout, steps, horizon)
     r, T = rollout, len(rollout.action)
     params, value = net.forward(r.observations())
     advantage, target = advantages(hyper, r, value)
@@ -46,7 +48,7 @@ def of_a3c(hyper: a3c.Hyperparameters, net: Derivative, rollout: Rollout, steps:
     }
 
 
-def of_impala(
+def differentiate_impala(
     hyper: impala.Hyperparameters, net: Derivative, rollout: Rollout, steps: int, horizon: int
 ) -> dict[str, float]:
     """The gradient of `impala.loss`, derived by hand.
@@ -76,7 +78,7 @@ def of_impala(
     }
 
 
-def of_ppo(
+def differentiate_ppo(
     hyper: ppo.Hyperparameters, net: Derivative, batch: dict[str, Array], steps: int, horizon: int
 ) -> dict[str, float]:
     """The gradient of `ppo.loss` without a proximal policy or weights of samples, derived by hand.

@@ -28,7 +28,7 @@ class SignalsByLane:
 
     def __init__(self, simulation: Simulation) -> None:
         simulation.begin(0)
-        self._survey(simulation.sumo)
+        self._survey_network(simulation.sumo)
         simulation.possible_agents = list(self.lights)
         most = max(map(len, self.greens))
         self.widest = max(map(len, self.lanes))
@@ -47,7 +47,7 @@ class SignalsByLane:
             rows.fixed[i, len(greens) : max(map(len, self.greens))] = False
         rows.masked = True
 
-    def _survey(self, sumo: Any) -> None:
+    def _survey_network(self, sumo: Any) -> None:
         """The lights that can choose between phases, their lanes, and the colours of these phases."""
         self.lights: list[str] = []
         self.lanes: list[list[str]] = []
@@ -75,9 +75,9 @@ class SignalsByLane:
             light.setRedYellowGreenState(name, greens[0])
         self.simulation.advance()
         self.rows.there = len(self.lights)
-        self._look()
+        self._update_observations()
 
-    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
+    def list_baseline_candidates(self, baseline: str) -> list[Callable[[int], None]]:
         """An episode under the signals' own programs."""
         return [self.simulation.play]
 
@@ -88,7 +88,7 @@ class SignalsByLane:
         number, standing, waiting = (np.fromiter(map(get, self.every_lane), float, n) for get in getters)
         return number, standing, waiting
 
-    def _look(self) -> None:
+    def _update_observations(self) -> None:
         number, standing, waiting = self._read()
         self.rows.features[:] = 0
         light, lane = np.array(self.columns).T
@@ -120,13 +120,13 @@ class SignalsByLane:
                 yellow_over = True
             self.simulation.advance()
             elapsed += o.step
-            reward += self._rewards()
+            reward += self._compute_rewards()
         if not yellow_over:
             self._turn_green(changes, chosen)
         self.green += elapsed
         self.green[changes] = max(0.0, elapsed - o.yellow)
         self.phase = chosen.astype(int)
-        self._look()
+        self._update_observations()
         nobody = np.zeros(len(self.lights), bool)
         return reward, nobody, nobody
 
@@ -134,7 +134,7 @@ class SignalsByLane:
         for i in changes:
             self.simulation.sumo.trafficlight.setRedYellowGreenState(self.lights[i], self.greens[i][chosen[i]])
 
-    def _rewards(self) -> Array:
+    def _compute_rewards(self) -> Array:
         """What the last second was worth to each light, for every ten vehicles, and the numbers for the metrics."""
         o, lane, n = self.simulation.options, self.simulation.sumo.lane, len(self.every_lane)
         standing = np.fromiter(map(lane.getLastStepHaltingNumber, self.every_lane), float, n)
@@ -159,8 +159,12 @@ class SignalsByLane:
             total += weight * rate * o.step / 10
         self.departed += self.simulation.sumo.simulation.getDepartedNumber()
         self.stood += float(standing.sum()) * o.step
-        self.rows.infos.add(0, {
-            "queue": float(standing.sum()) / len(self.lights), "waiting_seconds": self.stood / max(1, self.departed),
-            **self.simulation.happened(),
-        })  # fmt: skip
+        self.rows.infos.add(
+            0,
+            {
+                "queue": float(standing.sum()) / len(self.lights),
+                "waiting_seconds": self.stood / max(1, self.departed),
+                **self.simulation.measure_step_rates(),
+            },
+        )
         return np.bincount([i for i, _ in self.columns], total, len(self.lights)).astype(np.float32)

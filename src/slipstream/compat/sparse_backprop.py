@@ -15,10 +15,17 @@ SAMPLE = 32  # rows sampled to estimate whether a unit is mostly active; a wrong
 MEAN = np.full(SAMPLE, 1 / SAMPLE, np.float32)
 
 
-def product(
-    a: Array, b: Array, out: Array, *, bias: Array | None = None, times: Array | None = None, relu: bool = False,
-    gate: Array | None = None, flip: Array | None = None,
-) -> Array:  # fmt: skip
+def multiply_sparse(
+    a: Array,
+    b: Array,
+    out: Array,
+    *,
+    bias: Array | None = None,
+    times: Array | None = None,
+    relu: bool = False,
+    gate: Array | None = None,
+    flip: Array | None = None,
+) -> Array:
     """Fill `out [M, N]` with `a @ b` and return it, in a time that falls with the zeros of `a`.
 
     Args:
@@ -31,7 +38,7 @@ def product(
         gate: `[M, N]`: then the result becomes 0 where this is 0 or less.
         flip: `[N]`; in the columns where it is not 0, the result becomes 0 where `gate` is positive instead.
     """
-    kernels = library.loaded()
+    kernels = library.get_library()
     assert kernels is not None
     result = out if out.flags.c_contiguous or not relu else np.empty(out.shape, np.float32)
     if times is not None and bias is not None:
@@ -62,7 +69,7 @@ class SparseLayers(Layers):
         """`[N, outputs]`."""
         self._begin(inputs)
         for (w, b), x, out in zip(self.arrays, self.seen, self.seen[1:], strict=False):
-            product(x, w, out, bias=b, relu=True)
+            multiply_sparse(x, w, out, bias=b, relu=True)
         w, b = self.arrays[-1]
         return np.asarray(self.seen[-1] @ w + b)
 
@@ -73,7 +80,7 @@ class SparseLayers(Layers):
         while True:
             dw, db = self.slopes[layer]
             if 0 < layer < last:
-                product(grad[:learned].T, seen[layer][:learned], dw.T)
+                multiply_sparse(grad[:learned].T, seen[layer][:learned], dw.T)
             else:
                 np.matmul(seen[layer][:learned].T, grad[:learned], out=dw)
             np.matmul(ones, grad[:learned], out=db)
@@ -83,7 +90,7 @@ class SparseLayers(Layers):
                 grad, layer = self._from_one_output(grad, seen[-2], seen[-1], ones), layer - 2
             else:
                 x = seen[layer]
-                grad, layer = product(grad, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
+                grad, layer = multiply_sparse(grad, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
 
     def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
         """See `Layers.by_inputs`; rows without a gradient are zeros, and so cost little."""
@@ -101,8 +108,10 @@ class SparseLayers(Layers):
         mostly_on = np.rint(MEAN[: len(units)] @ np.sign(units[:SAMPLE]))
         usual = weight * mostly_on
         # minus its weight where a unit that is mostly on is off, its weight where another is on
-        differs = product(grad, (weight - 2 * usual)[None], np.empty_like(units), gate=units, flip=mostly_on)
-        product(differs[:learned].T, before[:learned], dw.T, bias=scale[:learned] @ before[:learned], times=usual)
+        differs = multiply_sparse(grad, (weight - 2 * usual)[None], np.empty_like(units), gate=units, flip=mostly_on)
+        multiply_sparse(
+            differs[:learned].T, before[:learned], dw.T, bias=scale[:learned] @ before[:learned], times=usual
+        )
         np.matmul(ones, differs[:learned], out=db)
         db += scale[:learned].sum() * usual
-        return product(differs, w.T, np.empty_like(before), bias=w @ usual, times=scale, gate=before)
+        return multiply_sparse(differs, w.T, np.empty_like(before), bias=w @ usual, times=scale, gate=before)

@@ -11,19 +11,19 @@ import numpy as np
 
 from slipstream.rollout import Array
 
-SPARE = 4 * 2**20  # bytes to which an archive of any size may expand
-DEFLATE = 1032  # the highest ratio that deflate can reach
+BASE_ALLOWANCE_BYTES = 4 * 2**20  # bytes to which an archive of any size may expand
+MAX_DEFLATE_RATIO = 1032  # the highest ratio that deflate can reach
 
 
 def open_zip(source: Path | bytes, ratio: int, most: float = math.inf) -> ZipFile:
-    """An archive that expands to at most `SPARE` + `ratio` times its size, and to at most `most` bytes.
+    """An archive that expands to at most `BASE_ALLOWANCE_BYTES` + `ratio` times its size, and to at most `most` bytes.
 
     Raises:
         ValueError: it is larger, or its compression has no bound.
     """
     size = len(source) if isinstance(source, bytes) else source.stat().st_size
     archive = ZipFile(BytesIO(source) if isinstance(source, bytes) else source)
-    total, limit = sum(entry.file_size for entry in archive.infolist()), min(most, SPARE + ratio * size)
+    total, limit = sum(entry.file_size for entry in archive.infolist()), min(most, BASE_ALLOWANCE_BYTES + ratio * size)
     if any(entry.compress_type not in (ZIP_STORED, ZIP_DEFLATED) for entry in archive.infolist()):
         archive.close()
         raise ValueError("it is compressed by another method than deflate")

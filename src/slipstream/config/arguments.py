@@ -22,14 +22,14 @@ import numpy as np
 
 from slipstream.config.archives import open_zip, read_arrays
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, brief, reading
+from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.rollout import Array
 
 TYPE = "$type"
 FOLDER = "arguments"  # in a run's directory
-INLINE = 2_000  # characters of JSON up to which an argument stays in the configuration
+MAX_INLINE_CHARACTERS = 2_000  # characters of JSON up to which an argument stays in the configuration
 INLINE_ELEMENTS = 200
-MOST_BYTES = 16 * 2**20  # that decoding may allocate for arrays, beyond those that are stored
+MAX_DECODED_BYTES = 16 * 2**20  # that decoding may allocate for arrays, beyond those that are stored
 COLLECTIONS: dict[str, type] = {"tuple": tuple, "set": set, "frozenset": frozenset}
 TIMES: Json = {"date": datetime.date, "datetime": datetime.datetime, "time": datetime.time}
 Arrays = dict[str, Array]
@@ -72,7 +72,10 @@ def encode(value: Any, arrays: Arrays | None = None) -> Any:
             return {k: encode(v, arrays) for k, v in value.items()}
         return {TYPE: "dict", "items": [[encode(k, arrays), encode(v, arrays)] for k, v in value.items()]}
     if kind in COLLECTIONS.values():
-        return {TYPE: kind.__name__, "items": [encode(v, arrays) for v in (value if kind is tuple else _sorted(value))]}
+        return {
+            TYPE: kind.__name__,
+            "items": [encode(v, arrays) for v in (value if kind is tuple else _sort_by_repr(value))],
+        }
     if kind is range or kind is slice:
         return {TYPE: kind.__name__, "items": encode([value.start, value.stop, value.step])}
     if kind is bytes:
@@ -82,22 +85,22 @@ def encode(value: Any, arrays: Arrays | None = None) -> Any:
     if isinstance(value, Path):
         return {TYPE: "path", "path": str(value)}
     if kind is np.ndarray:
-        return _array(value, arrays)
+        return _encode_array(value, arrays)
     if isinstance(value, np.generic):
-        return {**_array(np.asarray(value), None), TYPE: "scalar"}
+        return {**_encode_array(np.asarray(value), None), TYPE: "scalar"}
     if kind is External:
         return {TYPE: "external", **vars(value)}
     pandas = sys.modules.get("pandas")
     if pandas is not None and kind in (pandas.DataFrame, pandas.Series, pandas.Timestamp):
-        return _table(value, arrays, pandas)
+        return _encode_table(value, arrays, pandas)
     raise Unstorable(kind.__name__)
 
 
-def _sorted(values: Any) -> list[Any]:
+def _sort_by_repr(values: Any) -> list[Any]:
     return sorted(values, key=repr)
 
 
-def _array(value: Array, arrays: Arrays | None) -> Json:
+def _encode_array(value: Array, arrays: Arrays | None) -> Json:
     if value.dtype.hasobject:
         return {TYPE: "objects", "shape": list(value.shape), "items": encode(value.ravel().tolist(), arrays)}
     if arrays is not None:
@@ -109,17 +112,17 @@ def _array(value: Array, arrays: Arrays | None) -> Json:
     return {TYPE: "array", "dtype": str(value.dtype), "shape": list(value.shape), "items": items}
 
 
-def _table(value: Any, arrays: Arrays | None, pandas: Any) -> Json:
+def _encode_table(value: Any, arrays: Arrays | None, pandas: Any) -> Json:
     """A DataFrame, a Series or a Timestamp; only if it comes back equal, with its dtypes."""
     if isinstance(value, pandas.Timestamp):
-        return {TYPE: "timestamp", "column": _column(pandas.DatetimeIndex([value]), arrays, pandas)}
+        return {TYPE: "timestamp", "column": _encode_column(pandas.DatetimeIndex([value]), arrays, pandas)}
     frame = isinstance(value, pandas.DataFrame)
     columns = [value.iloc[:, i] for i in range(value.shape[1])] if frame else [value]
     made = {
         TYPE: "frame" if frame else "series",
         "index": _index(value.index, arrays, pandas),
         "names": _index(value.columns, arrays, pandas) if frame else encode(value.name),
-        "columns": [_column(c, arrays, pandas) for c in columns],
+        "columns": [_encode_column(c, arrays, pandas) for c in columns],
     }
     with suppress(Exception):  # pandas has more dtypes and kinds of index than are written here
         (pandas.testing.assert_frame_equal if frame else pandas.testing.assert_series_equal)(
@@ -133,19 +136,23 @@ def _index(index: Any, arrays: Arrays | None, pandas: Any) -> Json:
     made = {"names": encode(list(index.names)), "freq": getattr(index, "freqstr", None)}
     if isinstance(index, pandas.RangeIndex):
         return {**made, "range": [index.start, index.stop, index.step]}
-    return {**made, "levels": [_column(index.get_level_values(i), arrays, pandas) for i in range(index.nlevels)]}
+    return {**made, "levels": [_encode_column(index.get_level_values(i), arrays, pandas) for i in range(index.nlevels)]}
 
 
-def _column(column: Any, arrays: Arrays | None, pandas: Any) -> Json:
+def _encode_column(column: Any, arrays: Arrays | None, pandas: Any) -> Json:
     values, dtype = column.array, column.dtype
     if isinstance(dtype, np.dtype):
-        return {"values": _array(column.to_numpy(), arrays), "dtype": str(dtype)}
+        return {"values": _encode_array(column.to_numpy(), arrays), "dtype": str(dtype)}
     if isinstance(dtype, pandas.CategoricalDtype):
         categories = _index(values.categories, arrays, pandas)
-        return {"values": _array(values.codes, arrays), "categories": categories, "ordered": bool(values.ordered)}
+        return {
+            "values": _encode_array(values.codes, arrays),
+            "categories": categories,
+            "ordered": bool(values.ordered),
+        }
     if isinstance(dtype, pandas.DatetimeTZDtype):
-        return {"values": _array(values.tz_convert(None).to_numpy(), arrays), "zone": str(dtype.tz)}
-    return {"values": _array(column.to_numpy(object, na_value=None), arrays), "dtype": str(dtype)}
+        return {"values": _encode_array(values.tz_convert(None).to_numpy(), arrays), "zone": str(dtype.tz)}
+    return {"values": _encode_array(column.to_numpy(object, na_value=None), arrays), "dtype": str(dtype)}
 
 
 def decode(data: object, arrays: Arrays | None = None) -> Any:
@@ -154,20 +161,22 @@ def decode(data: object, arrays: Arrays | None = None) -> Any:
     Raises:
         ConfigError: a `$type` that is unknown or incomplete, or a table where pandas is not installed.
     """
-    with reading("env_kwargs: cannot be read"):
-        if _array_bytes(data, arrays or {}) > MOST_BYTES + sum(array.nbytes for array in (arrays or {}).values()):
-            raise ValueError(f"its arrays expand by more than the limit of {MOST_BYTES >> 20} MiB")
+    with explain_read_errors("env_kwargs: cannot be read"):
+        if _count_array_bytes(data, arrays or {}) > MAX_DECODED_BYTES + sum(
+            array.nbytes for array in (arrays or {}).values()
+        ):
+            raise ValueError(f"its arrays expand by more than the limit of {MAX_DECODED_BYTES >> 20} MiB")
         return _decode(data, arrays)
 
 
-def _array_bytes(data: object, arrays: Arrays) -> int:
+def _count_array_bytes(data: object, arrays: Arrays) -> int:
     """The memory that the arrays in encoded data take: a dtype can state any width, and a name can be repeated."""
     if type(data) is list:
-        return sum(_array_bytes(item, arrays) for item in data)
+        return sum(_count_array_bytes(item, arrays) for item in data)
     if type(data) is not dict:
         return 0
     if data.get(TYPE) not in ("array", "scalar"):
-        return _array_bytes(list(data.values()), arrays)
+        return _count_array_bytes(list(data.values()), arrays)
     if "name" in data:
         return arrays[data["name"]].nbytes
     items, dtype = data["items"], np.dtype(data["dtype"])
@@ -176,10 +185,10 @@ def _array_bytes(data: object, arrays: Arrays) -> int:
     return int(len(items) * dtype.itemsize)
 
 
-def _listed(data: object, arrays: Arrays | None = None) -> list[Any]:
+def _require_list(data: object, arrays: Arrays | None = None) -> list[Any]:
     """A decoded list; a range in its place could be of any length."""
     if type(data) is not list:
-        raise ValueError(f"{brief(data)} is not a list")
+        raise ValueError(f"{abbreviate_value(data)} is not a list")
     return [_decode(item, arrays) for item in data]
 
 
@@ -190,12 +199,12 @@ def _decode(data: object, arrays: Arrays | None = None) -> Any:
         return data
     if TYPE not in data:
         return {k: _decode(v, arrays) for k, v in data.items()}
-    with reading(f"env_kwargs: cannot read a value of {TYPE} {brief(data[TYPE])}"):
-        return _typed(data[TYPE], data, arrays)
+    with explain_read_errors(f"env_kwargs: cannot read a value of {TYPE} {abbreviate_value(data[TYPE])}"):
+        return _decode_tagged_value(data[TYPE], data, arrays)
 
 
-def _typed(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
-    items: Any = _listed(data["items"], arrays) if "items" in data else None
+def _decode_tagged_value(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
+    items: Any = _require_list(data["items"], arrays) if "items" in data else None
     if kind in COLLECTIONS:
         return COLLECTIONS[kind](items)
     if kind == "dict":
@@ -222,7 +231,7 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
     except ImportError:
         raise ConfigError("env_kwargs: a table needs pandas: pip install 'slipstream-rl[notebook]'") from None
 
-    def column(c: Json) -> Any:
+    def decode_column(c: Json) -> Any:
         values = _decode(c["values"], arrays)
         if type(values) is not np.ndarray or values.ndim != 1 or re.match(r"\W*([SUVa]?\d)", str(c.get("dtype"))):
             raise ValueError("a column is not an array of its dtype")
@@ -236,45 +245,45 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
         if "range" in i:
             made = pandas.RangeIndex(*i["range"])
         elif len(i["levels"]) > 1:
-            made = pandas.MultiIndex.from_arrays([column(level) for level in i["levels"]])
+            made = pandas.MultiIndex.from_arrays([decode_column(level) for level in i["levels"]])
         else:
-            made = pandas.Index(level := column(i["levels"][0]), dtype=level.dtype)
+            made = pandas.Index(level := decode_column(i["levels"][0]), dtype=level.dtype)
             made = type(made)(made, freq=i["freq"]) if i["freq"] else made
-        return made.set_names(_listed(i["names"]))
+        return made.set_names(_require_list(i["names"]))
 
     if kind == "timestamp":
-        return column(data["column"]).iloc[0]
-    rows, columns = index(data["index"]), [column(c) for c in data["columns"]]
+        return decode_column(data["column"]).iloc[0]
+    rows, columns = index(data["index"]), [decode_column(c) for c in data["columns"]]
     if kind == "series":
         return columns[0].set_axis(rows).rename(_decode(data["names"]))
     return pandas.concat(columns, axis=1).set_axis(rows).set_axis(index(data["names"]), axis=1)
 
 
-def stored_form(kwargs: dict[str, Any]) -> Json:
+def to_stored_form(kwargs: dict[str, Any]) -> Json:
     """Arguments as a configuration holds them; one that does not fit is only named."""
-    return {name: encode(_inline(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
+    return {name: encode(_inline_or_reference(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
 
 
-def _inline(name: str, value: object) -> Any:
+def _inline_or_reference(name: str, value: object) -> Any:
     """The value itself where it is small and can be written, else its `External`."""
     with suppress(Unstorable, RecursionError):
         plain = encode(value)
-        if len(text := json.dumps(plain)) <= INLINE or TYPE not in text:
+        if len(text := json.dumps(plain)) <= MAX_INLINE_CHARACTERS or TYPE not in text:
             return value
     try:
-        return External(type(value).__name__, hashlib.sha256(_packed(value)).hexdigest()[:24], True)
+        return External(type(value).__name__, hashlib.sha256(_pack_npz(value)).hexdigest()[:24], True)
     except (Unstorable, RecursionError):
         return External(type(value).__name__, name, False)
 
 
 def separate(kwargs: dict[str, Any], outside: dict[str, Any], option: str) -> Json:
     """Arguments with an `External` for each that stays outside the configuration; its value goes to `outside`."""
-    made = {name: _inline(f"{option}.{name}", value) for name, value in kwargs.items()}
+    made = {name: _inline_or_reference(f"{option}.{name}", value) for name, value in kwargs.items()}
     outside.update({v.key: kwargs[name] for name, v in made.items() if v is not kwargs[name]})
     return made
 
 
-def joined(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
+def join_arguments(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
     """The reverse of `separate`.
 
     Raises:
@@ -291,7 +300,7 @@ def joined(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
     return {name: outside[v.key] if isinstance(v, External) else v for name, v in kwargs.items()}
 
 
-def _packed(value: object) -> bytes:
+def _pack_npz(value: object) -> bytes:
     """An .npz file of a value; equal values give equal bytes."""
     arrays: Arrays = {}
     arrays["value"] = np.frombuffer(json.dumps(encode(value, arrays)).encode(), np.uint8)
@@ -307,7 +316,7 @@ def files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> d
     """The files that a run's directory still lacks for these arguments."""
     stored = {v.key for v in kwargs.values() if isinstance(v, External) and v.stored and v.key in outside}
     paths = {key: directory / FOLDER / f"{key}.npz" for key in stored}
-    return {path: _packed(outside[key]) for key, path in paths.items() if not path.exists()}
+    return {path: _pack_npz(outside[key]) for key, path in paths.items() if not path.exists()}
 
 
 def read(directory: Path, kwargs: dict[str, Any]) -> Json:
@@ -319,7 +328,7 @@ def read(directory: Path, kwargs: dict[str, Any]) -> Json:
     stored = {}
     for value in kwargs.values():
         if isinstance(value, External) and (file := directory / FOLDER / f"{value.key}.npz").is_file():
-            with reading(f"{file}: damaged"), open_zip(file, ratio=1) as archive:
+            with explain_read_errors(f"{file}: damaged"), open_zip(file, ratio=1) as archive:
                 arrays = read_arrays(archive)
                 stored[value.key] = decode(json.loads(arrays["value"].tobytes()), arrays)
     return stored

@@ -10,18 +10,18 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from slipstream.config.checks import check_run
-from slipstream.config.registry import defaults_of, find_algorithm, find_rule
+from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 
-REFERENCE = 2  # workers of a configuration that names no number
-SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
+REFERENCE_WORKERS = 2  # workers of a configuration that names no number
+MIN_SIMULATORS = 8  # the fewest environments that are opened if they wait off the CPU
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
 DEVICE_BATCH_TOLERANCE = 0.02  # by which a GPU's batch may differ in size, so that every other core has an actor
 
 # The most workers that are started unasked, and why more would not help.
-MOST = {
+MAX_WORKERS = {
     "replay": (4, "the learner limits the speed"),
     "stale": (8, "more workers would make gradients staler"),
     "minibatches": (4, "more workers would make gradients staler"),
@@ -33,8 +33,8 @@ Sized = tuple[Run, list[str]]  # and the lines for the user
 
 
 @dataclass(frozen=True)
-class Division:
-    """A configuration for a reference number of workers, and what may change with another number.
+class BatchPlan:
+    """Adapts a configuration from its reference number of workers to another number, keeping its batch.
 
     Attributes:
         run: the user's options over a preset or a derived configuration.
@@ -50,7 +50,7 @@ class Division:
 
     run: Run
     given: frozenset[str]
-    workers: int = REFERENCE
+    workers: int = REFERENCE_WORKERS
     update: str = "lock"
     fixed: bool = False
     sized: bool = False
@@ -58,49 +58,53 @@ class Division:
     agents: int = 1
     light: bool = False
 
-    def on(self, cores: int) -> Sized:
+    def for_cores(self, cores: int) -> Sized:
         """The run for a machine: with the user's number of workers, or with the most that help."""
         run = self.run
         asked = run.workers if "workers" in self.given else 0
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
-            return with_room(run, self.given), []  # measured later, nothing to choose, or for `check_run` to refuse
+            return raise_limits_for_workers(
+                run, self.given
+            ), []  # measured later, nothing to choose, or for `check_run` to refuse
         if run.waits:
-            return self._simulators(asked, cores)
+            return self._add_workers_for_simulators(asked, cores)
         if asked:
-            return self._described(self.among(asked))
-        most, why = self._most()
-        for workers in range(max(min(cores, most), self._fewest()), 0, -1):
-            made = self.among(workers)
+            return self._describe_batch(self.for_workers(asked))
+        most, why = self._count_max_workers()
+        for workers in range(max(min(cores, most), self._count_min_workers()), 0, -1):
+            made = self.for_workers(workers)
             if (made.split.schedule == "rounds" and workers == cores > 4) or (
                 self._feeds_device(made) and workers == cores > 1
             ):
                 continue  # the learner needs a core
-            if self._keeps_updates(made) and _accepted(made):
+            if self._keeps_updates(made) and _is_valid_run(made):
                 break
         else:
-            made = self.among(min(cores, self.workers))
-        made, lines = self._described(made)
+            made = self.for_workers(min(cores, self.workers))
+        made, lines = self._describe_batch(made)
         if (idle := cores - made.worker_count - len(made.processes.hubs)) > 0:
             why = why if made.worker_count == most else INDIVISIBLE
             lines.append(f"{idle} of {cores} cores stay unused, as {why}; workers sets another number")
         return made, lines
 
-    def among(self, workers: int) -> Run:
+    def for_workers(self, workers: int) -> Run:
         """The run with this many workers."""
-        run = self._scheduled(replace(self.run, workers=workers))
+        run = self._choose_schedule(replace(self.run, workers=workers))
         if self.sized or run.has_replay:
             pass
-        elif _joint(run):
-            run = self._shaped(run, self._batch / workers)
-            run = self._with(run, minibatches=self._minibatches)
+        elif _has_joint_batch(run):
+            run = self._resize_rollouts(run, self._batch / workers)
+            run = self._set_unstated(run, minibatches=self._minibatches)
         elif run.processes.has_learner and _has_minibatches(run):
-            run = self._in_parts(run)
+            run = self._split_batch(run)
         elif _has_minibatches(run):
             minibatches = max(1, round(self._minibatches / workers))
-            run = self._with(self._shaped(run, self._batch * minibatches / self._minibatches), minibatches=minibatches)
+            run = self._set_unstated(
+                self._resize_rollouts(run, self._batch * minibatches / self._minibatches), minibatches=minibatches
+            )
         if run.split.schedule == "independent" and "split.batch" not in self.given and _has_minibatches(run):
             run = replace(run, split=replace(run.split, batch=workers))
-        return with_room(run, self.given, self.agents)
+        return raise_limits_for_workers(run, self.given, self.agents)
 
     # -- the reference -------------------------------------------------------------------------------
 
@@ -116,7 +120,7 @@ class Division:
         each = int(vars(run.algo).get("minibatches", 1))
         if run.net.core != "none" and self.most_copies != 1:  # a single simulation has an unknown number of agents
             each = min(each, run.copies * self.agents)  # minibatches are whole sequences
-        joint = _joint(run) if "algo.minibatches" in self.given else find_rule(self.update).meets
+        joint = _has_joint_batch(run) if "algo.minibatches" in self.given else find_rule(self.update).meets
         return max(1, each if joint else each * self.workers)
 
     @property
@@ -126,29 +130,29 @@ class Division:
         decay = hyper["gamma"] * hyper.get("gae_lambda", 1.0)
         return int(min(hyper["rollout_steps"], max(15, 2 / max(1 - decay, 1e-9))))
 
-    def _most(self) -> tuple[int, str]:
-        run = self.among(self.workers + 1)
+    def _count_max_workers(self) -> tuple[int, str]:
+        run = self.for_workers(self.workers + 1)
         if self.fixed and not (run.cluster or self._feeds_device(run)):
             return self.workers, "this configuration does not gain from more workers"
         if run.cluster or run.split.schedule is not None or (run.processes.has_learner and _has_minibatches(run)):
             return 1024, INDIVISIBLE
-        kind = "sync" if _joint(run) else "minibatches" if _has_minibatches(run) else "stale"
-        return MOST["replay" if run.has_replay else kind]
+        kind = "sync" if _has_joint_batch(run) else "minibatches" if _has_minibatches(run) else "stale"
+        return MAX_WORKERS["replay" if run.has_replay else kind]
 
     def _feeds_device(self, run: Run) -> bool:
         """Tell whether the workers are actors of a learner on a GPU."""
         return run.device != "cpu" and run.processes.has_learner
 
-    def _fewest(self) -> int:
+    def _count_min_workers(self) -> int:
         """Workers share a core where the user's options leave no other way to keep the updates."""
-        return 1 if self._keeps_updates(self.among(1)) else self.workers
+        return 1 if self._keeps_updates(self.for_workers(1)) else self.workers
 
     def _keeps_updates(self, run: Run) -> bool:
         """Whether the updates are the reference's, from rollouts of a useful length."""
         steps, workers = run.copies * run.algo.rollout_steps, run.worker_count
         if run.algo.rollout_steps < self._shortest:
             return False
-        if _joint(run):
+        if _has_joint_batch(run):
             return bool(abs(workers * steps / self._batch - 1) <= DEVICE_BATCH_TOLERANCE * self._feeds_device(run))
         if run.processes.has_learner and _has_minibatches(run):
             return bool(run.cluster) or workers <= 4 * run.split.batch  # the policy lag, in batches
@@ -159,13 +163,13 @@ class Division:
 
     # -- another number of workers -------------------------------------------------------------------
 
-    def _scheduled(self, run: Run) -> Run:
-        """With a learner, where that is faster and the user has not chosen how to update."""
+    def _choose_schedule(self, run: Run) -> Run:
+        """Add a separate learner if that is faster and the user has not chosen an update rule."""
         choices = ("update", "compress", "rule.", "split.schedule", "split.max_lag", "split.double_buffer")
         chosen = any(name.startswith(choices) for name in self.given)
         split = run.split
         suited = ("ppo", "appo", "impala") if run.waits else ("ppo",)
-        if chosen or run.population > 1 or defaults_of(run.algorithm) not in suited:
+        if chosen or run.population > 1 or get_defaults_name(run.algorithm) not in suited:
             pass
         elif run.waits or (run.cluster and (self.light or run.device != "cpu")):
             split = replace(split, schedule="independent")
@@ -180,64 +184,66 @@ class Division:
             return run
         return replace(run, split=split, update=run.update if "update" in self.given else "lock")
 
-    def _shaped(self, run: Run, steps: float) -> Run:
-        """With about this many steps in each worker's rollout: fewer environments first, then shorter rollouts."""
+    def _resize_rollouts(self, run: Run, steps: float) -> Run:
+        """Resize each worker's rollout to about `steps`: fewer environments first, then shorter rollouts."""
         total, reference = max(1, round(steps)), self.run
         if "copies" not in self.given:
             length, most = reference.algo.rollout_steps, self.most_copies or total
             if self.light and "algo.rollout_steps" not in self.given:
                 length, most = min(length, LIGHT_STEPS), min(most, max(1, LIGHT_COPIES // self.agents))
             most = max(1, min(most, total // length))
-            if run.net.core != "none" and _joint(run) and _has_minibatches(run):
+            if run.net.core != "none" and _has_joint_batch(run) and _has_minibatches(run):
                 most = max(most, min(reference.copies, -(-self._minibatches // self.agents)))
             exact = next(n for n in range(most, 0, -1) if total % n == 0)
             run = replace(run, copies=exact if 2 * exact > most else most)
-        return self._with(run, rollout_steps=max(1, round(steps / run.copies)))
+        return self._set_unstated(run, rollout_steps=max(1, round(steps / run.copies)))
 
-    def _in_parts(self, run: Run) -> Run:
+    def _split_batch(self, run: Run) -> Run:
         """A learner's batch as several smaller rollouts, so that the policy lag does not grow with the actors."""
         if "split.batch" in self.given or run.split.double_buffer:
             return run
         steps = run.copies * run.algo.rollout_steps
-        for parts in range(run.worker_count // REFERENCE, 1, -1):
-            made = self._shaped(run, steps / parts)
+        for parts in range(run.worker_count // REFERENCE_WORKERS, 1, -1):
+            made = self._resize_rollouts(run, steps / parts)
             if parts * made.copies * made.algo.rollout_steps == steps and made.algo.rollout_steps >= self._shortest:
                 return replace(made, split=replace(made.split, batch=parts * run.split.batch))
         return run
 
-    def _simulators(self, workers: int, cores: int) -> Sized:
+    def _add_workers_for_simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
         per_worker = sorted(name for name in self.given if name.startswith(("rule.", "split.max_lag", "split.double")))
         if workers and copies > 1 and per_worker:
-            run, lines = self._described(self.among(workers))
+            run, lines = self._describe_batch(self.for_workers(workers))
             why = f"a worker's {copies} environments take turns, as {per_worker[0]} is given for {workers} workers"
             advice = f"workers={workers * copies} with copies=1 would step them at the same time"
             return run, [*lines, f"steps wait off the CPU, and {why}; {advice}"]
         most = max(1, min(cores, self._batch // self._shortest))
-        count = workers * copies or max(copies, SIMULATORS, *(n for n in range(1, most + 1) if self._batch % n == 0))
+        count = workers * copies or max(
+            copies, MIN_SIMULATORS, *(n for n in range(1, most + 1) if self._batch % n == 0)
+        )
         alone = replace(self, given=self.given - {"copies"}, most_copies=1, sized=False)
-        run = alone._scheduled(replace(self.run, workers=count))
+        run = alone._choose_schedule(replace(self.run, workers=count))
         if run.split.schedule == "independent" and _has_minibatches(run):
             batch = self._batch // (self.workers if find_algorithm(run.algorithm).SPLIT else 1)
             steps = next(n for n in range(self._shortest, batch + 1) if batch % n == 0)
-            run = self._with(replace(run, copies=1), rollout_steps=min(steps, run.algo.rollout_steps))
+            run = self._set_unstated(replace(run, copies=1), rollout_steps=min(steps, run.algo.rollout_steps))
             if "split.batch" not in self.given:
                 run = replace(run, split=replace(run.split, batch=max(1, round(batch / run.algo.rollout_steps))))
         else:
-            run = replace(alone.among(count), copies=1)
+            run = replace(alone.for_workers(count), copies=1)
         run = replace(run, processes_per_worker=copies if workers else 1)
-        run, lines = self._described(with_room(run, self.given, self.agents))
+        run, lines = self._describe_batch(raise_limits_for_workers(run, self.given, self.agents))
         opened = f"each of {count} environments has its own {run.backend}; workers sets their number"
         return run, [f"steps wait off the CPU (waits), so {opened}", *lines]
 
-    def _with(self, run: Run, **hyper: int) -> Run:
-        """With those of these hyperparameters that the algorithm has and the user has not given."""
+    def _set_unstated(self, run: Run, **hyper: int) -> Run:
+        """Set those hyperparameters that the algorithm has and the user has not stated."""
         free = {name: n for name, n in hyper.items() if name in vars(run.algo) and f"algo.{name}" not in self.given}
         return replace(run, algo=replace(run.algo, **free))
 
-    def _described(self, run: Run) -> Sized:
-        if not (_has_minibatches(run) or _joint(run)):
+    def _describe_batch(self, run: Run) -> Sized:
+        if not (_has_minibatches(run) or _has_joint_batch(run)):
             return run, []
         shape = f"{run.workers} x {run.copies} environments, rollouts of {run.algo.rollout_steps} steps"
         how = {
@@ -250,7 +256,7 @@ class Division:
         return run, [f"{shape}; {how}"]
 
 
-def with_room(run: Run, given: frozenset[str], agents: int = 1) -> Run:
+def raise_limits_for_workers(run: Run, given: frozenset[str], agents: int = 1) -> Run:
     """The run with the limits that are not `given` raised as far as its workers need."""
     workers = run.workers if isinstance(run.workers, int) else 1
     if run.has_replay and "replay.capacity" not in given:
@@ -267,14 +273,14 @@ def _has_minibatches(run: Run) -> bool:
     return not run.has_replay and "minibatches" in vars(run.algo)
 
 
-def _joint(run: Run) -> bool:
+def _has_joint_batch(run: Run) -> bool:
     """Whether a batch consists of the rollouts of all workers."""
     if run.processes.has_learner:
         return run.split.schedule == "rounds" or (run.split.schedule is not None and _has_minibatches(run))
     return find_rule(run.update).meets
 
 
-def _accepted(run: Run) -> bool:
+def _is_valid_run(run: Run) -> bool:
     with suppress(ConfigError):
         check_run(run)
         return True

@@ -6,21 +6,21 @@ import dataclasses
 import re
 
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.machine import choose_device, native_bfloat16, usable_cores
+from slipstream.config.machine import choose_device, count_usable_cores, detect_native_bfloat16
 from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS, Replay, Rule, Split
-from slipstream.config.presets import preset_for, variant
+from slipstream.config.presets import find_preset, find_variant
 from slipstream.config.registry import (
     find_algorithm,
     find_rule,
     find_sampler,
+    make_name_absolute,
+    make_spec_absolute,
     names,
     parse_compression,
-    whole_name,
-    whole_spec,
 )
 from slipstream.config.run import Run
 from slipstream.config.time_limits import parse_duration
-from slipstream.config.values import flat
+from slipstream.config.values import flatten_options
 from slipstream.errors import ConfigError, unknown
 
 
@@ -61,9 +61,11 @@ def _check_cluster(run: Run) -> None:
             "(impala, appo, dqn, sac, td3, tqc, xqc), and a3c and ppo with update: server, sync or gossip"
         )
     for name, value, plain in (
-        ("backend", run.backend, "process"), ("self_play", run.self_play, "mirror"), ("trace", run.trace, False),
+        ("backend", run.backend, "process"),
+        ("self_play", run.self_play, "mirror"),
+        ("trace", run.trace, False),
         ("split.inference", run.split.inference, "local"),
-    ):  # fmt: skip
+    ):
         if value != plain:
             raise ConfigError(f"{said} is incompatible with {name}: {value}, which needs shared memory or files")
 
@@ -111,7 +113,7 @@ def _check_hierarchy(run: Run) -> None:
         "net.critic": run.net.critic == "central",
     }
     for option in (option for option, other in provided.items() if other):
-        value = flat(run_to_dict(run))[option]
+        value = flatten_options(run_to_dict(run))[option]
         raise ConfigError(f"{option}: {value} is incompatible with hierarchy.every, whose levels have a network each")
 
 
@@ -209,7 +211,7 @@ def _check_replay(run: Run) -> None:
         )
 
 
-def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> list[str]:
+def list_unused_options(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> list[str]:
     """Options that were set but have no effect, each with the reason.
 
     Args:
@@ -271,9 +273,9 @@ def unused(run: Run, mlp: bool, deviations: bool, images: bool, goals: bool) -> 
         reasons |= dict.fromkeys(("algo.ladder_alpha", "algo.ladder_base"), "" if ladder else "algo.explore is linear")
         linear = ("algo.explore_start", "algo.explore_end", "algo.explore_steps")
         reasons |= dict.fromkeys(linear, "algo.explore is ladder" if ladder else "")
-    values = preset_for(variant(run.env, run.env_kwargs), run.algorithm, run.explore)
+    values = find_preset(find_variant(run.env, run.env_kwargs), run.algorithm, run.explore)
     preset = run_from_dict({**values, "env": run.env}).as_new()
-    provided, standard = flat(run_to_dict(run)), flat(run_to_dict(preset))
+    provided, standard = flatten_options(run_to_dict(run)), flatten_options(run_to_dict(preset))
     return [
         f"{name}: {provided[name]} changes nothing, as {why}"
         for name, why in reasons.items()
@@ -287,11 +289,13 @@ def check_run(run: Run) -> Run:
     Raises:
         ConfigError: names the option, its value and what is allowed.
     """
-    kind = whole_name(run.replay.kind)
+    kind = make_name_absolute(run.replay.kind)
     run = dataclasses.replace(
-        run, update=whole_name(run.update), compress=whole_spec(run.compress),
+        run,
+        update=make_name_absolute(run.update),
+        compress=make_spec_absolute(run.compress),
         replay=dataclasses.replace(run.replay, kind=kind),
-    )  # fmt: skip
+    )
     find_rule(run.update)
     find_algorithm(run.algorithm)
     least = {"copies": 1, "total_steps": 0, "target_window": 1, "seed": 0, "workers": 0, "population": 1}
@@ -332,7 +336,7 @@ def check_run(run: Run) -> Run:
             raise ConfigError(f"net.{name}: {getattr(run.net, name)} is too small; the minimum is 1")
     if run.net.critic == "separate" and (run.net.core != "none" or run.net.torso not in ("auto", "mlp")):
         raise ConfigError("net.critic: separate is for a plain MLP; with a core or your own torso use shared")
-    workers = run.workers or usable_cores()
+    workers = run.workers or count_usable_cores()
     if workers != "auto" and workers > 1024:
         raise ConfigError(f"workers: {workers} is too many; the maximum is 1024")
     algorithm = find_algorithm(run.algorithm)
@@ -360,11 +364,11 @@ def check_run(run: Run) -> Run:
         raise ConfigError("init and hierarchy.lower both give the low-level policy its weights; use one of them")
     precision = run.precision
     if precision == "auto":
-        precision = "bfloat16" if native_bfloat16() and run.device == "cpu" else "float32"
+        precision = "bfloat16" if detect_native_bfloat16() and run.device == "cpu" else "float32"
     run = dataclasses.replace(run, workers=workers, precision=precision)
     if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
         run = dataclasses.replace(run, algo=dataclasses.replace(run.algo, decoupled=False))
-    run = run.with_learners(1 if run.population > 1 or run.device != "cpu" else usable_cores())
+    run = run.with_learners(1 if run.population > 1 or run.device != "cpu" else count_usable_cores())
     one = run if workers != "auto" else dataclasses.replace(run, workers=1)
     _check_split(one)
     _check_replay(one)
@@ -380,11 +384,24 @@ def check_resumed(old: Run, new: Run) -> None:
     may_change = {name: getattr(new.replay, name) for name in ("place", "learners", "capacity", "save_mib", "throttle")}
     same = dataclasses.replace(old, replay=dataclasses.replace(old.replay, **may_change))
     for fixed in (
-        "env", "algorithm", "net", "normalize_observations", "normalize_rewards", "reward_scale", "seed", "replay",
+        "env",
+        "algorithm",
+        "net",
+        "normalize_observations",
+        "normalize_rewards",
+        "reward_scale",
+        "seed",
+        "replay",
         "init",
-        "policies", "agent_id", "explore", "hierarchy", "unit_invariant", "observation_offset", "observation_scale",
+        "policies",
+        "agent_id",
+        "explore",
+        "hierarchy",
+        "unit_invariant",
+        "observation_offset",
+        "observation_scale",
         "revised_traffic",
-    ):  # fmt: skip
+    ):
         now, was = getattr(new, fixed), getattr(same, fixed)
         if now != was:
             name = fixed

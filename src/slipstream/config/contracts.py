@@ -16,7 +16,7 @@ from slipstream.schedule import learning_rate
 
 @dataclass(frozen=True)
 class Contract:
-    """What a module offers, under its own names."""
+    """The members that a pluggable module must or may define."""
 
     FORMS: ClassVar[dict[str, str]] = {}
     """How a module writes what it must have."""
@@ -24,7 +24,7 @@ class Contract:
     name: str
 
     @classmethod
-    def of(cls, module: object, name: str, where: str) -> Self:
+    def bind_module(cls, module: object, name: str, where: str) -> Self:
         """The contract as `module` fulfils it; `where` names it in messages.
 
         Raises:
@@ -72,8 +72,13 @@ class Algorithm(Contract):
         "loss": "`loss(hyper, policy, rollout, steps, horizon)`",
     }
     REQUIRED: ClassVar[tuple[str, ...]] = (
-        "rollout_steps", "gamma", "optimizer", "epsilon", "rmsprop_decay", "max_gradient_norm",
-    )  # fmt: skip
+        "rollout_steps",
+        "gamma",
+        "optimizer",
+        "epsilon",
+        "rmsprop_decay",
+        "max_gradient_norm",
+    )
     """Hyperparameters that every algorithm needs."""
 
     Hyperparameters: type
@@ -176,28 +181,28 @@ class UpdateRule(Contract):
         if lacking:
             raise ConfigError(f"{where}: `Rule` lacks {', '.join(lacking)}")
 
-    def _says(self, name: str) -> bool:
+    def _read_flag(self, name: str) -> bool:
         return bool(getattr(self.Rule, name, False))
 
     @property
     def in_place(self) -> bool:
         """`in_place`: it changes the weights where they are, without a lock; such a run cannot be executed again."""
-        return self._says("in_place")
+        return self._read_flag("in_place")
 
     @property
     def meets(self) -> bool:
         """`meets`: workers wait for each other, and leave their gradients where all can read them."""
-        return self._says("meets")
+        return self._read_flag("meets")
 
     @property
     def served(self) -> bool:
         """`served`: workers send their gradients to the parameter server."""
-        return self._says("served")
+        return self._read_flag("served")
 
     @property
     def replicated(self) -> bool:
-        """`replicated`: each worker has weights of its own, which it averages with others'."""
-        return self._says("replicated")
+        """Whether each worker has a replica of the weights, which it averages with the others."""
+        return self._read_flag("replicated")
 
 
 @dataclass(frozen=True)

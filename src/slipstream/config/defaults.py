@@ -9,9 +9,9 @@ import math
 from dataclasses import dataclass, replace
 from typing import Any
 
-from slipstream.config.batch import REFERENCE
+from slipstream.config.batch import REFERENCE_WORKERS
 from slipstream.config.facts import Facts
-from slipstream.config.registry import defaults_of, find_algorithm
+from slipstream.config.registry import find_algorithm, get_defaults_name
 from slipstream.config.request import find_foreign_options
 from slipstream.config.run import Run
 
@@ -21,9 +21,9 @@ TUNED = ("a3c", "appo", "dqn", "impala", "nstep_q", "ppo", "sac", "td3", "tqc", 
 POLICY_GRADIENTS = ("a3c", "appo", "impala", "ppo")
 FEW_STEPS = 100_000  # the largest budget for which expensive steps get xqc
 VERY_FEW_STEPS = 20_000
-GRID = 1_000  # features below which an image's CNN is small enough for an MLP's learning rate
+MAX_GRID_FEATURES = 1_000  # features below which an image's CNN is small enough for an MLP's learning rate
 LONG_EPISODE = 120  # steps: two of the shortest rollouts
-ENVIRONMENTS = 8  # of all workers together
+TOTAL_ENVIRONMENTS = 8  # of all workers together
 
 
 @dataclass(frozen=True)
@@ -43,12 +43,12 @@ def rank_algorithms(facts: Facts, asked: Options) -> list[tuple[str, str, str]]:
     for name, values in (("net.core", ("lstm", "attention")), ("net.critic", ("shared", "central"))):
         if asked.get(name) in values:
             recurrent = f"{name} is {asked[name]}"
-    memory = recurrent or ("the environment needs an LSTM" if _memory(facts, asked, False)[0] else "")
+    memory = recurrent or ("the environment needs an LSTM" if _derive_recurrence(facts, asked, False)[0] else "")
     squashed = facts.actions == "gaussian" and facts.bounded and not facts.images
     ranked = []
-    if squashed and _few_steps(facts, asked, FEW_STEPS):
+    if squashed and _has_few_steps(facts, asked, FEW_STEPS):
         ranked.append(("xqc", f"as steps are expensive and the budget is at most {FEW_STEPS:,}", memory))
-    if facts.actions == "categorical" and _few_steps(facts, asked, VERY_FEW_STEPS):
+    if facts.actions == "categorical" and _has_few_steps(facts, asked, VERY_FEW_STEPS):
         ranked.append(("dqn", f"as steps are expensive and the budget is at most {VERY_FEW_STEPS:,}", memory))
     if squashed and facts.goals:
         ranked.append(("sac", "with HER, for a goal-conditioned environment with continuous actions", recurrent))
@@ -69,7 +69,7 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
     """Derive the options that lie under `asked`. An algorithm without `DEFAULTS_OF` keeps its own hyperparameters."""
     rules: dict[str, Derived] = {"": ({}, ["a hierarchical agent has the algorithm's own defaults"])}
     if not asked.get("hierarchy.every"):  # its subgoals are in raw units, and a trained low level must fit
-        rules = _apply_rules(defaults_of(algorithm), facts, asked, own_torso)
+        rules = _apply_rules(get_defaults_name(algorithm), facts, asked, own_torso)
     rules["assumed" if "step_seconds" in facts.unmeasured else "timed in random play"] = _classify_cost(facts, asked)
     options = {name: value for part, _ in rules.values() for name, value in part.items()}
     reasons = {name: reason for reason, (part, _) in rules.items() for name in part}
@@ -80,28 +80,36 @@ def derive(algorithm: str, facts: Facts, asked: Options, own_torso: bool = False
 
 
 def _apply_rules(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> dict[str, Derived]:
-    """Return what each rule derives, by its reason."""
-    rules = {"by the agents' spaces": _agents(facts, asked)}
+    """Return the options that each rule derives, keyed by the rule's reason."""
+    rules = {"by the agents' spaces": _derive_policy_sharing(facts, asked)}
     if algorithm in POLICY_GRADIENTS:
-        rules["the environment is partially observable"] = _memory(facts, asked, own_torso)
+        rules["the environment is partially observable"] = _derive_recurrence(facts, asked, own_torso)
         rules["long episodes would run in lockstep"] = _stagger(facts, asked)
-    if algorithm in POLICY_GRADIENTS or (algorithm in ("dqn", "xqc") and _few_steps(facts, asked, FEW_STEPS)):
-        rules["random play found no goal"] = _exploration(algorithm, facts, asked)
+    if algorithm in POLICY_GRADIENTS or (algorithm in ("dqn", "xqc") and _has_few_steps(facts, asked, FEW_STEPS)):
+        rules["random play found no goal"] = _derive_exploration(algorithm, facts, asked)
     chosen = {name: value for part, _ in rules.values() for name, value in part.items()} | asked
-    units, notes = _normalization(facts, chosen, own_torso or "." in asked.get("net.torso", ""))
+    units, notes = _derive_normalization(facts, chosen, own_torso or "." in asked.get("net.torso", ""))
     rules = {"so that units do not matter": (units, notes)} | rules
     if "observation_offset" in units and chosen.get("explore_ranges") == facts.ranges != ():
         shifted = tuple(value - offset for value, offset in zip(facts.ranges, 2 * facts.offset, strict=True))
         rules["the ranges of random play, after observation_offset"] = {"explore_ranges": shifted}, []
     if algorithm not in TUNED:
         return rules
-    rules["the usual horizon; random play cannot reveal the right one"] = _discount(facts, asked)
-    rules["for these spaces"] = _network(algorithm, facts, asked, own_torso)
+    rules["the usual horizon; random play cannot reveal the right one"] = _derive_discount(facts, asked)
+    rules["for these spaces"] = _derive_network(algorithm, facts, asked, own_torso)
     if find_algorithm(algorithm).REPLAY:
-        tune = _off_policy
+        tune = _derive_off_policy
     else:
-        tune = _short_rollouts if algorithm not in ("ppo", "appo") else _self_play if facts.game else _ppo
-    return rules | {f"for {algorithm} with these spaces and {_budget(asked):,} steps": tune(algorithm, facts, asked)}
+        tune = (
+            _derive_short_rollouts
+            if algorithm not in ("ppo", "appo")
+            else _derive_self_play
+            if facts.game
+            else _derive_ppo
+        )
+    return rules | {
+        f"for {algorithm} with these spaces and {_get_step_budget(asked):,} steps": tune(algorithm, facts, asked)
+    }
 
 
 def _classify_cost(facts: Facts, asked: Options) -> Derived:
@@ -113,7 +121,7 @@ def _classify_cost(facts: Facts, asked: Options) -> Derived:
 
 
 def _list_open_questions(facts: Facts, asked: Options, derived: Options) -> list[str]:
-    """Say what was not tested, and what was found but not acted on, unless the user has decided it."""
+    """List the tests that were skipped and the findings that were not acted on, unless the user has decided."""
     notes = []
     for fact, option, subject, found in (
         ("hidden", "net.core", "an LSTM", bool(facts.hidden)),
@@ -128,23 +136,25 @@ def _list_open_questions(facts: Facts, asked: Options, derived: Options) -> list
     return notes
 
 
-def _budget(asked: Options) -> int:
+def _get_step_budget(asked: Options) -> int:
     return max(1, int(asked.get("total_steps", Run.total_steps)))
 
 
-def _few_steps(facts: Facts, asked: Options, most: int) -> bool:
+def _has_few_steps(facts: Facts, asked: Options, most: int) -> bool:
     """Whether many updates for each step pay: a single agent without images has a small budget of expensive steps."""
-    return facts.expensive and _budget(asked) <= most and facts.agents == 1 and not (facts.game or facts.images)
+    return (
+        facts.expensive and _get_step_budget(asked) <= most and facts.agents == 1 and not (facts.game or facts.images)
+    )
 
 
-def _power_of_two(value: float, low: int, high: int) -> int:
+def _round_to_power_of_two(value: float, low: int, high: int) -> int:
     return int(min(high, max(low, 2 ** round(math.log2(max(value, 1))))))
 
 
-def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
+def _derive_normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     """Running statistics, so that nothing depends on units; not where the user's options are in the raw units."""
     if facts.game:
-        return _game_units(facts, asked, own_torso)
+        return _derive_game_units(facts, asked, own_torso)
     in_raw_units = {"reward_scale", "algo.lowest_reward", "algo.highest_reward"} & set(asked)
     observations = asked.get("normalize_observations", not (facts.bytes or own_torso))
     rewards = asked.get("normalize_rewards", not (in_raw_units or asked.get("algo.hindsight")))
@@ -168,7 +178,7 @@ def _normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     return options, lines
 
 
-def _game_units(facts: Facts, asked: Options, own_torso: bool) -> Derived:
+def _derive_game_units(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     """Fixed units where possible: statistics would amplify rare features, and move under a pool's opponents."""
     options: Options = {}
     lines = []
@@ -184,14 +194,14 @@ def _game_units(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     return options, lines
 
 
-def _agents(facts: Facts, asked: Options) -> Derived:
+def _derive_policy_sharing(facts: Facts, asked: Options) -> Derived:
     if facts.agents == 1 or "policies" in asked:
         return {}, []
     how = "share one network" if facts.policies == "shared" else f"differ in their spaces: policies {facts.policies}"
     return {"policies": facts.policies}, [f"{facts.agents} agents {how}"]
 
 
-def _discount(facts: Facts, asked: Options) -> Derived:
+def _derive_discount(facts: Facts, asked: Options) -> Derived:
     """The episodes of random play say nothing of how far consequences reach, so they do not enter."""
     gamma, why = 0.99, "rewards count for about 100 steps; raise it where consequences come later"
     if facts.mixed_strategies:
@@ -199,14 +209,14 @@ def _discount(facts: Facts, asked: Options) -> Derived:
     return {"algo.gamma": gamma}, [] if "algo.gamma" in asked else [f"gamma {gamma}: {why}"]
 
 
-def _memory(facts: Facts, asked: Options, own_torso: bool) -> Derived:
+def _derive_recurrence(facts: Facts, asked: Options, own_torso: bool) -> Derived:
     """An LSTM where the environment is partially observable, unless the user has chosen the kind of network."""
     if not facts.hidden or own_torso or {"net.core", "net.critic", "algo.hindsight"} & set(asked):
         return {}, []
     return {"net.core": "lstm"}, [f"an LSTM, as {facts.hidden} in random play; policy.reset() starts an episode"]
 
 
-def _exploration(algorithm: str, facts: Facts, asked: Options) -> Derived:
+def _derive_exploration(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """An exploration bonus where random play finds nothing to prefer."""
     if facts.sparse is None or facts.goals or "explore" in asked:
         return {}, []
@@ -217,7 +227,7 @@ def _exploration(algorithm: str, facts: Facts, asked: Options) -> Derived:
 
 
 def _stagger(facts: Facts, asked: Options) -> Derived:
-    """In lockstep each batch has one phase of long episodes, and the policy forgets the others."""
+    """Stagger long episodes: in lockstep, each batch has one phase of them, and the policy forgets the others."""
     length = min(facts.lockstep, asked.get("time_limit") or facts.lockstep)
     if length < LONG_EPISODE or asked.get("exclusive") or "stagger" in asked:
         return {}, []
@@ -226,11 +236,17 @@ def _stagger(facts: Facts, asked: Options) -> Derived:
     return {"stagger": length}, [f"episodes are staggered over {length:,} steps, as {why}"]
 
 
-def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
+def _derive_network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> Derived:
     options: Options = {}
     if not (facts.images or own_torso) and asked.get("net.torso", "mlp") in ("auto", "mlp"):
         large = find_algorithm(algorithm).REPLAY or facts.features > 12
-        width = 256 if algorithm == "xqc" and _budget(asked) > VERY_FEW_STEPS else 128 if large or facts.game else 64
+        width = (
+            256
+            if algorithm == "xqc" and _get_step_budget(asked) > VERY_FEW_STEPS
+            else 128
+            if large or facts.game
+            else 64
+        )
         # ReLU is unreliable with few updates, and with few features it drives continuous actions to their limits.
         smooth = algorithm in ("a3c", "impala") or (facts.actions == "gaussian" and not large)
         options |= {"net.hidden": (width, width), "net.activation": "tanh" if smooth else "relu"}
@@ -243,23 +259,26 @@ def _network(algorithm: str, facts: Facts, asked: Options, own_torso: bool) -> D
     return options, []
 
 
-def reference_workers(asked: Options) -> int:
+def count_reference_workers(asked: Options) -> int:
     """The workers that a configuration is derived for: the user's if the shape of their rollouts is given too."""
     workers = asked.get("workers")
     shaped = {"copies", "algo.rollout_steps"} & set(asked)
-    return workers if shaped and isinstance(workers, int) and workers > 0 else REFERENCE
+    return workers if shaped and isinstance(workers, int) and workers > 0 else REFERENCE_WORKERS
 
 
-def _batch(asked: Options, images: bool = False) -> int:
-    """It grows with the budget. 15/16 of a power of two divides among 3, 5, 6, 10 and 12 workers, too."""
-    return (1024 if images else _power_of_two(3 * math.sqrt(_budget(asked)), 512, 8192)) // 16 * 15
+def _derive_batch_size(asked: Options, images: bool = False) -> int:
+    """Derive a batch size from the budget. 15/16 of a power of two also divides among 3, 5, 6, 10 and 12 workers."""
+    return (1024 if images else _round_to_power_of_two(3 * math.sqrt(_get_step_budget(asked)), 512, 8192)) // 16 * 15
 
 
-def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
-    """For the reference number of workers; `batch.Division` keeps the updates with another."""
-    batch, workers = _batch(asked, facts.images), reference_workers(asked)
+def _derive_ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
+    """Derive PPO's options for the reference number of workers; `batch.BatchPlan` adapts them to other numbers."""
+    batch, workers = _derive_batch_size(asked, facts.images), count_reference_workers(asked)
     copies = max(
-        1, asked.get("copies", min(facts.most_copies or ENVIRONMENTS, ENVIRONMENTS // workers // facts.agents))
+        1,
+        asked.get(
+            "copies", min(facts.most_copies or TOTAL_ENVIRONMENTS, TOTAL_ENVIRONMENTS // workers // facts.agents)
+        ),
     )
     rows = copies * facts.agents
     steps = max(1, asked.get("algo.rollout_steps", max(15, -(-batch // (workers * rows)))))
@@ -275,7 +294,7 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
         "algo.learning_rate": 3e-4
         if asked.get("init") and not asked.get("teacher")
         else 5e-4
-        if facts.images and facts.features >= GRID
+        if facts.images and facts.features >= MAX_GRID_FEATURES
         else 3e-3,
         "algo.desired_kl": 0.02 if facts.images else 0.03,
         "algo.entropy": 0.0 if facts.actions == "gaussian" else 0.01,
@@ -292,20 +311,20 @@ def _ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
     return options, [f"learning rate at most {rate:g}, lower while the KL divergence exceeds {kl:g}"] * bool(kl)
 
 
-def _self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
+def _derive_self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """PPO in a game: many games at once, as a move is cheap, and entropy, or both sides settle on one game."""
-    workers = reference_workers(asked)
-    copies = max(1, asked.get("copies", _batch(asked) // (workers * 30)))
-    options, _ = _ppo(algorithm, replace(facts, agents=1), {**asked, "copies": copies, "workers": workers})
+    workers = count_reference_workers(asked)
+    copies = max(1, asked.get("copies", _derive_batch_size(asked) // (workers * 30)))
+    options, _ = _derive_ppo(algorithm, replace(facts, agents=1), {**asked, "copies": copies, "workers": workers})
     options |= {"algo.epochs": 4, "algo.gae_lambda": 0.9, "algo.desired_kl": 0.0, "algo.learning_rate": 2e-3}
     entropy = options["algo.entropy"]  # a Gaussian's has no maximum, so a large bonus would grow it without end
     discrete = facts.actions in ("categorical", "multi")
-    lines = [f"self-play in {workers * copies} games: for a budget of {_budget(asked):,} moves"]
+    lines = [f"self-play in {workers * copies} games: for a budget of {_get_step_budget(asked):,} moves"]
     if facts.mixed_strategies:
         # the entropy stays: as it decays to 0, the policy becomes exploitable again
         options |= {"algo.minibatches": 4, "algo.normalize_over": "rollout", "algo.magnet": 0.2}
         options["algo.entropy"] = 0.1 if discrete else entropy
-        options["algo.learning_rate"] = float(f"{min(3e-3, 1.3 / math.sqrt(_budget(asked))):.1g}")
+        options["algo.learning_rate"] = float(f"{min(3e-3, 1.3 / math.sqrt(_get_step_budget(asked))):.1g}")
         lines.append("magnetic mirror descent (algo.magnet), as information is hidden; its policy is sampled")
     else:  # beside advantages in units of the result, entropy counts most where no move matters
         if discrete:
@@ -316,7 +335,7 @@ def _self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
     return options, lines
 
 
-def _short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
+def _derive_short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """A3C, IMPALA and n-step Q-learning: one update for each rollout."""
     if facts.game and algorithm != "nstep_q":
         return {
@@ -327,65 +346,76 @@ def _short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
         return {}, []
     options: Options = {"algo.learning_rate": 2e-3}
     if algorithm == "nstep_q":
-        options["algo.explore_steps"] = min(20_000, _budget(asked) // 5)
+        options["algo.explore_steps"] = min(20_000, _get_step_budget(asked) // 5)
     elif not asked.get("algo.hindsight"):
         options["algo.gae_lambda" if algorithm == "a3c" else "algo.trace_lambda"] = 0.9
     return options, []
 
 
-def _off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
+def _derive_off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
     """Fewer updates for each step as the budget grows; rewards are normalized, so they are about 0.1 in size."""
-    budget = _budget(asked)
+    budget = _get_step_budget(asked)
     recurrent = asked.get("net.core", "none") != "none"
     her = facts.goals and asked.get("replay.hindsight") != "none" and not recurrent and asked.get("algo.n_step", 1) == 1
     options: Options = {"replay.hindsight": "auto"} if her else {}
     if algorithm == "xqc":
-        return _with_few_steps(facts, asked, options | _xqc(budget, her))
+        return _adapt_to_few_steps(facts, asked, options | _derive_xqc(budget, her))
     if not facts.images and not facts.two_players:
         options |= {"algo.learning_rate": 1e-3, "replay.batch": 128}
     if algorithm == "dqn":
-        options |= _dqn(facts, asked, her)
-        return _with_few_steps(facts, asked, options) if _few_steps(facts, asked, VERY_FEW_STEPS) else (options, [])
+        options |= _derive_dqn(facts, asked, her)
+        return (
+            _adapt_to_few_steps(facts, asked, options)
+            if _has_few_steps(facts, asked, VERY_FEW_STEPS)
+            else (options, [])
+        )
     if asked.get("normalize_rewards", True) and "reward_scale" not in asked and algorithm != "td3":
         options["algo.initial_temperature"] = 0.05
     return options, []
 
 
-def _dqn(facts: Facts, asked: Options, her: bool) -> Options:
+def _derive_dqn(facts: Facts, asked: Options, her: bool) -> Options:
     single_steps = her or asked.get("replay.hindsight", "none") != "none" or facts.two_players
     options: Options = {
-        "algo.explore_steps": min(100_000, _budget(asked) // 5),
+        "algo.explore_steps": min(100_000, _get_step_budget(asked) // 5),
         "algo.n_step": 1 if single_steps else 3,
     }
     if facts.images or facts.two_players:
         return options
     options |= {
-        "workers": 1, "replay.samples_per_insert": 16.0, "algo.huber": False, "algo.learning_rate_schedule": "linear",
+        "workers": 1,
+        "replay.samples_per_insert": 16.0,
+        "algo.huber": False,
+        "algo.learning_rate_schedule": "linear",
         "algo.explore_end": 0.02,
-    }  # fmt: skip
+    }
     if not {"algo.target_every", "algo.tau"} & set(asked):
         options |= {"algo.target_every": 1, "algo.tau": 0.02}
     if not {"replay.alpha", "replay.beta"} & set(asked):
         options["replay.kind"] = "uniform"
-    if _few_steps(facts, asked, VERY_FEW_STEPS):  # two updates for each step
+    if _has_few_steps(facts, asked, VERY_FEW_STEPS):  # two updates for each step
         options |= {"replay.samples_per_insert": 256.0, "algo.dueling": True}
     return options
 
 
-def _xqc(budget: int, her: bool) -> Options:
+def _derive_xqc(budget: int, her: bool) -> Options:
     """A very small budget has few updates, so each is cheaper and goes further."""
     if budget > VERY_FEW_STEPS:
         return {}
     return {
-        "algo.critic_hidden": (128, 128), "algo.learning_rate": 3e-3, "algo.tau": 0.03, "algo.policy_delay": 2,
-        "algo.n_step": 1 if her else 3, "algo.random_steps": budget // 20,
-    }  # fmt: skip
+        "algo.critic_hidden": (128, 128),
+        "algo.learning_rate": 3e-3,
+        "algo.tau": 0.03,
+        "algo.policy_delay": 2,
+        "algo.n_step": 1 if her else 3,
+        "algo.random_steps": budget // 20,
+    }
 
 
-def _with_few_steps(facts: Facts, asked: Options, options: Options) -> Derived:
+def _adapt_to_few_steps(facts: Facts, asked: Options, options: Options) -> Derived:
     """Learning starts early in a very small budget, and never holds up expensive steps."""
     lines = []
-    if (budget := _budget(asked)) <= VERY_FEW_STEPS:
+    if (budget := _get_step_budget(asked)) <= VERY_FEW_STEPS:
         options = options | {"replay.start": max(1, budget // 20)}
         lines.append(f"small networks and an early start, for a budget of at most {VERY_FEW_STEPS:,}")
     if facts.expensive:

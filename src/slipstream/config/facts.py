@@ -1,4 +1,4 @@
-"""What the resolver knows of an environment and of the machine."""
+"""The facts about an environment and the machine from which the resolver plans."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Machine:
 
 @dataclass(frozen=True)
 class Access:
-    """How workers can get at an environment, which is known without opening it.
+    """The ways in which workers can obtain an environment, which are known without opening it.
 
     Attributes:
         by_id: it is named by an id, so it may have a preset.
@@ -46,7 +46,7 @@ class Access:
 
 @dataclass(frozen=True)
 class Facts:
-    """What is known of an environment before it is trained.
+    """The properties of an environment that are measured before training.
 
     A fact that is named in `unmeasured` is neither true nor false, and its field only holds what is assumed.
 

@@ -13,12 +13,20 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config import arguments, hints, source_files
-from slipstream.config.registry import hyperparameters, spelled_out, whole_name
+from slipstream.config.registry import expand_a2c, hyperparameters, make_name_absolute
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, Json, UnknownOption, coerce, flat, overlay, without_aliases
+from slipstream.config.values import (
+    KWARGS,
+    Json,
+    UnknownOption,
+    coerce,
+    flatten_options,
+    overlay_options,
+    replace_aliases,
+)
 from slipstream.config.yaml_files import read_yaml, to_yaml
-from slipstream.errors import ConfigError, brief
-from slipstream.schedule import sampled
+from slipstream.errors import ConfigError, abbreviate_value
+from slipstream.schedule import sample_schedule
 from slipstream.system.files import replace_path
 
 SCHEDULES = {"learning_rate": "learning_rate_schedule", "clip_range": "clip_schedule", "entropy": "entropy_schedule"}
@@ -37,9 +45,9 @@ def run_from_dict(values: Json, base: Run | None = None) -> Run:
     Raises:
         ConfigError: an unknown key (with the nearest valid one) or a value of the wrong type.
     """
-    base, values = base or Run(), spelled_out(without_aliases(values))
+    base, values = base or Run(), expand_a2c(replace_aliases(values))
     algorithm = coerce(values.get("algorithm", base.algorithm), str, "algorithm")
-    values = {**values, "algorithm": whole_name(algorithm)}
+    values = {**values, "algorithm": make_name_absolute(algorithm)}
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
     if isinstance(values.get("algo"), dict):
         values["algo"] = sample_schedules(values["algo"])
@@ -47,7 +55,7 @@ def run_from_dict(values: Json, base: Run | None = None) -> Run:
     algo = base.algo if type(base.algo) is hyper else hyper()
     base = dataclasses.replace(base, algorithm=algorithm, algo=algo)
     try:
-        return typing.cast(Run, overlay(base, values, ""))
+        return typing.cast(Run, overlay_options(base, values, ""))
     except UnknownOption as error:
         choices: Json = {name: values[name] for name in ("update", "self_play") if isinstance(values.get(name), str)}
         raise _explain_unknown_option(error.name, dataclasses.replace(base, **choices)) from None
@@ -61,7 +69,7 @@ def _explain_unknown_option(name: str, run: Run) -> ConfigError:
         group, _, leaf = meant[0].rpartition(".")
         hint = f" Did you mean {' or '.join(map(repr, meant))}?"
         hint += f" In Python: {group}={{{leaf!r}: ...}}" if group and "." not in name else ""
-    return ConfigError(f"unknown option {brief(name)}.{hint}")
+    return ConfigError(f"unknown option {abbreviate_value(name)}.{hint}")
 
 
 def sample_schedules(algo: Json) -> Json:
@@ -69,7 +77,7 @@ def sample_schedules(algo: Json) -> Json:
     found = dict(algo)
     for name, schedule in SCHEDULES.items():
         if callable(algo.get(name)):
-            found[name], found[schedule] = sampled(algo[name])
+            found[name], found[schedule] = sample_schedule(algo[name])
         factors = found.get(schedule)
         if isinstance(factors, list | tuple) and not (
             factors and all(isinstance(f, Real) and 0 <= float(f) < math.inf for f in factors)
@@ -81,13 +89,13 @@ def sample_schedules(algo: Json) -> Json:
 def run_to_dict(run: Run) -> Json:
     """Plain nested values, as YAML and JSON hold them."""
 
-    def plain(value: object) -> Any:
+    def to_plain_data(value: object) -> Any:
         if isinstance(value, dict):
-            return {k: plain(v) for k, v in value.items()}
-        return [plain(v) for v in value] if isinstance(value, list | tuple) else value
+            return {k: to_plain_data(v) for k, v in value.items()}
+        return [to_plain_data(v) for v in value] if isinstance(value, list | tuple) else value
 
-    options = plain(dataclasses.asdict(dataclasses.replace(run, env_kwargs={}, evaluate_env_kwargs={})))
-    return {**options, **{name: arguments.stored_form(getattr(run, name)) for name in KWARGS}}
+    options = to_plain_data(dataclasses.asdict(dataclasses.replace(run, env_kwargs={}, evaluate_env_kwargs={})))
+    return {**options, **{name: arguments.to_stored_form(getattr(run, name)) for name in KWARGS}}
 
 
 def write_file(path: Path, data: bytes, durable: bool = True) -> None:
@@ -128,7 +136,7 @@ def load_config(path: str | Path) -> Run:
 
 
 def read_config(path: str | Path) -> Json:
-    """The options in a file: what a run has saved, or what a person has written.
+    """Read the options from a file that a run has saved or a person has written.
 
     Raises:
         ConfigError: no such file, no YAML, or of a newer format.
@@ -136,23 +144,24 @@ def read_config(path: str | Path) -> Json:
     of_a_run = Path(path).name == "config.yaml" and Path(path).with_name("log.jsonl").exists()
     values = read_yaml(path, limit_size=not of_a_run)  # it holds whatever arguments the run was given in Python
     check_format(values.pop("format", 1), path)
-    return source_files.relocate_sources(without_aliases(values), Path(path).parent)
+    return source_files.relocate_sources(replace_aliases(values), Path(path).parent)
 
 
 def check_format(number: object, where: str | Path) -> None:
-    """Reject what a newer version has written.
+    """Reject a format that only a newer version can read.
 
     Raises:
         ConfigError: it is newer.
     """
     if not isinstance(number, int) or not 1 <= number <= FORMAT:
         raise ConfigError(
-            f"{where}: is of format {brief(number)}, this version reads up to {FORMAT}; a newer Slipstream opens it"
+            f"{where}: is of format {abbreviate_value(number)}, this version reads up to {FORMAT}; a "
+            f"newer Slipstream opens it"
         )
 
 
-def differences(old: Run, new: Run) -> list[str]:
+def list_differences(old: Run, new: Run) -> list[str]:
     """Every option that differs, as `name: old -> new`."""
-    a, b = flat(run_to_dict(old)), flat(run_to_dict(new))
+    a, b = flatten_options(run_to_dict(old)), flatten_options(run_to_dict(new))
     changed = (k for k in b if a.get(k) != b[k] and repr(a.get(k)) != repr(b[k]))  # NaN is unequal to itself
     return [f"{k}: {a.get(k)} -> {b[k]}" for k in changed]

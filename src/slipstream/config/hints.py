@@ -1,11 +1,11 @@
-"""What a user may have meant by an unknown option. A hint names only options that the run would accept."""
+"""Suggests replacements for an unknown option. A hint names only options that the run would accept."""
 
 from __future__ import annotations
 
 import dataclasses
 
 from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS
-from slipstream.config.registry import find_algorithm, find_rule, hyperparameters, names, short_name
+from slipstream.config.registry import find_algorithm, find_rule, hyperparameters, names, shorten_name
 from slipstream.config.run import Run
 from slipstream.errors import nearest
 
@@ -75,4 +75,4 @@ def explain_foreign_option(unknown: str, run: Run) -> str:
     owners = [name for name in names("algorithm") if leaf in vars(hyperparameters(name)())]
     if group not in ("", "algo") or not owners or leaf in vars(run.algo):
         return ""
-    return f" It is a hyperparameter of {', '.join(owners)}, and not of {short_name(run.algorithm)}."
+    return f" It is a hyperparameter of {', '.join(owners)}, and not of {shorten_name(run.algorithm)}."

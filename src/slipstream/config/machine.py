@@ -1,4 +1,4 @@
-"""What this process may really use: cores by affinity and cgroup quota, not the host's count; bfloat16; packages."""
+"""The resources of this process: cores by affinity and cgroup quota, memory, bfloat16 and installed packages."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ LIBRARIES = ("slipstream-rl", "torch", "numpy", "gymnasium", "ale-py", "mujoco",
 BFLOAT16 = ("amx_bf16", "avx512_bf16", "bf16")  # the last: Arm
 
 
-def installed(package: str) -> bool:
+def is_installed(package: str) -> bool:
     """Whether a package can be imported; it is not imported."""
     try:
         return find_spec(package) is not None
@@ -50,7 +50,7 @@ def installed(package: str) -> bool:
         return False
 
 
-def quota(v2_cpu_max: str | None, v1_quota: str | None, v1_period: str | None) -> float | None:
+def parse_cpu_quota(v2_cpu_max: str | None, v1_quota: str | None, v1_period: str | None) -> float | None:
     """CPU quota in cores from the texts of the cgroup files, or None where there is no limit.
 
     Args:
@@ -74,7 +74,7 @@ def _read(path: str) -> str | None:
         return None
 
 
-def _groups() -> set[str]:
+def _list_cgroups() -> set[str]:
     """The paths of this process's cgroups and of every group above them; the root's is empty."""
     groups = {""}
     for line in (_read("/proc/self/cgroup") or "").splitlines():
@@ -83,22 +83,22 @@ def _groups() -> set[str]:
     return groups
 
 
-def _group_quotas() -> list[float]:
+def _read_cgroup_quotas() -> list[float]:
     """CPU quotas of these groups."""
     quotas = (
-        quota(
+        parse_cpu_quota(
             _read(f"/sys/fs/cgroup{group}/cpu.max"),
             _read(f"/sys/fs/cgroup/cpu{group}/cpu.cfs_quota_us"),
             _read(f"/sys/fs/cgroup/cpu{group}/cpu.cfs_period_us"),
         )
-        for group in _groups()
+        for group in _list_cgroups()
     )
     return [limit for limit in quotas if limit is not None]
 
 
-def _group_room() -> Iterator[int]:
+def _read_cgroup_free_bytes() -> Iterator[int]:
     """Bytes below the memory limit of each of these groups. Its usage includes the page cache, which is reclaimed."""
-    for group in _groups():
+    for group in _list_cgroups():
         for folder, limit, usage, prefix in (
             (f"/sys/fs/cgroup{group}", "memory.max", "memory.current", ""),
             (f"/sys/fs/cgroup/memory{group}", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),  # v1
@@ -110,7 +110,7 @@ def _group_room() -> Iterator[int]:
                 yield max(0, int(most) - max(0, int(used) - cache))
 
 
-def _slurm_memory() -> int:
+def _read_slurm_memory() -> int:
     """MiB that SLURM has granted this job, which it may enforce without cgroups; 0: no limit."""
     node, each, cpus = (
         int(text) if (text := os.environ.get(f"SLURM_{name}", "")).isdigit() else 0
@@ -119,37 +119,37 @@ def _slurm_memory() -> int:
     return node or each * cpus
 
 
-def usable_cores() -> int:
+def count_usable_cores() -> int:
     """Cores this process may use: the least of its affinity, its cgroups' quotas and SLURM's grant, at least 1."""
     cores = len(list_allowed_cores())
     granted = os.environ.get("SLURM_CPUS_PER_TASK") or os.environ.get("SLURM_CPUS_ON_NODE", "")
     cores = min(cores, int(granted)) if granted.isdecimal() else cores
-    return max(1, min([cores, *(math.floor(q) for q in _group_quotas())]))
+    return max(1, min([cores, *(math.floor(q) for q in _read_cgroup_quotas())]))
 
 
-def free_memory() -> float:
+def measure_free_memory() -> float:
     """MiB of RAM available to this process: the machine's, or what its cgroups or its SLURM job allow."""
     import psutil
 
-    free = min([psutil.virtual_memory().available, *_group_room()]) / 2**20
-    return min(free, _slurm_memory() or free)
+    free = min([psutil.virtual_memory().available, *_read_cgroup_free_bytes()]) / 2**20
+    return min(free, _read_slurm_memory() or free)
 
 
-def torch_threads(count: int) -> None:
+def set_torch_threads(count: int) -> None:
     """Set torch's number of threads, if this process has imported it."""
     if "torch" in sys.modules:
         sys.modules["torch"].set_num_threads(count)
 
 
-def single_threaded() -> None:
+def limit_to_one_thread() -> None:
     """Limit this process's numerical libraries to one thread each: the workers are the parallelism."""
     for name, value in SINGLE_THREADED.items():
         os.environ.setdefault(name, value)
-    torch_threads(1)
+    set_torch_threads(1)
 
 
 @contextmanager
-def one_thread(needs_torch: bool = True) -> Iterator[None]:
+def use_one_thread(needs_torch: bool = True) -> Iterator[None]:
     """Limit numerical libraries to one thread, and restore the user's settings afterwards.
 
     Threads synchronize at every small layer, which is six times as slow on a busy machine.
@@ -166,8 +166,8 @@ def one_thread(needs_torch: bool = True) -> Iterator[None]:
         yield
 
 
-def this_machine() -> dict[str, str]:
-    """What the last digits of arithmetic and the behaviour of environments depend on: CPU and library versions."""
+def describe_machine() -> dict[str, str]:
+    """Describe the CPU and the library versions, on which rounding and the behaviour of environments depend."""
     text = _read(str(CPUINFO)) or ""
     said = {name.strip(): value.strip() for name, _, value in (line.partition(":") for line in text.splitlines())}
     cpu = said.get("model name") or platform.processor() or platform.machine()
@@ -175,11 +175,11 @@ def this_machine() -> dict[str, str]:
         cpu += f", family {said['cpu family']} model {said.get('model')}"
     vectors = [flag for flag in VECTORS if flag in said.get("flags", said.get("Features", "")).split()]
     machine = {"CPU": f"{cpu} ({' '.join(vectors)})" if vectors else cpu, "Python": platform.python_version()}
-    return machine | _versions()
+    return machine | _read_versions()
 
 
 @functools.cache
-def _versions() -> dict[str, str]:
+def _read_versions() -> dict[str, str]:
     versions = {}
     for package in LIBRARIES:
         with suppress(metadata.PackageNotFoundError):
@@ -187,7 +187,7 @@ def _versions() -> dict[str, str]:
     return versions
 
 
-def native_bfloat16() -> tuple[str, ...] | None:
+def detect_native_bfloat16() -> tuple[str, ...] | None:
     """The CPU's bfloat16 instructions, or None if it does not report them."""
     try:
         text = CPUINFO.read_text(encoding="utf-8")

@@ -25,7 +25,7 @@ def on_in_new_runs(documented: bool = False) -> Any:
     return field(default=None, kw_only=True, metadata={"compatibility": True, "documented": documented})
 
 
-def switched_on(options: Group) -> Group:
+def enable_switches(options: Group) -> Group:
     """A copy of a dataclass whose compatibility switches are on unless they are False."""
     names = [f.name for f in fields(options) if f.metadata.get("compatibility")]
     return replace(options, **{name: getattr(options, name) is not False for name in names})

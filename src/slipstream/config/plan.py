@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from slipstream.config.facts import Access, Facts, Machine
-from slipstream.config.registry import short_name
+from slipstream.config.registry import shorten_name
 from slipstream.config.request import Request
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 
 
 class Source(StrEnum):
-    """Where the value of an option comes from."""
+    """The source of an option's value."""
 
     DEFAULT = "default"
     DERIVED = "derived"
@@ -35,7 +35,7 @@ class Origin:
 
 @dataclass(frozen=True)
 class Plan:
-    """What `resolve` makes of its four inputs, which the plan keeps.
+    """The result of `resolve`, together with its four inputs.
 
     Attributes:
         run: the options. `run.processes` is the layout of the processes.
@@ -57,7 +57,7 @@ class Plan:
 
     def describe(self) -> list[str]:
         """Return the algorithm with its source, and the notes."""
-        algorithm = f"{short_name(self.run.algorithm)}, {self.origins['algorithm'].reason}"
+        algorithm = f"{shorten_name(self.run.algorithm)}, {self.origins['algorithm'].reason}"
         if self.facts is not None:
             return [f"configuration derived from the environment: {algorithm}", *self.notes, *self.layout_notes]
         source = "the given configuration" if self.request.base else f"the preset of {self.run.env}"

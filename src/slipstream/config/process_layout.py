@@ -9,7 +9,7 @@ DEVICE_GROUP_UPDATES = 32  # the most updates from a replay buffer that a device
 
 
 class Topology(StrEnum):
-    """Which processes compute gradients, and from what."""
+    """The arrangement of the processes that collect experience and compute gradients."""
 
     WORKERS = "workers that act, learn and apply their own gradients"
     SERVER = "workers that act and learn, and a parameter server"

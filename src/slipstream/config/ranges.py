@@ -15,7 +15,7 @@ def check_ranges(
     fractions: Iterable[str] = (),
     not_negative: Iterable[str] = (),
 ) -> None:
-    """Raise ConfigError for the first of the named fields that is out of its range; `where` is what options begin with.
+    """Raise ConfigError for the first named field that is out of its range; `where` is the options' prefix.
 
     NaN is in no range.
     """

@@ -17,15 +17,33 @@ from slipstream.config.run import Run
 
 GROUPS = {  # of the options that are not nested; the rest of them are "general"
     "environment": (
-        "env", "env_kwargs", "copies", "exclusive", "time_limit", "policies", "agent_id", "self_play",
-        "normalize_observations", "normalize_epsilon", "stagger", "autoreset", "normalize_rewards",
-        "unit_invariant", "reward_scale",
+        "env",
+        "env_kwargs",
+        "copies",
+        "exclusive",
+        "time_limit",
+        "policies",
+        "agent_id",
+        "self_play",
+        "normalize_observations",
+        "normalize_epsilon",
+        "stagger",
+        "autoreset",
+        "normalize_rewards",
+        "unit_invariant",
+        "reward_scale",
     ),
     "evaluation": (
-        "target_return", "target_window", "evaluate_every", "evaluate_episodes", "evaluate_env_kwargs",
-        "evaluate_target", "evaluate_patience", "verdict",
+        "target_return",
+        "target_window",
+        "evaluate_every",
+        "evaluate_episodes",
+        "evaluate_env_kwargs",
+        "evaluate_target",
+        "evaluate_patience",
+        "verdict",
     ),
-}  # fmt: skip
+}
 TITLES = {
     "general": "Algorithm, budget, workers, devices and exploration.",
     "environment": "The environment, its agents and normalization.",
@@ -35,7 +53,7 @@ TITLES = {
 
 @dataclasses.dataclass(frozen=True)
 class Option:
-    """One option by its dotted name; `kind` is its type in words, and `value` what the described run has."""
+    """An option with its dotted name, its type in words (`kind`), and its `value` in the described run."""
 
     name: str
     kind: str
@@ -44,7 +62,7 @@ class Option:
 
 
 @functools.cache
-def descriptions(cls: type) -> dict[str, str]:
+def read_field_docs(cls: type) -> dict[str, str]:
     """The string under each field of a dataclass and of its bases."""
     texts: dict[str, str] = {}
     for base in reversed(cls.__mro__[:-1]):
@@ -56,26 +74,26 @@ def descriptions(cls: type) -> dict[str, str]:
     return texts
 
 
-def kind_of(hint: object) -> str:
+def describe_type(hint: object) -> str:
     """A type in the words of the command line."""
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin is typing.Literal:
         return "|".join(map(str, arguments))
     if origin in (typing.Union, types.UnionType):
-        return "|".join(kind_of(a) for a in arguments if a is not type(None))
+        return "|".join(describe_type(a) for a in arguments if a is not type(None))
     if origin is tuple:
-        return f"{kind_of(arguments[0])} ..."
+        return f"{describe_type(arguments[0])} ..."
     return "YAML" if origin is dict else hint.__name__.upper() if isinstance(hint, type) else "VALUE"
 
 
 def options_in(group: object, prefix: str = "") -> Iterator[Option]:
     """The options of one dataclass, without nested groups, derived state, and switches that only stored runs need."""
     cls: type = type(group)
-    hints, texts = typing.get_type_hints(cls), descriptions(cls)
+    hints, texts = typing.get_type_hints(cls), read_field_docs(cls)
     for field in dataclasses.fields(group):  # type: ignore[arg-type]
         value = vars(group)[field.name]
         if not dataclasses.is_dataclass(value) and field.metadata.get("documented", True):
-            yield Option(prefix + field.name, kind_of(hints[field.name]), value, texts.get(field.name, ""))
+            yield Option(prefix + field.name, describe_type(hints[field.name]), value, texts.get(field.name, ""))
 
 
 def groups(run: Run) -> dict[str, tuple[str, list[Option]]]:
@@ -86,5 +104,5 @@ def groups(run: Run) -> dict[str, tuple[str, list[Option]]]:
     }
     for name, value in vars(run).items():
         if dataclasses.is_dataclass(value):
-            by_group[name] = descriptions(Run)[name], list(options_in(value, f"{name}."))
+            by_group[name] = read_field_docs(Run)[name], list(options_in(value, f"{name}."))
     return by_group

@@ -30,7 +30,7 @@ PACKAGE = Path(__file__).parents[1]
 
 @dataclass(frozen=True)
 class Kind:
-    """Something that is chosen by name."""
+    """A kind of component that is chosen by name."""
 
     what: str  # the group of entry points is slipstream.{what}
     title: str
@@ -60,11 +60,11 @@ def find_algorithm(name: str) -> Algorithm:
     Raises:
         ConfigError: there is none, or it lacks something.
     """
-    algorithm: Algorithm = _found("algorithm", name)
+    algorithm: Algorithm = _find_component("algorithm", name)
     return algorithm
 
 
-def defaults_of(name: str) -> str:
+def get_defaults_name(name: str) -> str:
     """The name under which an algorithm's defaults are looked up; raises as `find_algorithm`."""
     if name in names("algorithm") or not (original := find_algorithm(name).DEFAULTS_OF):
         return name
@@ -74,7 +74,7 @@ def defaults_of(name: str) -> str:
     return original if theirs <= own else name
 
 
-def spelled_out(options: Mapping[str, Any]) -> Json:
+def expand_a2c(options: Mapping[str, Any]) -> Json:
     """The options with `a2c` expanded to a3c under the rule sync.
 
     Raises:
@@ -95,24 +95,24 @@ def hyperparameters(name: str) -> type:
 
 def find_rule(name: str) -> UpdateRule:
     """The update rule of a name; raises as `find_algorithm`."""
-    rule: UpdateRule = _found("update", name)
+    rule: UpdateRule = _find_component("update", name)
     return rule
 
 
 def find_sampler(name: str) -> ReplaySampler:
     """The sampler of a name; raises as `find_algorithm`."""
-    sampler: ReplaySampler = _found("replay.kind", name)
+    sampler: ReplaySampler = _find_component("replay.kind", name)
     return sampler
 
 
 def find_compression(name: str) -> Compression:
     """The compression of a name, without its options; raises as `find_algorithm`."""
-    compression: Compression = _found("compress", name)
+    compression: Compression = _find_component("compress", name)
     return compression
 
 
 def parse_compression(spec: str) -> Callable[..., Any]:
-    """What makes the compressor named by a spec, `NAME[:ARGUMENT][,OPTION...]`, from a size and a seed.
+    """Parse `NAME[:ARGUMENT][,OPTION...]` into a function that makes the compressor from a size and a seed.
 
     Raises:
         ConfigError: names the option `compress`, the value, what is allowed and the nearest valid name.
@@ -131,7 +131,7 @@ def names(option: str) -> list[str]:
 
 
 @functools.cache
-def announced(option: str) -> dict[str, str]:
+def list_entry_points(option: str) -> dict[str, str]:
     """The entry points of installed packages: name -> `module`."""
     group = f"slipstream.{KINDS[option].what}"
     return {e.name: e.value for e in importlib.metadata.entry_points(group=group)}
@@ -142,23 +142,23 @@ def is_path(name: str) -> bool:
     return name.endswith(".py") or os.sep in name
 
 
-def whole_name(name: str) -> str:
+def make_name_absolute(name: str) -> str:
     """A name as it is stored: a path becomes absolute, as later commands may run elsewhere."""
     return str(Path(name).expanduser().resolve()) if is_path(name) else name
 
 
-def whole_spec(spec: str) -> str:
-    """The same of a compression with its options."""
+def make_spec_absolute(spec: str) -> str:
+    """Make the path in a compression spec absolute, keeping its options."""
     name, *rest = re.split(r"([:,].*)", spec, maxsplit=1)
-    return whole_name(name) + "".join(rest)
+    return make_name_absolute(name) + "".join(rest)
 
 
-def short_name(name: str) -> str:
+def shorten_name(name: str) -> str:
     """The last part of a name, for titles and directories."""
     return Path(name).stem if is_path(name) else name.rpartition(".")[2]
 
 
-def spec_of(module: ModuleType) -> str:
+def get_import_name(module: ModuleType) -> str:
     """The name under which every process of a run finds a module of the user's.
 
     Raises:
@@ -174,28 +174,28 @@ def spec_of(module: ModuleType) -> str:
     return module.__name__ if module_spec is not None and module_spec.origin == file else str(Path(file).resolve())
 
 
-def _found(option: str, name: str) -> Any:
+def _find_component(option: str, name: str) -> Any:
     if is_path(name):
         path = Path(name).expanduser().resolve()
         try:
             # edited in a notebook's life: loaded again
-            return _loaded(option, name, str(path), path.stat().st_mtime_ns)
+            return _load_component(option, name, str(path), path.stat().st_mtime_ns)
         except OSError as e:
             raise ConfigError(f"{option}: {name}: {e.strerror}") from None
-    return _loaded(option, name)
+    return _load_component(option, name)
 
 
 @functools.lru_cache(64)
-def _loaded(option: str, name: str, path: str = "", changed: int = 0) -> Contract:
+def _load_component(option: str, name: str, path: str = "", changed: int = 0) -> Contract:
     kind = KINDS[option]
     if path:
         module = import_file(option, path)
     elif name in names(option):
         module = importlib.import_module(f"{kind.room}.{name}")
     else:
-        module = _import(option, name, announced(option).get(name, name))
+        module = _import(option, name, list_entry_points(option).get(name, name))
     where = f"{option}: {name}" + (f" ({module.__file__})" if name not in names(option) and not path else "")
-    return kind.contract.of(module, name, where)
+    return kind.contract.bind_module(module, name, where)
 
 
 def _import(option: str, name: str, dotted: str) -> ModuleType:
@@ -204,14 +204,14 @@ def _import(option: str, name: str, dotted: str) -> ModuleType:
     except (ImportError, ValueError) as e:  # an empty name is a ValueError
         missing = getattr(e, "name", None) or ""
         if dotted.startswith(missing):
-            near = unknown(option, name, [*names(option), *announced(option)])
+            near = unknown(option, name, [*names(option), *list_entry_points(option)])
             own = f" No module of yours is called {name!r} either." if "." in name else ""
             raise ConfigError(f"{near}{own} Name a custom one by its file, as in ./{KINDS[option].example}") from None
         raise ConfigError(f"{option}: {name} cannot be imported: {e}") from e
 
 
 def import_file(option: str, path: str) -> ModuleType:
-    """Import a file by its path; what lies beside it can be imported by it, as in a script.
+    """Import a file by its path. Like a script, it can import the modules in its folder.
 
     Raises:
         ConfigError: it cannot be imported.

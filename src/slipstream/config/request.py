@@ -1,4 +1,4 @@
-"""What a user asks for: options from a file and from arguments, with every alias expanded."""
+"""The user's request: options from a file and from arguments, with every alias expanded."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from types import ModuleType
 
 from slipstream.config import arguments as env_arguments
 from slipstream.config.files import read_config, run_from_dict, sample_schedules
-from slipstream.config.registry import hyperparameters, names, spec_of, spelled_out
+from slipstream.config.registry import expand_a2c, get_import_name, hyperparameters, names
 from slipstream.config.run import Run
-from slipstream.config.values import KWARGS, Json, coerce, flat, nested, without_aliases
-from slipstream.errors import ConfigError, brief
+from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
+from slipstream.errors import ConfigError, abbreviate_value
 
 SEARCH_HEADING = "# Found by `slipstream search"  # the first line of a file that a search has written
 
@@ -74,14 +74,14 @@ def expand_aliases(settings: Mapping[str, object]) -> Json:
     algorithm = options.pop("algorithm", None)
     if isinstance(options.get("algo"), str | ModuleType):
         algorithm = options.pop("algo")
-    groups = nested(without_aliases(options))
+    groups = nest_options(replace_aliases(options))
     if isinstance(groups.get("algo"), dict):
         groups["algo"] = sample_schedules(groups["algo"])
-    options = {_normalize_name(name): value for name, value in flat(groups).items()}
+    options = {_normalize_name(name): value for name, value in flatten_options(groups).items()}
     if algorithm:
-        options["algorithm"] = spec_of(algorithm) if isinstance(algorithm, ModuleType) else algorithm
+        options["algorithm"] = get_import_name(algorithm) if isinstance(algorithm, ModuleType) else algorithm
         options["algorithm"] = coerce(options["algorithm"], str, "algorithm")
-    return spelled_out(options)
+    return expand_a2c(options)
 
 
 def _normalize_name(name: object) -> str:
@@ -91,12 +91,12 @@ def _normalize_name(name: object) -> str:
     if group in KWARGS:
         return group + dot + leaf
     leaf = leaf.replace("-", "_")
-    if group != "algo" or not leaf or leaf.islower() or algorithms_with(f"algo.{leaf.lower()}"):
+    if group != "algo" or not leaf or leaf.islower() or list_algorithms_with(f"algo.{leaf.lower()}"):
         leaf = leaf.lower()
     return ("rule" if group == "update" and dot else group) + dot + leaf
 
 
-def algorithms_with(option: str) -> list[str]:
+def list_algorithms_with(option: str) -> list[str]:
     """List the built-in algorithms that have a hyperparameter, such as `algo.tau`."""
     return [name for name in names("algorithm") if not find_foreign_options(name, {option: None})]
 
@@ -119,11 +119,11 @@ def read_request(
     file: Json = {}
     if (path := arguments.pop("config", None)) is not None:
         if not isinstance(path, str | os.PathLike):
-            raise ConfigError(f"config: {brief(path)} is not the path of a YAML file")
+            raise ConfigError(f"config: {abbreviate_value(path)} is not the path of a YAML file")
         file = expand_aliases(read_config(Path(path)))
         if _is_whole_configuration(Path(path), file):
             file |= {"algorithm": arguments["algorithm"]} if "algorithm" in arguments else {}
-            base, file = _load_large_arguments(run_from_dict(nested(file)), Path(path).parent), {}
+            base, file = _load_large_arguments(run_from_dict(nest_options(file)), Path(path).parent), {}
     named = coerce(file.pop("env", base.env if base else Run.env), str, "env")
     return Request(env or named, arguments, file, base, preset)
 

@@ -12,19 +12,19 @@ from dataclasses import replace
 from itertools import pairwise
 
 from slipstream.config import defaults
-from slipstream.config.batch import REFERENCE, Division
+from slipstream.config.batch import REFERENCE_WORKERS, BatchPlan
 from slipstream.config.checks import check_run
 from slipstream.config.cloning import choose_cloning_options
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
 from slipstream.config.plan import Origin, Plan, Source, list_values
-from slipstream.config.presets import has_preset, left_to_derive, preset_for, preset_under
-from slipstream.config.registry import defaults_of, names
+from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
+from slipstream.config.registry import get_defaults_name, names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
 from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
-from slipstream.config.values import KWARGS, Json, flat, nested
+from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.errors import ConfigError
 
 MAX_LIGHT_WEIGHTS = 50_000  # of an MLP's hidden layers, up to which learning is faster than a Python environment
@@ -79,14 +79,16 @@ def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) ->
         able = (name for name in ("ppo", "a3c", *names("algorithm")) if not find_foreign_options(name, needed))
         base = run_from_dict({"env": request.env, "algorithm": options.get("algorithm") or next(able, "ppo")})
     else:
-        base = run_from_dict({"env": request.env, **preset_under(request.env, options.get("algorithm"), options)})
-    run = run_from_dict(nested(options), base)
+        base = run_from_dict(
+            {"env": request.env, **find_preset_for_options(request.env, options.get("algorithm"), options)}
+        )
+    run = run_from_dict(nest_options(options), base)
     forced, _ = _find_forced_options(request, access, request.stated)
     return replace(run, **{"exclusive": False, **forced}).as_new()
 
 
 def _expand_shorthands(request: Request) -> Json:
-    """Return the stated options with what two of them mean together."""
+    """Expand the pairs of stated options that have a joint meaning."""
     stated = {name: value for name, value in request.stated.items() if name != "workers" or value != 0 or request.base}
     # PPO's learner also applies its gradients under the lock, so the rule alone does not ask for learning workers.
     if request.base is None and stated.get("update") == "lock" and "algorithm" in stated:
@@ -99,7 +101,7 @@ def _ignore_redundant_options(blank: Plan, stated: Json, full: Plan) -> Plan:
 
     Rules give way to an option because it is stated, whatever its value. So a redundant option must not reach them.
     """
-    wanted, reached = list_values(run_from_dict(nested(stated), full.run)), list_values(full.run)
+    wanted, reached = list_values(run_from_dict(nest_options(stated), full.run)), list_values(full.run)
     kept = {name for name in stated if name in DEFINING_OPTIONS or name not in wanted}
     if "copies" in stated and reached["copies"] != wanted["copies"]:  # workers x copies simulators get a worker each
         kept |= {"workers", "copies"} & set(stated)
@@ -138,7 +140,7 @@ def _find_objection(plan: Plan) -> str:
 def _record_stated_origins(plan: Plan) -> Plan:
     """Name the user as the source of the stated options, and tell of those that have no effect."""
     request, run, origins = plan.request, plan.run, dict(plan.origins)
-    wanted, values = list_values(run_from_dict(nested(request.stated), run)), list_values(run)
+    wanted, values = list_values(run_from_dict(nest_options(request.stated), run)), list_values(run)
     for options, origin in (
         (request.file, Origin(Source.FILE, "as given in the file")),
         (request.arguments, Origin(Source.ARGUMENT, "as given")),
@@ -162,7 +164,7 @@ def _build_plan(blank: Plan, stated: Json) -> Plan:
     chosen = choose_cloning_options(plan.run, plan.facts, plan.access.own_torso)
     chosen = {name: value for name, value in chosen.items() if name not in request.inherited | stated}
     origins = dict.fromkeys(chosen, Origin(Source.DERIVED, "to start from a clone"))
-    return replace(plan, run=run_from_dict(nested(chosen), plan.run), origins=plan.origins | origins)
+    return replace(plan, run=run_from_dict(nest_options(chosen), plan.run), origins=plan.origins | origins)
 
 
 def _layer_options(blank: Plan, stated: Json) -> Plan:
@@ -175,7 +177,9 @@ def _layer_options(blank: Plan, stated: Json) -> Plan:
     options = request.inherited | stated | forced
     plan = replace(blank, origins=origins, notes=(why,) if why else ())
     if request.base is not None:
-        run = run_from_dict(nested({**options, "exclusive": False, **forced}), replace(request.base, env=request.env))
+        run = run_from_dict(
+            nest_options({**options, "exclusive": False, **forced}), replace(request.base, env=request.env)
+        )
         return _set_run(plan, run, {}, Origin(Source.CONFIGURATION, "from the given configuration"))
     if plan.facts is None:
         return _apply_preset(plan, options)
@@ -213,7 +217,7 @@ def _set_run(plan: Plan, run: Run, origins: dict[str, Origin], others: Origin | 
 
 
 def _find_forced_options(request: Request, access: Access, stated: Json) -> tuple[Json, str]:
-    """Return what follows from an environment that exists once or cannot be pickled, with the reason."""
+    """Return the options, with reasons, that an exclusive or unpicklable environment forces."""
     options = (vars(request.base) if request.base else {}) | stated
     forced: Json = {"exclusive": True} if request.exclusive else {}
     reason = ""
@@ -238,15 +242,15 @@ def _find_forced_options(request: Request, access: Access, stated: Json) -> tupl
 def _apply_preset(plan: Plan, options: Json) -> Plan:
     """Lay the options over the environment's preset."""
     env, limit = plan.request.env, plan.access.most_copies
-    preset = preset_under(env, options.get("algorithm"), options)
+    preset = find_preset_for_options(env, options.get("algorithm"), options)
     tuned = run_from_dict({"env": env, **preset})
-    origins = dict.fromkeys(["algorithm", *flat(preset)], Origin(Source.PRESET, f"from the preset of {env}"))
-    plan = _set_run(plan, run_from_dict(nested(options), tuned), origins)
+    origins = dict.fromkeys(["algorithm", *flatten_options(preset)], Origin(Source.PRESET, f"from the preset of {env}"))
+    plan = _set_run(plan, run_from_dict(nest_options(options), tuned), origins)
     sized = "workers" in options and ("algo.rollout_steps" in options or ("copies" in options and limit != 1))
-    division = Division(
+    division = BatchPlan(
         plan.run,
         frozenset(options),
-        plan.run.workers if sized and plan.run.workers != "auto" else tuned.worker_count or REFERENCE,
+        plan.run.workers if sized and plan.run.workers != "auto" else tuned.worker_count or REFERENCE_WORKERS,
         tuned.update,
         fixed=bool(tuned.workers),
         sized=sized,
@@ -257,7 +261,7 @@ def _apply_preset(plan: Plan, options: Json) -> Plan:
 
 def _get_preset_choices(request: Request, access: Access) -> Json:
     """Return the algorithm and the budget of a preset that leaves the other options to be derived."""
-    return left_to_derive(request.env) if request.preset and access.by_id else {}
+    return find_derived_preset(request.env) if request.preset and access.by_id else {}
 
 
 def _derive_plan(plan: Plan, facts: Facts, options: Json) -> Plan:
@@ -307,18 +311,20 @@ def _limit_copies(facts: Facts, options: Json) -> tuple[Json, str, list[str]]:
 def _derive_for_algorithm(plan: Plan, facts: Facts, options: Json, algorithm: str, reason: str) -> Plan:
     """Lay the options over the derived configuration of one algorithm."""
     derived = defaults.derive(algorithm, facts, options, plan.access.own_torso)
-    own = flat(preset_for("", algorithm))  # what the algorithm says of any environment
+    own = flatten_options(find_preset("", algorithm))  # what the algorithm says of any environment
     layers = [
         (own, dict.fromkeys(own, Origin(Source.PRESET, "from the algorithm's file"))),
         (derived.options, {name: Origin(Source.DERIVED, why) for name, why in derived.reasons.items()}),
     ]
-    (below, below_origins), (above, above_origins) = layers[:: 1 if defaults_of(algorithm) in defaults.TUNED else -1]
+    (below, below_origins), (above, above_origins) = layers[
+        :: 1 if get_defaults_name(algorithm) in defaults.TUNED else -1
+    ]
     unset = {name for name in ("waits", "step_cost") if options.get(name) is None}
     values = below | above | {name: value for name, value in options.items() if name not in unset}
-    run = run_from_dict(nested(values | {"env": plan.request.env, "algorithm": algorithm}))
+    run = run_from_dict(nest_options(values | {"env": plan.request.env, "algorithm": algorithm}))
     plan = _set_run(plan, run, below_origins | above_origins | {"algorithm": Origin(Source.DERIVED, reason)})
-    tuned_workers, workers = (below | above).get("workers"), defaults.reference_workers(options)
-    division = Division(
+    tuned_workers, workers = (below | above).get("workers"), defaults.count_reference_workers(options)
+    division = BatchPlan(
         plan.run,
         frozenset(options),
         tuned_workers or workers,
@@ -342,10 +348,10 @@ def _has_light_network(plan: Plan, facts: Facts) -> bool:
     return plain and compiled and single and weights <= MAX_LIGHT_WEIGHTS
 
 
-def _divide_batch(plan: Plan, division: Division) -> Plan:
+def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:
     """Divide the batch among the workers that help on the machine, or on each population member's part of it."""
     cores = max(1, plan.machine.cores // max(1, plan.run.population))
-    run, notes = division.on(cores)
+    run, notes = division.for_cores(cores)
     before = list_values(plan.run)
     origin = Origin(Source.DERIVED, "a process for each simulator" if run.waits else f"the layout on {cores} cores")
     changed = {name: origin for name, value in list_values(run).items() if name not in KWARGS and value != before[name]}

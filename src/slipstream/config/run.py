@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 from slipstream.config.compatibility import Compatibility
 from slipstream.config.contracts import UpdateRule
-from slipstream.config.options import Chain, on_in_new_runs, switched_on
+from slipstream.config.options import Chain, enable_switches, on_in_new_runs
 from slipstream.config.options import Hierarchy as Hierarchy
 from slipstream.config.options import Limits as Limits
 from slipstream.config.options import Net as Net
@@ -177,7 +177,7 @@ class Run(Compatibility):
     def __reduce__(self) -> Any:
         """Hyperparameters travel as values: another process finds their class by the algorithm's name."""
         values = {f.name: getattr(self, f.name) for f in fields(self)}
-        return _rebuilt, ({**values, "algo": None if self.algo is None else vars(self.algo)},)
+        return _rebuild_run, ({**values, "algo": None if self.algo is None else vars(self.algo)},)
 
     @property
     def worker_count(self) -> int:
@@ -186,7 +186,7 @@ class Run(Compatibility):
 
     @property
     def update_rule(self) -> UpdateRule:
-        """What `update` names."""
+        """The update rule that `update` names."""
         return find_rule("server" if self.server_waits else self.update)
 
     @property
@@ -196,7 +196,7 @@ class Run(Compatibility):
 
     @property
     def rule_options(self) -> Rule:
-        """`rule`, with what follows from `update`."""
+        """The options in `rule`, completed by those that `update` implies."""
         return replace(self.rule, quorum=self.worker_count, max_staleness=0) if self.server_waits else self.rule
 
     @property
@@ -276,8 +276,8 @@ class Run(Compatibility):
     def as_new(self) -> Run:
         """The configuration of a new run: compatibility switches are on unless they were turned off."""
         names = ("net", "algo", "replay") if self.has_replay else ("net", "algo")
-        groups = {name: switched_on(group) for name in names if (group := getattr(self, name))}
-        return replace(switched_on(self), **groups, exclusive=bool(self.exclusive))
+        groups = {name: enable_switches(group) for name in names if (group := getattr(self, name))}
+        return replace(enable_switches(self), **groups, exclusive=bool(self.exclusive))
 
     def with_learners(self, cores: int) -> Run:
         """The configuration with `replay.learners` chosen for this many cores, if it is unset."""
@@ -292,7 +292,7 @@ class Run(Compatibility):
 
     @property
     def unrepeatable(self) -> str:
-        """Why the run has no deterministic replay; empty if it has one."""
+        """The reason why the run has no deterministic replay; empty if it has one."""
         if self.env == EXTERNAL:
             return "a run of an external environment cannot be replayed, as its program cannot be stepped again"
         if self.update_rule.in_place:
@@ -354,7 +354,7 @@ class Run(Compatibility):
         return min(s.queue + parts, most)
 
 
-def _rebuilt(values: dict[str, Any]) -> Run:
+def _rebuild_run(values: dict[str, Any]) -> Run:
     algo = values["algo"]
     return Run(**{**values, "algo": None if algo is None else hyperparameters(values["algorithm"])(**algo)})
 

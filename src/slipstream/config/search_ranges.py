@@ -12,16 +12,16 @@ from slipstream.config.checks import check_resumed
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.config.values import flat, nested
-from slipstream.errors import ConfigError, brief
+from slipstream.config.values import flatten_options, nest_options
+from slipstream.errors import ConfigError, abbreviate_value
 
 if TYPE_CHECKING:
     import optuna
     from numpy.random import Generator
 
 FORM = "a range such as 1e-5..1e-2, or a list of values"
-RESAMPLE = 0.05  # the probability that a perturbation resamples the value
-WIDE = 10  # high / low from which a range is logarithmic
+RESAMPLE_PROBABILITY = 0.05  # the probability that a perturbation resamples the value
+MIN_LOG_RATIO = 10  # high / low from which a range is logarithmic
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,7 @@ class Range:
     @property
     def log(self) -> bool:
         """Whether the range is logarithmic."""
-        return self.low > 0 and self.high >= WIDE * self.low
+        return self.low > 0 and self.high >= MIN_LOG_RATIO * self.low
 
     def with_value(self, value: object) -> Range:
         """The range widened to include a value; on a logarithmic scale 0 counts as the lower end."""
@@ -47,23 +47,23 @@ class Range:
             return self
         return Range(min(self.low, value), max(self.high, value))
 
-    def nearest(self, value: Any) -> Any:
+    def find_nearest(self, value: Any) -> Any:
         """The nearest value in the range, as Optuna stores it."""
         return min(max(value, self.low), self.high)
 
     def draw(self, rng: Generator) -> Any:
         """Sample a value."""
         if self.log:
-            return self._kept(math.exp(rng.uniform(math.log(self.low), math.log(self.high))))
-        return self._kept(rng.uniform(self.low, self.high))
+            return self._cast_value(math.exp(rng.uniform(math.log(self.low), math.log(self.high))))
+        return self._cast_value(rng.uniform(self.low, self.high))
 
-    def perturbed(self, value: Any, rng: Generator) -> Any:
+    def perturb_value(self, value: Any, rng: Generator) -> Any:
         """The value changed by 20 %, or occasionally resampled."""
-        if rng.random() < RESAMPLE:
+        if rng.random() < RESAMPLE_PROBABILITY:
             return self.draw(rng)
-        return self._kept(value * (1.2 if rng.random() < 0.5 else 0.8))
+        return self._cast_value(value * (1.2 if rng.random() < 0.5 else 0.8))
 
-    def _kept(self, value: float) -> Any:
+    def _cast_value(self, value: float) -> Any:
         value = min(max(value, self.low), self.high)
         return round(value) if self.whole else float(value)
 
@@ -76,7 +76,7 @@ class Range:
 
 @dataclass(frozen=True)
 class Choice:
-    """One of some values."""
+    """A categorical search dimension."""
 
     values: tuple[Any, ...]
 
@@ -84,7 +84,7 @@ class Choice:
         """The choices with a value added."""
         return self if value in self.values else Choice((*self.values, value))
 
-    def nearest(self, value: object) -> Any:
+    def find_nearest(self, value: object) -> Any:
         """The nearest choice, as Optuna stores it."""
         return json.dumps(value if value in self.values else self.values[0])
 
@@ -92,9 +92,9 @@ class Choice:
         """Sample a value."""
         return self.values[int(rng.integers(len(self.values)))]
 
-    def perturbed(self, value: object, rng: Generator) -> Any:
-        """The same or an adjacent choice, or occasionally any."""
-        if rng.random() < RESAMPLE or value not in self.values:
+    def perturb_value(self, value: object, rng: Generator) -> Any:
+        """Return the same or an adjacent choice, or occasionally a random one."""
+        if rng.random() < RESAMPLE_PROBABILITY or value not in self.values:
             return self.draw(rng)
         at = self.values.index(value) + int(rng.integers(-1, 2))
         return self.values[min(max(at, 0), len(self.values) - 1)]
@@ -104,7 +104,7 @@ class Choice:
         return json.loads(str(trial.suggest_categorical(name, [json.dumps(v) for v in self.values])))
 
 
-def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[str, Range | Choice]:
+def get_search_space(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[str, Range | Choice]:
     """The search space by dotted option names: the user's, else the algorithm's.
 
     `widen` extends the algorithm's ranges to the run's current values, which are tried first.
@@ -117,32 +117,32 @@ def ranges_of(run: Run, provided: dict[str, Any], widen: bool = True) -> dict[st
         raise ConfigError(
             f"ranges: {run.algorithm!r} has no search space (SEARCH); give some with --ranges, each {FORM}"
         )
-    options = flat(run_to_dict(run))
+    options = flatten_options(run_to_dict(run))
     ranges: dict[str, Range | Choice] = {}
     for name, value in stated.items():
         name = name.replace("-", "_")
         whole = name if name in options else f"algo.{name}"
-        range_ = parsed(name, value)
+        range_ = parse_range(name, value)
         ends = [range_.low, range_.high] if isinstance(range_, Range) else range_.values
         # as the option has them (0..1 of a float is no choice of two); says what is wrong with a name or a value
-        ends = [flat(run_to_dict(run_from_dict(nested({whole: end}), run)))[whole] for end in ends]
+        ends = [flatten_options(run_to_dict(run_from_dict(nest_options({whole: end}), run)))[whole] for end in ends]
         range_ = Range(*ends) if isinstance(range_, Range) else Choice(tuple(ends))
         ranges[whole] = range_.with_value(options[whole]) if widen and not provided else range_
     return ranges
 
 
-def changeable(run: Run) -> dict[str, Range | Choice]:
+def get_changeable_ranges(run: Run) -> dict[str, Range | Choice]:
     """The algorithm's search space, limited to the options that can change during a run.
 
     Raises:
         ConfigError: there is none.
     """
     space = {}
-    for name, range_ in ranges_of(run, {}, widen=False).items():
+    for name, range_ in get_search_space(run, {}, widen=False).items():
         values = [range_.low, range_.high] if isinstance(range_, Range) else range_.values
         try:
             for value in values:
-                check_resumed(run, run_from_dict(nested({name: value}), run))
+                check_resumed(run, run_from_dict(nest_options({name: value}), run))
         except ConfigError:
             continue
         space[name] = range_
@@ -153,7 +153,7 @@ def changeable(run: Run) -> dict[str, Range | Choice]:
     return space
 
 
-def parsed(name: str, value: object) -> Range | Choice:
+def parse_range(name: str, value: object) -> Range | Choice:
     """A range as Python, YAML and people write it.
 
     Raises:
@@ -161,9 +161,9 @@ def parsed(name: str, value: object) -> Range | Choice:
     """
     if isinstance(value, str) and (ends := re.fullmatch(r"\s*(\S+?)\s*\.\.\s*(\S+)\s*", value)):
         try:
-            value = tuple(number(end) for end in ends.groups())
+            value = tuple(parse_number(end) for end in ends.groups())
         except ValueError:
-            raise ConfigError(f"ranges: {name}: {brief(value)} is not {FORM}") from None
+            raise ConfigError(f"ranges: {name}: {abbreviate_value(value)} is not {FORM}") from None
     if isinstance(value, tuple) and len(value) == 2:
         low, high = value
         if not low < high:
@@ -171,9 +171,9 @@ def parsed(name: str, value: object) -> Range | Choice:
         return Range(low, high)
     if isinstance(value, list) and value:
         return Choice(tuple(value))
-    raise ConfigError(f"ranges: {name}: {brief(value)} is not {FORM}")
+    raise ConfigError(f"ranges: {name}: {abbreviate_value(value)} is not {FORM}")
 
 
-def number(text: str) -> int | float:
+def parse_number(text: str) -> int | float:
     """`10_000` and `1e-3` as numbers."""
     return int(text) if re.fullmatch(r"[+-]?[\d_]+", text) else float(text)

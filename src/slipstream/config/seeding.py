@@ -1,4 +1,4 @@
-"""Where every random number of a run comes from: its seed, by `SeedSequence.spawn_key`.
+"""Derives every random stream of a run from its seed, by `SeedSequence.spawn_key`.
 
 Each role, worker and incarnation has a key of its own.
 """
@@ -13,7 +13,7 @@ from slipstream.config.run import Run
 
 
 class Role(IntEnum):
-    """First number of a spawn key: what a seed is for."""
+    """The purpose of a seed, which is the first number of its spawn key."""
 
     WEIGHTS = 0
     ENVIRONMENT = 1
@@ -26,6 +26,6 @@ class Role(IntEnum):
     DEVICE = 8
 
 
-def seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:
+def derive_seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:
     """The seed of one role (of one worker, of one incarnation)."""
     return np.random.SeedSequence(run.seed, spawn_key=(role, *more))

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.values import KWARGS, Json, flat
+from slipstream.config.values import KWARGS, Json, flatten_options
 
 FILE = "sources.json"  # each absolute path that the run has named, and the way to it from the run's directory
 ABSOLUTE = re.compile(r"^(?:[A-Za-z]:)?[/\\].*\.py(?=:|$)")
@@ -24,7 +24,9 @@ def _read_sources(directory: Path) -> dict[str, str]:
 def list_sources(options: Json, directory: Path) -> dict[str, str]:
     """Return the content of `FILE` for a run with these options."""
     named = (
-        ABSOLUTE.match(v) for name, v in flat(options).items() if isinstance(v, str) and not name.startswith(KWARGS)
+        ABSOLUTE.match(v)
+        for name, v in flatten_options(options).items()
+        if isinstance(v, str) and not name.startswith(KWARGS)
     )
     sources = _read_sources(directory)
     for match in filter(None, named):
@@ -52,7 +54,7 @@ def drop_folder(name: str) -> str:
 
 
 def hide_folder(name: str) -> str:
-    """Name a file from the working directory, or else without its folder, for what is shared with others."""
+    """Shorten a path for shared output: relative to the working directory, or else without its folder."""
 
     def shorten(match: re.Match[str]) -> str:
         path = Path(match[0])

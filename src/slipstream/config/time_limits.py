@@ -1,4 +1,4 @@
-"""What a limit of wall time means for a plan: the steps that fit, and rollouts that are short enough to finish."""
+"""Adapts a plan to a wall-time limit: the steps that fit, and rollouts that are short enough to finish."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from dataclasses import replace
 
 from slipstream.config.run import Run
-from slipstream.errors import ConfigError, brief
+from slipstream.errors import ConfigError, abbreviate_value
 
 TIME_TOLERANCE, MIN_TOLERANCE_SECONDS = 0.05, 5.0  # by which a call may exceed its limit
 UNITS = {"d": 86_400, "h": 3_600, "m": 60, "s": 1}
@@ -28,7 +28,9 @@ def parse_duration(duration: float | str) -> float:
         parts = [] if DURATION.sub("", str(duration)) else DURATION.findall(str(duration))
         seconds = sum(float(number) * UNITS[unit[0].lower()] for number, unit in parts) if parts else math.nan
     if not 0 <= seconds < math.inf:
-        raise ConfigError(f"time_budget: {brief(duration)} is not a duration; give seconds, or 90s, 10m or 1h30m")
+        raise ConfigError(
+            f"time_budget: {abbreviate_value(duration)} is not a duration; give seconds, or 90s, 10m or 1h30m"
+        )
     return seconds
 
 

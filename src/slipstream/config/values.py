@@ -11,14 +11,19 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Literal
 
-from slipstream.errors import ConfigError, brief, unknown
+from slipstream.errors import ConfigError, abbreviate_value, unknown
 
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 KWARGS = ("env_kwargs", "evaluate_env_kwargs")  # mappings of the user's, not groups of options
 ALIASES = {  # other libraries' names that are accepted
-    "num_envs": "copies", "n_envs": "copies", "num_workers": "workers", "total_timesteps": "total_steps",
-    "buffer_size": "replay.capacity", "learning_starts": "replay.start", "n_eval_episodes": "evaluate_episodes",
-}  # fmt: skip
+    "num_envs": "copies",
+    "n_envs": "copies",
+    "num_workers": "workers",
+    "total_timesteps": "total_steps",
+    "buffer_size": "replay.capacity",
+    "learning_starts": "replay.start",
+    "n_eval_episodes": "evaluate_episodes",
+}
 
 
 class UnknownOption(ConfigError):
@@ -29,7 +34,7 @@ class UnknownOption(ConfigError):
         self.name = name
 
 
-def without_aliases(settings: Json) -> Json:
+def replace_aliases(settings: Json) -> Json:
     """Settings with each alias replaced by its option.
 
     Raises:
@@ -40,26 +45,26 @@ def without_aliases(settings: Json) -> Json:
         return settings
     out = {key: value for key, value in settings.items() if key not in aliases}
     for alias, name in aliases.items():
-        if name in flat(nested(out)):
+        if name in flatten_options(nest_options(out)):
             raise ConfigError(f"{alias}: is another name of {name}, which is given too")
         out[name] = settings[alias]
-    return nested(out)
+    return nest_options(out)
 
 
 @functools.lru_cache(maxsize=64)
-def option_types(cls: type) -> Mapping[str, Any]:
+def get_option_types(cls: type) -> Mapping[str, Any]:
     """The types of a dataclass's fields; evaluating its annotations takes milliseconds."""
     return typing.get_type_hints(cls)
 
 
-def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
-    """A copy of the dataclass `base` with `values` in place of its own; `where` is what its options begin with.
+def overlay_options(base: Any, values: dict[str, Any], where: str) -> Any:
+    """Copy the dataclass `base` with `values` in place of its own; `where` is the options' prefix.
 
     Raises:
         ConfigError: an unknown key or a value of the wrong type.
     """
     cls: type = type(base)
-    hints = option_types(cls)
+    hints = get_option_types(cls)
     changes: dict[str, Any] = {}
     for raw_key, value in values.items():
         key = str(raw_key).replace("-", "_")
@@ -69,8 +74,8 @@ def overlay(base: Any, values: dict[str, Any], where: str) -> Any:
         current = getattr(base, key)
         if dataclasses.is_dataclass(current):
             if not isinstance(value, dict):
-                raise ConfigError(f"{where}{key}: needs a mapping of options, got {brief(value)}")
-            changes[key] = overlay(current, value, f"{where}{key}.")
+                raise ConfigError(f"{where}{key}: needs a mapping of options, got {abbreviate_value(value)}")
+            changes[key] = overlay_options(current, value, f"{where}{key}.")
         else:
             changes[key] = coerce(value, hints[key], f"{where}{key}")
     return dataclasses.replace(base, **changes)
@@ -114,10 +119,10 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
         return str(value)
     if hint is str and isinstance(value, str):
         return value
-    raise ConfigError(f"{where}: {brief(value)} is not {getattr(hint, '__name__', hint)}")
+    raise ConfigError(f"{where}: {abbreviate_value(value)} is not {getattr(hint, '__name__', hint)}")
 
 
-def nested(flat: dict[str, Any]) -> dict[str, Any]:
+def nest_options(flat: dict[str, Any]) -> dict[str, Any]:
     """`{"algo.gamma": 0.9}` or `{"algo": {"gamma": 0.9}}` -> the latter."""
     out: dict[str, Any] = {}
     for key, value in flat.items():
@@ -128,7 +133,7 @@ def nested(flat: dict[str, Any]) -> dict[str, Any]:
             if not isinstance(place, dict):
                 raise ConfigError(f"{key}: {parent} is given as {place!r} too; it is a group of options")
         if isinstance(value, dict) and not (parents and parents[0] in KWARGS):
-            value = dict(value) if leaf in KWARGS else nested(value)
+            value = dict(value) if leaf in KWARGS else nest_options(value)
         if isinstance(value, dict) and isinstance(place.get(leaf), dict):
             place[leaf].update(value)
         else:
@@ -136,12 +141,12 @@ def nested(flat: dict[str, Any]) -> dict[str, Any]:
     return out
 
 
-def flat(values: dict[str, Any], where: str = "") -> dict[str, Any]:
+def flatten_options(values: dict[str, Any], where: str = "") -> dict[str, Any]:
     """Nested values by their dotted names."""
     out: dict[str, Any] = {}
     for key, value in values.items():
         if isinstance(value, dict) and key not in KWARGS:
-            out.update(flat(value, f"{where}{key}."))
+            out.update(flatten_options(value, f"{where}{key}."))
         else:
             out[where + key] = value
     return out

@@ -13,17 +13,19 @@ import yaml
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 
-MOST_BYTES = 2**20
-MOST_DEPTH = 50
-MOST_ALIASED = 200_000  # characters that all aliases together stand for
-CLEAR = 20_000  # characters up to which a wrong text is parsed again in Python, for its clearer message
+MAX_BYTES = 2**20
+MAX_DEPTH = 50
+MAX_ALIASED_CHARACTERS = 200_000  # characters that all aliases together stand for
+MAX_REPARSED_CHARACTERS = (
+    20_000  # characters up to which a wrong text is parsed again in Python, for its clearer message
+)
 
 
 class _Once(yaml.constructor.SafeConstructor):
     """Rejects duplicate keys, of which YAML would silently keep the last."""
 
     def flatten_mapping(self, node: yaml.MappingNode) -> None:
-        """Take in what `<<` names, over which own keys win; raises ConstructorError where one of these comes again."""
+        """Merge the mappings that `<<` names under the node's own keys; raise ConstructorError for a duplicate key."""
         if getattr(node, "flattened", False):  # its own keys and those taken in are one list by now
             return
         seen: dict[Any, int] = {}
@@ -42,11 +44,11 @@ class _Once(yaml.constructor.SafeConstructor):
 
 
 class _Loader(_Once, yaml.SafeLoader):
-    """In Python, whose messages are the clearer ones."""
+    """PyYAML's Python loader, which has the clearer error messages."""
 
 
 class _FastLoader(_Once, getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """In C where PyYAML has it: ten times as fast."""
+    """PyYAML's C loader if it is available, which is ten times as fast."""
 
 
 def to_yaml(values: Json) -> str:
@@ -63,15 +65,15 @@ def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
     """
     try:
         with open(path, "rb") as file:
-            data = file.read(MOST_BYTES + 1 if limit_size else -1)
+            data = file.read(MAX_BYTES + 1 if limit_size else -1)
     except OSError as e:
         raise ConfigError(f"{path}: {e.strerror}") from None
-    if limit_size and len(data) > MOST_BYTES:
+    if limit_size and len(data) > MAX_BYTES:
         raise ConfigError(
-            f"{path}: is larger than {MOST_BYTES >> 20} MiB, the limit of a configuration file; give the environment "
+            f"{path}: is larger than {MAX_BYTES >> 20} MiB, the limit of a configuration file; give the environment "
             "the path of its data instead"
         )
-    values = parse_yaml(decoded(data, path), path)
+    values = parse_yaml(decode_text(data, path), path)
     if not isinstance(values, dict):
         raise ConfigError(f"{path}: holds no options")
     return values
@@ -87,7 +89,7 @@ def parse_yaml(text: str, where: str | Path) -> Any:
         try:
             return _load(text, _FastLoader, where)
         except yaml.YAMLError:
-            if len(text) > CLEAR:
+            if len(text) > MAX_REPARSED_CHARACTERS:
                 raise
             return _load(text, _Loader, where)
     except yaml.YAMLError as e:
@@ -106,7 +108,7 @@ def _load(text: str, loader: Any, where: str | Path) -> Any:
 
 
 def _check_limits(events: Iterable[yaml.Event], where: str | Path) -> None:
-    """Follow the parser's events, which cost neither recursion nor copies, and reject what would."""
+    """Reject deep nesting and large aliases from the parser's events, before any object is constructed."""
     anchors: dict[str | None, tuple[float, float]] = {}  # expanded size in characters, and depth
     opened: list[tuple[str | None, float, float]] = []  # of each open collection: anchor; size and deepest before it
     size = aliased = deepest = 0.0
@@ -126,19 +128,24 @@ def _check_limits(events: Iterable[yaml.Event], where: str | Path) -> None:
         elif isinstance(event, yaml.AliasEvent):
             more, depth = anchors.get(event.anchor, (0, 0))
             size, aliased, deepest = size + more, aliased + more, max(deepest, len(opened) + depth)
-        if deepest > MOST_DEPTH or aliased > MOST_ALIASED:
-            what = f"nesting is deeper than {MOST_DEPTH} levels"
-            if aliased > MOST_ALIASED:
-                what = f"aliases expand to more than {MOST_ALIASED:,} characters"
+        if deepest > MAX_DEPTH or aliased > MAX_ALIASED_CHARACTERS:
+            what = f"nesting is deeper than {MAX_DEPTH} levels"
+            if aliased > MAX_ALIASED_CHARACTERS:
+                what = f"aliases expand to more than {MAX_ALIASED_CHARACTERS:,} characters"
             line = f", line {event.start_mark.line + 1}" if event.start_mark else ""
             raise ConfigError(f"{where}{line}: {what}, the limit of a configuration")
 
 
-MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32",
-         codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}  # fmt: skip
+MARKS = {
+    codecs.BOM_UTF8: "utf-8-sig",
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
 
 
-def decoded(data: bytes, path: str | Path) -> str:
+def decode_text(data: bytes, path: str | Path) -> str:
     """Decode by the byte order mark; without one as UTF-8, or as UTF-16 if every second byte is 0.
 
     Raises:

@@ -19,19 +19,26 @@ from gymnasium.vector import AutoresetMode
 
 from slipstream.config.values import Json
 from slipstream.envs.core.native_vector import Native
-from slipstream.envs.core.spaces import observations
+from slipstream.envs.core.spaces import make_observation_encoder
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.gym import find
-from slipstream.errors import ConfigError, brief, nearest
+from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.rollout import Array, Step
 
 IDS = re.compile(r"(ale_py:)?(ALE/\w+-v5|\w+NoFrameskip-v4)")
 OTHER_NAMES = {  # what an option is called in ale-py and Gymnasium
-    "repeat_action_probability": "sticky", "terminal_on_life_loss": "episodic_life", "screen_size": "size",
-    "img_height": "size", "img_width": "size", "grayscale_obs": "grayscale", "stack_num": "stack",
-    "use_fire_reset": "fire_reset", "reward_clipping": "reward_clip", "num_threads": "threads",
+    "repeat_action_probability": "sticky",
+    "terminal_on_life_loss": "episodic_life",
+    "screen_size": "size",
+    "img_height": "size",
+    "img_width": "size",
+    "grayscale_obs": "grayscale",
+    "stack_num": "stack",
+    "use_fire_reset": "fire_reset",
+    "reward_clipping": "reward_clip",
+    "num_threads": "threads",
     "max_num_frames_per_episode": "max_frames",
-}  # fmt: skip
+}
 
 
 @dataclass(frozen=True)
@@ -58,9 +65,14 @@ class Options:
 
 WORDS = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
 BOUNDS = {
-    "frame_skip": (1, 1000), "size": (8, 1000), "stack": (1, 100), "noop_max": (0, 10_000), "sticky": (0, 1),
-    "max_frames": (1, 2**31 - 1), "threads": (1, 1000),
-}  # fmt: skip
+    "frame_skip": (1, 1000),
+    "size": (8, 1000),
+    "stack": (1, 100),
+    "noop_max": (0, 10_000),
+    "sticky": (0, 1),
+    "max_frames": (1, 2**31 - 1),
+    "threads": (1, 1000),
+}
 ONLY_NATIVE = ("episodic_life", "threads")
 ONLY_WRAPPERS = ("mode", "difficulty", "render_mode")
 
@@ -70,13 +82,13 @@ def owns(env: object) -> bool:
     return isinstance(env, str) and IDS.fullmatch(env) is not None
 
 
-def drawn(kwargs: dict[str, Any], render_mode: str) -> Json:
+def make_render_kwargs(kwargs: dict[str, Any], render_mode: str) -> Json:
     """`env_kwargs` of the same game with rendering."""
     kept = {k: v for k, v in kwargs.items() if k not in ONLY_NATIVE}
     return {**kept, "wrappers": True, "render_mode": render_mode}
 
 
-def options(env_id: str, kwargs: dict[str, Any], sticky: float) -> Options:
+def parse_options(env_id: str, kwargs: dict[str, Any], sticky: float) -> Options:
     """The options given over the defaults; raises ConfigError where they are invalid."""
     kinds = {f.name: type(f.default) for f in dataclasses.fields(Options)}
     for name, value in kwargs.items():
@@ -86,7 +98,7 @@ def options(env_id: str, kwargs: dict[str, Any], sticky: float) -> Options:
             raise ConfigError(f"env_kwargs: {env_id} has no option {name!r}. {hint}")
         kind: Any = (int, float) if kinds[name] is float else kinds[name]
         if not isinstance(value, kind) or (isinstance(value, bool) and kind is not bool):
-            raise ConfigError(f"env_kwargs.{name}: must be {WORDS[kinds[name]]}, not {brief(value)}")
+            raise ConfigError(f"env_kwargs.{name}: must be {WORDS[kinds[name]]}, not {abbreviate_value(value)}")
         low, high = BOUNDS.get(name, (-1, 2**31 - 1))
         if kind is not str and not low <= value <= high:
             raise ConfigError(f"env_kwargs.{name}: {value} is not between {low} and {high}")
@@ -102,11 +114,11 @@ def make(
 ) -> Atari | Wrapped:
     """`copies` rows of a game; raises ConfigError where ale-py, the game or an option does not exist."""
     spec = find(env_id)
-    o = options(env_id, kwargs, float(spec.kwargs["repeat_action_probability"]))
+    o = parse_options(env_id, kwargs, float(spec.kwargs["repeat_action_probability"]))
     try:
         if o.wrappers:
-            return Wrapped(o, lambda: _wrapped(spec, o), copies, seeds, failures)
-        return Atari(o, lambda: _vector(spec.kwargs["game"], copies, o), copies, seeds, failures)
+            return Wrapped(o, lambda: _make_wrapped_game(spec, o), copies, seeds, failures)
+        return Atari(o, lambda: _make_vector_env(spec.kwargs["game"], copies, o), copies, seeds, failures)
     except ImportError as e:
         raise ConfigError(f"env: {env_id}: ale-py is too old or incomplete ({e})") from None
     except gym.error.DependencyNotInstalled:
@@ -115,24 +127,40 @@ def make(
         raise ConfigError(f"env_kwargs: {env_id}: {e}") from None
 
 
-def _vector(game: str, copies: int, o: Options) -> Any:
+def _make_vector_env(game: str, copies: int, o: Options) -> Any:
     from ale_py.vector_env import AtariVectorEnv
 
     return AtariVectorEnv(
-        game, copies, num_threads=o.threads, autoreset_mode=AutoresetMode.NEXT_STEP, stack_num=1,
-        max_num_frames_per_episode=o.max_frames, repeat_action_probability=o.sticky,
-        full_action_space=o.full_action_space, img_height=o.size, img_width=o.size, grayscale=o.grayscale,
-        frameskip=o.frame_skip, noop_max=o.noop_max, use_fire_reset=o.fire_reset, reward_clipping=False,
-    )  # fmt: skip
+        game,
+        copies,
+        num_threads=o.threads,
+        autoreset_mode=AutoresetMode.NEXT_STEP,
+        stack_num=1,
+        max_num_frames_per_episode=o.max_frames,
+        repeat_action_probability=o.sticky,
+        full_action_space=o.full_action_space,
+        img_height=o.size,
+        img_width=o.size,
+        grayscale=o.grayscale,
+        frameskip=o.frame_skip,
+        noop_max=o.noop_max,
+        use_fire_reset=o.fire_reset,
+        reward_clipping=False,
+    )
 
 
-def _wrapped(spec: Any, o: Options) -> Any:
-    """One game behind Gymnasium's wrappers, with the same observations."""
+def _make_wrapped_game(spec: Any, o: Options) -> Any:
+    """Make one game with Gymnasium's wrappers; it has the same observations as the vectorized version."""
     variant = {k: getattr(o, k) for k in ONLY_WRAPPERS if getattr(o, k) not in (-1, "")}
     env: Any = gym.make(
-        spec, disable_env_checker=True, frameskip=1, repeat_action_probability=o.sticky,
-        full_action_space=o.full_action_space, max_num_frames_per_episode=o.max_frames, **variant,
-    )  # fmt: skip
+        spec,
+        disable_env_checker=True,
+        frameskip=1,
+        repeat_action_probability=o.sticky,
+        full_action_space=o.full_action_space,
+        max_num_frames_per_episode=o.max_frames,
+        **variant,
+    )
     env = gym.wrappers.AtariPreprocessing(
         env, noop_max=o.noop_max, frame_skip=o.frame_skip, screen_size=o.size, grayscale_obs=o.grayscale
     )
@@ -142,7 +170,7 @@ def _wrapped(spec: Any, o: Options) -> Any:
         box = gym.spaces.Box(0, 255, (3, o.size, o.size), np.uint8)
         env = gym.wrappers.TransformObservation(env, lambda frame: frame.transpose(2, 0, 1), box)
     env = gym.wrappers.FrameStackObservation(env, o.stack, padding_type="reset")
-    return gym.wrappers.ReshapeObservation(env, _shape(o))
+    return gym.wrappers.ReshapeObservation(env, _get_observation_shape(o))
 
 
 class Fire(gym.Wrapper[Any, Any, Any, Any]):
@@ -155,7 +183,7 @@ class Fire(gym.Wrapper[Any, Any, Any, Any]):
         return obs, info
 
 
-def _shape(o: Options) -> tuple[int, int, int]:
+def _get_observation_shape(o: Options) -> tuple[int, int, int]:
     return (o.stack * (1 if o.grayscale else 3), o.size, o.size)
 
 
@@ -196,7 +224,7 @@ class Atari(Native):
     ) -> None:
         super().__init__(build, copies, seeds, failures)
         self.options, self.stack, self.reward_clip = o, o.stack, o.reward_clip
-        self.encoder = observations(gym.spaces.Box(0, 255, _shape(o), np.uint8))
+        self.encoder = make_observation_encoder(gym.spaces.Box(0, 255, _get_observation_shape(o), np.uint8))
         self.shape = self.encoder.shape
         self.frames = Stack(copies, o.stack, (self.shape[0] // o.stack, o.size, o.size))
         self.again = np.zeros(copies, bool)
@@ -212,7 +240,7 @@ class Atari(Native):
         frame, info = self.env.reset(seed=self.rng.integers(2**31, size=self.copies))
         no, yes = np.zeros(self.copies, bool), np.ones(self.copies, bool)
         self.ended, self.again, self.lives = no, no.copy(), info["lives"]
-        return self._stacked(frame, yes), None
+        return self._stack_frames(frame, yes), None
 
     def step(self, action: Array) -> Step:
         """Step every environment; where the environment raises, all environments are recreated."""
@@ -238,17 +266,17 @@ class Atari(Native):
         self.sent = False
         try:
             if self.error is None:
-                return self._received()
+                return self._build_step()
         except Exception as e:
             self.error = e
-        return self._failed(self.error)
+        return self._recreate_environments(self.error)
 
-    def _received(self) -> Step:
+    def _build_step(self) -> Step:
         frame, reward, terminated, truncated, info = self.env.recv()
         self.steps += 1
         lives, starts, valid = info["lives"], self.ended, ~self.ended
         if self.again.any():
-            frame, lives, starts, valid = self._replaced(frame, lives)
+            frame, lives, starts, valid = self._reset_rows(frame, lives)
             reward[~valid], terminated[~valid], truncated[~valid] = 0, False, False
         self.ended = terminated | truncated
         lost = None
@@ -257,17 +285,17 @@ class Atari(Native):
             lost = died & ~self.ended
             terminated, starts = terminated | died, starts | lost
         self.lives = lives
-        stacked = self._stacked(frame, starts)
+        stacked = self._stack_frames(frame, starts)
         return Step(stacked, reward.astype(np.float32), terminated, truncated, valid, starts, lost=lost)
 
-    def _replaced(self, frame: Array, lives: Array) -> tuple[Array, Array, Array, Array]:
+    def _reset_rows(self, frame: Array, lives: Array) -> tuple[Array, Array, Array, Array]:
         """Frames, lives, starts and valid with the rows in `again` reset, whatever their step gave."""
         rows, self.again = self.again, np.zeros(self.copies, bool)
         restarted, info = self.env.reset(options={"reset_mask": rows})
         frame[rows], lives[rows] = restarted[rows], info["lives"][rows]
         return frame, lives, self.ended | rows, ~(self.ended | rows)
 
-    def _stacked(self, frame: Array, starts: Array) -> Array:
+    def _stack_frames(self, frame: Array, starts: Array) -> Array:
         frame = frame if self.options.grayscale else frame[:, 0].transpose(0, 3, 1, 2)
         return self.frames.push(frame, starts).reshape(self.copies, *self.shape)
 
@@ -276,7 +304,7 @@ class Atari(Native):
         self.again[row] = True
 
     def save(self) -> None:
-        """None: a vectorized environment does not give the state of its emulators; resumed runs begin new games."""
+        """Return None, as the emulators' state is inaccessible. A resumed run begins new games."""
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Impossible, see `save`."""

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.envs.core import infos
-from slipstream.envs.core.spaces import Space, is_text, nested, paths
+from slipstream.envs.core.spaces import Space, is_text, list_leaf_paths, nest_values
 from slipstream.rollout import Array
 
 Cell = float | int | bool | str
@@ -21,7 +21,7 @@ MAX_INFO_ELEMENTS = 32  # of an array in `info` whose elements get columns
 def name_columns(prefix: str, space: Space) -> list[str]:
     """Name one column for each scalar of a space: `action`, `obs_0`, or `obs_speed_1` in a Dict."""
     names = []
-    for path, leaf in paths(space):
+    for path, leaf in list_leaf_paths(space):
         name, size = "_".join(map(str, (prefix, *path))), math.prod(leaf.shape or ())
         names += [name] if not leaf.shape or (path and size == 1) else [f"{name}_{i}" for i in range(size)]
     return names
@@ -29,7 +29,7 @@ def name_columns(prefix: str, space: Space) -> list[str]:
 
 def split_leaves(space: Space, value: Any) -> Iterator[tuple[Space, Any]]:  # a value of any space
     """Pair each leaf of a space with its part of a value."""
-    return ((leaf, functools.reduce(operator.getitem, path, value)) for path, leaf in paths(space))
+    return ((leaf, functools.reduce(operator.getitem, path, value)) for path, leaf in list_leaf_paths(space))
 
 
 def flatten_value(space: Space, value: object) -> list[Cell]:
@@ -45,10 +45,10 @@ def flatten_value(space: Space, value: object) -> list[Cell]:
 def join_columns(space: Space, columns: Sequence[Array]) -> object:
     """Build a batch of values from columns in the order of `name_columns`."""
     rest, leaves = iter(columns), []
-    for _, leaf in paths(space):
+    for _, leaf in list_leaf_paths(space):
         own = [next(rest) for _ in range(math.prod(leaf.shape or ()))]
         leaves.append(own[0] if is_text(leaf) else np.stack(own, -1).reshape(-1, *(leaf.shape or ())))
-    return nested(space, iter(leaves))
+    return nest_values(space, iter(leaves))
 
 
 def flatten_info(info: Mapping[Any, object], prefix: str = "") -> dict[str, Cell]:
@@ -63,6 +63,6 @@ def flatten_info(info: Mapping[Any, object], prefix: str = "") -> dict[str, Cell
             value = dict(enumerate(value))
         if isinstance(value, float | str) or (isinstance(value, int) and value.bit_length() < 1024):
             cells[f"{prefix}{key}"] = value
-        elif isinstance(value, dict) and prefix.count("/") < infos.DEEPEST:
+        elif isinstance(value, dict) and prefix.count("/") < infos.MAX_DEPTH:
             cells |= flatten_info(value, f"{prefix}{key}/")
     return cells

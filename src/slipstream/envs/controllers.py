@@ -16,12 +16,12 @@ from gymnasium import spaces
 
 from slipstream.envs import factories
 from slipstream.envs.columns import split_leaves
-from slipstream.envs.core.spaces import Actions, Space, integers, nested
-from slipstream.errors import ConfigError, brief, nearest, one_line
+from slipstream.envs.core.spaces import Actions, Space, is_integer_box, nest_values
+from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
 from slipstream.rollout import Array
 
 Controller = Callable[..., Any] | str  # or its name: `file.py:NAME` or `module:NAME`
-ROUNDING = 1e-6  # the fraction of a bound by which an action may exceed it
+BOUND_TOLERANCE = 1e-6  # the fraction of a bound by which an action may exceed it
 
 
 def is_controller(thing: object) -> bool:
@@ -57,7 +57,7 @@ def import_controller(controller: Controller) -> Callable[..., Any]:
     place, _, name = (controller, "", "") if controller.endswith(".py") else controller.rpartition(":")
     if place.endswith(".py") and not Path(place).expanduser().is_file():
         raise ConfigError(f"controller: there is no file {place}")
-    module = factories.module_of(place, controller)
+    module = factories.import_env_module(place, controller)
     with suppress(AttributeError):
         target: object = functools.reduce(getattr, name.split("."), module)
         if callable(target):
@@ -99,24 +99,26 @@ class ControlledEpisode:
         try:
             parts = [_conform(leaf, value) for leaf, value in split_leaves(space, answer)]
         except (ValueError, TypeError, LookupError):
-            raise self._refuse(f"returned {brief(answer)}, which is not in {one_line(space)},", obs) from None
+            raise self._refuse(
+                f"returned {abbreviate_value(answer)}, which is not in {format_one_line(space)},", obs
+            ) from None
         flat = np.concatenate([np.ravel(part) for part in parts]) if self.decoder.parts else np.asarray(parts[0])
         raw = self.decoder.encode(flat[None])[0]
         if mask is not None and head.choices:
             chosen = np.ravel(raw)[: len(head.sizes)].astype(np.int64) + np.cumsum([0, *head.sizes[:-1]])
             if not allowed[chosen].all():
                 hint = "" if self.takes_mask else " (a parameter action_mask gets the mask)"
-                raise self._refuse(f"returned {brief(answer)}, which the action mask forbids{hint},", obs)
-        return nested(space, iter(parts)), raw
+                raise self._refuse(f"returned {abbreviate_value(answer)}, which the action mask forbids{hint},", obs)
+        return nest_values(space, iter(parts)), raw
 
     def _refuse(self, problem: str, obs: object) -> ConfigError:
-        return ConfigError(f"controller: {self.name} {problem} for the observation {one_line(obs)}")
+        return ConfigError(f"controller: {self.name} {problem} for the observation {format_one_line(obs)}")
 
 
 def _describe_error(error: Exception) -> str:
     frames = traceback.extract_tb(error.__traceback__)[1:]
     place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""
-    return f"raised {type(error).__name__}: {one_line(error)}{place}"
+    return f"raised {type(error).__name__}: {format_one_line(error)}{place}"
 
 
 def _conform(space: Space, value: object) -> Array | np.generic:
@@ -126,9 +128,9 @@ def _conform(space: Space, value: object) -> Array | np.generic:
     numbers = np.asarray(value, np.float64).reshape(space.shape or ())
     if not np.isfinite(numbers).all():
         raise ValueError
-    if isinstance(space, spaces.Box) and not integers(space):
+    if isinstance(space, spaces.Box) and not is_integer_box(space):
         clipped = np.clip(numbers, space.low, space.high)
-        if (np.abs(clipped - numbers) > ROUNDING * np.abs(clipped)).any():
+        if (np.abs(clipped - numbers) > BOUND_TOLERANCE * np.abs(clipped)).any():
             raise ValueError
         return np.asarray(clipped, space.dtype)
     whole = numbers.astype(space.dtype)

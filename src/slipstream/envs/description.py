@@ -1,4 +1,4 @@
-"""What a network, a learner and an export need to know of an environment. A run stores it, so they open none."""
+"""The description of an environment. A run stores it, so that learners and exports need not open one."""
 
 from __future__ import annotations
 
@@ -13,13 +13,20 @@ from gymnasium import spaces
 from slipstream.config import arguments
 from slipstream.config.values import Json
 from slipstream.envs.core.goals import has_goals
-from slipstream.envs.core.spaces import Actions, Observations, Space, actions, is_text, observations
+from slipstream.envs.core.spaces import (
+    Actions,
+    Observations,
+    Space,
+    is_text,
+    make_action_decoder,
+    make_observation_encoder,
+)
 from slipstream.envs.multi_agent.policy_mapping import Part
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.envs.wrappers.hierarchy import Levels, TwoLevels
-from slipstream.errors import one_line
+from slipstream.errors import format_one_line
 from slipstream.nets.distributions import Head
-from slipstream.nets.images import image_like, usual
+from slipstream.nets.images import choose_default_torso, is_large_image
 
 
 @dataclass(frozen=True)
@@ -80,13 +87,15 @@ class Description:
 
     @cached_property
     def encoder(self) -> Observations:
-        """How a single agent's observations are encoded."""
-        return replace(observations(self.observation_space, self.images_apart), offset=self.offset, scale=self.scale)
+        """The encoder of a single agent's observations."""
+        return replace(
+            make_observation_encoder(self.observation_space, self.images_apart), offset=self.offset, scale=self.scale
+        )
 
     @cached_property
     def decoder(self) -> Actions:
-        """How a single agent's raw actions become the environment's."""
-        return actions(self.action_space)
+        """The decoder of a single agent's raw actions."""
+        return make_action_decoder(self.action_space)
 
     @property
     def agents(self) -> int:
@@ -111,7 +120,9 @@ class Description:
     @property
     def torso(self) -> str:
         """The torso that a single array of these observations gets by default."""
-        return usual(self.shape) if self.single_box else "nature" if image_like(self.shape) else "mlp"
+        return (
+            choose_default_torso(self.shape) if self.single_box else "nature" if is_large_image(self.shape) else "mlp"
+        )
 
     @property
     def images(self) -> bool:
@@ -120,7 +131,7 @@ class Description:
 
     @property
     def groups(self) -> tuple[Part, ...]:
-        """What each network sees and does."""
+        """The observation and action spaces of each network."""
         return (Part("", self.shape, 0, self.head),) if self.team is None else self.team.groups
 
     @property
@@ -139,9 +150,12 @@ class Description:
 
     def __str__(self) -> str:
         agents = f" for each of {self.agents} agents" if self.team is not None and not self.team.levels else ""
-        return f"observations {one_line(self.observation_space)} and actions {one_line(self.action_space)}{agents}"
+        return (
+            f"observations {format_one_line(self.observation_space)} "
+            f"and actions {format_one_line(self.action_space)}{agents}"
+        )
 
-    def stand_in(self) -> Agents:
+    def make_stand_in(self) -> Agents:
         """Rows of one copy of a `team` that has nothing but spaces: enough to encode observations and actions."""
         assert self.team is not None
         team, seeds = self.team, np.random.SeedSequence(0)
@@ -184,7 +198,7 @@ class Description:
             observation_space=space_from_dict(data["observation_space"]),
             action_space=space_from_dict(data["action_space"]),
             dtype=np.dtype(data["dtype"]),
-            head=_head(data["head"]),
+            head=_head_from_dict(data["head"]),
             team=None if data["team"] is None else _team_from_dict(data["team"]),
             **{name: arguments.decode(data[name]) for name in PLAIN},
         )
@@ -224,7 +238,7 @@ def describe(env: Any) -> Description:
     )
 
 
-def _head(data: dict[str, Any]) -> Head:
+def _head_from_dict(data: dict[str, Any]) -> Head:
     return Head(**{**data, "sizes": tuple(data["sizes"])})
 
 
@@ -258,14 +272,14 @@ def _team_from_dict(data: dict[str, Any]) -> Team:
         ids=tuple(arguments.decode(data["ids"])),
         spaces=tuple(kinds[i] for i in data["kind"]),
         seen=Seen(**data["seen"]),
-        groups=tuple(Part(name, tuple(shape), own, _head(head)) for name, shape, own, head in data["groups"]),
+        groups=tuple(Part(name, tuple(shape), own, _head_from_dict(head)) for name, shape, own, head in data["groups"]),
         network=tuple(data["network"]),
         levels=None if data["levels"] is None else (data["levels"][0], data["levels"][1]),
         **{name: data[name] for name in OF_GAMES if name in data},
     )
 
 
-def stored(parts: Json) -> Description | None:
+def read_description(parts: Json) -> Description | None:
     """The description among a run's parts; None in older formats, and where agents' ids could not be written."""
     data = parts.get("environment")
     return None if data is None or (data["team"] and data["team"]["ids"] is None) else Description.from_dict(data)
@@ -287,11 +301,11 @@ def space_to_dict(space: Space) -> Json:
         return {"text": getattr(space, "max_length", 1_000)}
     assert isinstance(space, spaces.Box)
     # as text: JSON has no infinity
-    low, high = ([str(v) for v in _distinct(bound).tolist()] for bound in (space.low, space.high))
+    low, high = ([str(v) for v in _collapse_equal_bounds(bound).tolist()] for bound in (space.low, space.high))
     return {"low": low, "high": high, "shape": list(space.shape), "dtype": str(space.dtype)}
 
 
-def _distinct(bound: Any) -> Any:
+def _collapse_equal_bounds(bound: Any) -> Any:
     flat = bound.ravel().astype(np.uint8 if bound.dtype == bool else bound.dtype)
     return flat[:1] if (flat == flat[:1]).all() else flat
 

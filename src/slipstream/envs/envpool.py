@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.envs.core.native_vector import Native
-from slipstream.envs.gym import missing
+from slipstream.envs.gym import explain_missing_extra
 from slipstream.errors import ConfigError, nearest
 
 PREFIX = "envpool:"
@@ -33,7 +33,7 @@ def load(env_id: str) -> Any:
     try:
         envpool = importlib.import_module("envpool")
     except ImportError as e:
-        raise ConfigError(f"env: {env_id} needs EnvPool ({e}).{missing('envpool')}") from None
+        raise ConfigError(f"env: {env_id} needs EnvPool ({e}).{explain_missing_extra('envpool')}") from None
     if name not in (known := envpool.list_all_envs()):
         near = ", ".join(PREFIX + n for n in nearest(name, known, cutoff=0.0))
         raise ConfigError(f"env: EnvPool has no environment {name!r}. Did you mean {near}?")

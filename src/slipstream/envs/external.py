@@ -11,10 +11,13 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.config.run import EXTERNAL
-from slipstream.envs.core.spaces import Space, actions, leaves, nested
+from slipstream.envs.core.spaces import Space, list_leaves, make_action_decoder, nest_values
 from slipstream.errors import ConfigError
 
-SAMPLES, LARGEST = 200, 100.0  # observations that stand in for real ones, and their largest size without bounds
+SAMPLES, MAX_SAMPLE_MAGNITUDE = (
+    200,
+    100.0,
+)  # observations that stand in for real ones, and their largest size without bounds
 
 
 def owns(env: object) -> bool:
@@ -22,7 +25,7 @@ def owns(env: object) -> bool:
     return isinstance(env, str) and env == EXTERNAL
 
 
-def cannot_step() -> ConfigError:
+def make_no_environment_error() -> ConfigError:
     """The error of a command that needs an environment to step."""
     return ConfigError(
         "env: this run's environment is a program that owns its loop. To resume it, run that program or "
@@ -38,20 +41,23 @@ class StandIn(gym.Env[Any, Any]):
         """Without `examples`, observations are sampled from their space."""
         self.observation_space, self.action_space = observation_space, action_space
         self.examples = itertools.cycle(examples or map(self._sample, range(SAMPLES)))
-        self.time, head = 0, actions(action_space).head
+        self.time, head = 0, make_action_decoder(action_space).head
         self.info = {"action_mask": np.ones(sum(head.sizes), bool)} if head.choices else {}
 
     def _sample(self, seed: int) -> Any:
         values = []
-        for i, leaf in enumerate(copy.deepcopy(leaves(self.observation_space))):
+        for i, leaf in enumerate(copy.deepcopy(list_leaves(self.observation_space))):
             leaf.seed(seed + SAMPLES * i)
             if isinstance(leaf, gym.spaces.Box):
                 middle = np.clip(0.0, leaf.low, leaf.high)
-                ends = np.maximum(leaf.low, middle - LARGEST), np.minimum(leaf.high, middle + LARGEST)
+                ends = (
+                    np.maximum(leaf.low, middle - MAX_SAMPLE_MAGNITUDE),
+                    np.minimum(leaf.high, middle + MAX_SAMPLE_MAGNITUDE),
+                )
                 values.append(np.asarray(leaf.np_random.uniform(*ends), leaf.dtype))
             else:
                 values.append(leaf.sample())
-        return nested(self.observation_space, iter(values))
+        return nest_values(self.observation_space, iter(values))
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> tuple[Any, dict[str, Any]]:
         """The next observation."""

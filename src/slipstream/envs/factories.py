@@ -25,7 +25,7 @@ _lock = threading.Lock()
 
 
 def takes_index(factory: Any) -> bool:
-    """Whether a class or function has a parameter `env_index`; of ours, whether what it stands for has."""
+    """Tell whether a class or function, or the target of one of our factories, has the parameter `env_index`."""
     with suppress(Exception):  # no signature, or a module that cannot be imported: making it says so
         target = factory.target() if type(factory).__module__.startswith("slipstream.") else factory
         return takes_index(target) if target is not factory else INDEX in inspect.signature(target).parameters
@@ -42,7 +42,7 @@ class Distinct:
         self.__name__: str = getattr(factory, "__name__", None) or str(factory)
 
     def __call__(self, **kwargs: object) -> Any:
-        """One environment.
+        """Make one environment.
 
         Raises:
             ConfigError: the factory returns no single environment, or one that is in use and cannot be copied.
@@ -53,15 +53,15 @@ class Distinct:
         if not instances.is_instance(made):
             raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")
         with _lock:
-            if id(instances.innermost(made)) in OPEN and not self.exclusive:
+            if id(instances.unwrap_environment(made)) in OPEN and not self.exclusive:
                 made = self._copy(made)
             with suppress(TypeError):  # a class with __slots__
-                OPEN[id(instances.innermost(made))] = instances.innermost(made)
+                OPEN[id(instances.unwrap_environment(made))] = instances.unwrap_environment(made)
         return made
 
     def _copy(self, env: object) -> Any:
         try:
-            return instances.copy_of(instances.snapshot(env))
+            return instances.copy_of(instances.pickle_environment(env))
         except Exception as e:
             raise ConfigError(
                 f"env: {self} returns the same object on every call, and it cannot be copied ({e}). Make a new "
@@ -78,16 +78,16 @@ def is_file(name: str) -> bool:
 
 
 @functools.lru_cache(32)
-def _imported(path: str, changed: int) -> ModuleType:
+def _import_env_file(path: str, changed: int) -> ModuleType:
     return import_file("env", path)
 
 
-def module_of(place: str, name: str) -> ModuleType:
+def import_env_module(place: str, name: str) -> ModuleType:
     """The module of a file or dotted name, for the environment `name`; raises ConfigError where there is none."""
     if place.endswith(".py"):
         path = Path(place).expanduser().resolve()
         try:
-            return _imported(str(path), path.stat().st_mtime_ns)
+            return _import_env_file(str(path), path.stat().st_mtime_ns)
         except OSError as e:
             raise ConfigError(f"env: {place}: {e.strerror}. A run's commands take --env FILE.py:NAME") from None
     try:
@@ -98,7 +98,7 @@ def module_of(place: str, name: str) -> ModuleType:
         raise ConfigError(f"env: importing {place!r} of {name!r} raised {type(e).__name__}: {e}") from e
 
 
-def environments_in(module: ModuleType) -> list[str]:
+def list_environment_classes(module: ModuleType) -> list[str]:
     """Names of the environment classes that a module defines."""
     own = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
     return [name for name, c in own.items() if hasattr(c, "step") and hasattr(c, "reset")]
@@ -118,10 +118,10 @@ class Named:
         self.target(place)
 
     def target(self, shown: str = "") -> Any:
-        """What is named; of an id its `gym.Maker`."""
+        """Return the named class or function, or the `gym.Maker` of an id."""
         from slipstream.envs.gym import EnvFactory
 
-        module, name = module_of(shown or self.place, self.text), self.__name__
+        module, name = import_env_module(shown or self.place, self.text), self.__name__
         with suppress(AttributeError):
             named = functools.reduce(getattr, name.split("."), module)
             if callable(named) or instances.is_instance(named):
@@ -129,13 +129,13 @@ class Named:
             raise ConfigError(f"env: {name} of {self.place} is no class, function or environment")
         if name in gym.registry:
             return EnvFactory(name)
-        there = environments_in(module)
+        there = list_environment_classes(module)
         hints = " or ".join(f"{shown or self.place}:{n}" for n in nearest(name, there, cutoff=0.0))
         problem = f"has no {name!r}" if name else "is a file; add the name of a class or function in it"
         raise ConfigError(f"env: {shown or self.place} {problem}." + (f" Did you mean {hints}?" if hints else ""))
 
     def __call__(self, **kwargs: object) -> Any:
-        """One environment."""
+        """Make one environment."""
         factory = self.target()
         return instances.Instance(factory)(**kwargs) if instances.is_instance(factory) else factory(**kwargs)
 

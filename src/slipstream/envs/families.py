@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import gymnasium as gym
 
-from slipstream.config.machine import installed
+from slipstream.config.machine import is_installed
 
 FAMILIES = {  # beginnings of ids -> the package that registers them
     "ALE/": "ale_py",  # first, as its older ids begin in no way of their own
@@ -21,7 +21,7 @@ FAMILIES = {  # beginnings of ids -> the package that registers them
 }
 
 
-def package_of(env_id: str) -> str:
+def find_package(env_id: str) -> str:
     """The package that registers ids that begin like this one, in whatever case; else empty."""
     return next((package for start, package in FAMILIES.items() if env_id.lower().startswith(start.lower())), "")
 
@@ -33,7 +33,7 @@ def load(package: str, env_id: str = "") -> None:
         ImportError: it is not installed, or something that it needs is not.
     """
     if package == "gymnasium_robotics" and not env_id.startswith("AdroitHand"):
-        _hush()
+        _silence_adroit_notice()
     importlib.import_module(package)
 
 
@@ -42,12 +42,12 @@ def load_all(wanted: str = "") -> None:
     for package in dict.fromkeys(FAMILIES.values()):
         if wanted in gym.registry:
             return
-        if installed(package):
+        if is_installed(package):
             with suppress(Exception):  # one that is broken keeps nobody from the others
                 load(package)
 
 
-def _hush() -> None:
+def _silence_adroit_notice() -> None:
     """Silence the notice about Adroit hands that Gymnasium-Robotics prints in every process."""
     try:
         notifications = importlib.import_module("farama_notifications").notifications

@@ -21,9 +21,9 @@ import slipstream.envs.builtin.varied_cartpole  # noqa: F401  (registers our env
 from slipstream.envs import families
 from slipstream.envs.core import registrations
 from slipstream.envs.core.native_vector import Native
-from slipstream.envs.core.sync_vector import Copies, old_api
+from slipstream.envs.core.sync_vector import Copies, explain_old_api
 from slipstream.envs.wrappers import ant_falls, minigrid_views, pybullet_output, robot_joints
-from slipstream.errors import ConfigError, EnvArgumentError, brief, nearest
+from slipstream.errors import ConfigError, EnvArgumentError, abbreviate_value, nearest
 
 EXTRAS = {
     "box2d": "box2d",
@@ -45,14 +45,14 @@ def find(env_id: str) -> Any:
     """
     module, _, name = env_id.rpartition(":")
     if not module and name not in gym.registry:
-        family = "ale_py" if "NoFrameskip-v" in name else families.package_of(name)
+        family = "ale_py" if "NoFrameskip-v" in name else families.find_package(name)
         if family == "ale_py":
             module = family
         elif family:
             try:
                 families.load(family, name)
             except ImportError as e:
-                raise ConfigError(f"env: {env_id} needs {family} ({e}).{missing(family)}") from None
+                raise ConfigError(f"env: {env_id} needs {family} ({e}).{explain_missing_extra(family)}") from None
         if not module and name not in gym.registry:
             families.load_all(name)  # if none has it, one of theirs may be near
     if module:
@@ -60,12 +60,12 @@ def find(env_id: str) -> Any:
             importlib.import_module(module)
         except ImportError as e:
             if module == "ale_py":
-                raise ConfigError(f"env: {env_id} needs ale-py.{missing(module)}") from None
+                raise ConfigError(f"env: {env_id} needs ale-py.{explain_missing_extra(module)}") from None
             raise ConfigError(f"env: cannot import module {module!r} of {env_id!r}: {e}") from None
     try:
         return gym.spec(name)
     except gym.error.Error as e:
-        close = today(name) or nearest(name, gym.registry, cutoff=0.0)  # always three to choose from
+        close = find_current_id(name) or nearest(name, gym.registry, cutoff=0.0)  # always three to choose from
         hint = f" Did you mean {', '.join(close)}?" if close else " `slipstream envs` lists what there is."
         if not module:
             hint += f" If a package or file of yours registers it, name that too: module:{name} or file.py:{name}"
@@ -79,7 +79,7 @@ def find(env_id: str) -> Any:
         raise ConfigError(f"env: no environment {env_id!r}.{reason}{hint}") from None
 
 
-def today(name: str) -> list[str]:
+def find_current_id(name: str) -> list[str]:
     """The current id for an outdated, unversioned or miscased one: an Atari game, or the newest version."""
     base = re.sub(r"-v\d*$", "", name).lower()
     game = base if base == name.lower() else re.sub(r"(deterministic|noframeskip|-ram.*)+$", "", base)
@@ -96,11 +96,11 @@ class EnvFactory:
         self.env_id, self.spec = env_id, find(env_id)
 
     def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
-        """One copy."""
+        """Make one environment."""
         if str(self.spec.entry_point).startswith("panda_gym"):
-            with pybullet_output.left_out():
+            with pybullet_output.suppress_native_output():
                 return gym.make(self.spec, **kwargs)
-        return ant_falls.with_falls(gym.make(self.spec, **kwargs), kwargs)
+        return ant_falls.add_fall_termination(gym.make(self.spec, **kwargs), kwargs)
 
     def target(self) -> Any:
         """The class or function that is registered."""
@@ -129,28 +129,30 @@ def make(
     if "gymnasium_robotics" in sys.modules:
         robot_joints.read_at_once()
     if "minigrid" in sys.modules:
-        minigrid_views.see_at_once()
+        minigrid_views.install_fast_views()
     native = spec is not None and spec.vector_entry_point is not None and not spec.additional_wrappers
     try:
         if native and "Jax" not in str(spec.vector_entry_point):
             return Native(lambda: gym.make_vec(spec, num_envs=copies, **kwargs), copies, seeds, failures, parts)
         return Copies(partial(env if callable(env) else EnvFactory(env), **kwargs), copies, seeds, failures, parts)
     except gym.error.DependencyNotInstalled as e:
-        raise ConfigError(f"env: {name} needs something that is not installed.{missing(str(e))}") from None
+        raise ConfigError(
+            f"env: {name} needs something that is not installed.{explain_missing_extra(str(e))}"
+        ) from None
     except ImportError as e:  # raised by environments whose package is missing
         raise ConfigError(f"env: {name} needs something that is not installed: {e}") from e
     except TypeError as e:
         if kwargs and "unexpected keyword" in str(e):
-            raise EnvArgumentError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
+            raise EnvArgumentError(f"env_kwargs: {abbreviate_value(kwargs)} do not fit {name}: {e}") from None
         if "required positional argument" in str(e) or "required keyword-only argument" in str(e):
             raise ConfigError(
                 f"env: {name} needs arguments, which are given in env_kwargs: {e}. For a table or a wrapper, write a "
                 f'function such as `def make_env(): return {name}(pd.read_csv("data.csv"))`, and train file.py:make_env'
             ) from None
-        raise old_api(e) or e from None
+        raise explain_old_api(e) or e from None
 
 
-def missing(reason: str) -> str:
+def explain_missing_extra(reason: str) -> str:
     """The line that says which extra to install."""
     for word, extra in EXTRAS.items():
         if word in reason.lower():

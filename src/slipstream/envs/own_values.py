@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.core.spaces import Observations, decoded, leaves, nested
+from slipstream.envs.core.spaces import Observations, decode_observations, list_leaves, nest_values
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import describe
 from slipstream.rollout import Array, Environment
@@ -60,7 +60,7 @@ class OwnValues:
         return self.described.decoder.unpack(self.described.decoder.decode(raw)[row])
 
     def set_next_action(self, row: int, action: object) -> None:
-        """Have one environment execute exactly this action, without the rounding of its raw form."""
+        """Make one environment execute exactly this action, without the rounding of its raw form."""
         if self.batch is not None:
             self.batch.envs[row].next_action = action
 
@@ -69,11 +69,13 @@ def _decode_observation(encoder: Observations, encoded: Array) -> object:
     if encoder.dtype == np.uint8 and encoder.parts is None:
         return encoded[0].copy()
     flat = encoded.reshape(1, -1)
-    numbers = encoder.numbers(flat)
-    if (affine := encoder.affine(slice(None), (-1,))) is not None:
+    numbers = encoder.view_floats(flat)
+    if (affine := encoder.get_affine(slice(None), (-1,))) is not None:
         numbers = numbers / affine[1] + affine[0]
     values = (
-        flat[0, place].reshape(leaf.shape or ()) if image else next(decoded(leaf, numbers[:, place]))[0]
-        for leaf, (_, _, place, image) in zip(leaves(encoder.space), encoder.places, strict=True)
+        flat[0, place].reshape(leaf.shape or ()) if image else next(decode_observations(leaf, numbers[:, place]))[0]
+        for leaf, (_, _, place, image) in zip(list_leaves(encoder.space), encoder.places, strict=True)
     )
-    return nested(encoder.space, (v.astype(leaf.dtype) for leaf, v in zip(leaves(encoder.space), values, strict=True)))
+    return nest_values(
+        encoder.space, (v.astype(leaf.dtype) for leaf, v in zip(list_leaves(encoder.space), values, strict=True))
+    )

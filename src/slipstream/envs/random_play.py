@@ -14,20 +14,20 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs import history
-from slipstream.envs.core.fingerprint import layers
+from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.native_vector import FirstOfBatch
-from slipstream.envs.core.spaces import fits_cnn, is_image, paths, width
+from slipstream.envs.core.spaces import count_features, fits_cnn, is_image, list_leaf_paths
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
 from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
-from slipstream.nets.images import usual
+from slipstream.nets.images import choose_default_torso
 from slipstream.rollout import Array, Environment
 
 
 @dataclass
 class Feature:
-    """A Box among the observations, other than an image, and what random play saw of it.
+    """A Box observation other than an image, with its statistics from random play.
 
     Attributes:
         name: such as `observation['speed']`.
@@ -41,7 +41,7 @@ class Feature:
     low: Array
     high: Array
 
-    def outside(self) -> str:
+    def describe_out_of_bounds(self) -> str:
         """The first component that was outside the space by more than rounding, in words; empty if none was."""
         low, high = (bound.ravel().astype(np.float64) for bound in (self.space.low, self.space.high))
         for i in np.flatnonzero((self.low < low - 1e-5 * np.abs(low)) | (self.high > high + 1e-5 * np.abs(high))):
@@ -90,10 +90,12 @@ class RandomPlay:
     separate: bool = False
 
     @staticmethod
-    def of(env: Environment) -> RandomPlay:
-        """What is known before the first step."""
+    def from_environment(env: Environment) -> RandomPlay:
+        """Begin the record with the facts that are known before the first step."""
         size = env.batch.copies if isinstance(env, FirstOfBatch) else 0
-        return RandomPlay(describe(env), wrappers=wrappers_of(env), vector_size=size, separate=isinstance(env, Copies))
+        return RandomPlay(
+            describe(env), wrappers=list_wrappers(env), vector_size=size, separate=isinstance(env, Copies)
+        )
 
     @property
     def lockstep(self) -> int:
@@ -102,7 +104,7 @@ class RandomPlay:
 
     @property
     def raised(self) -> str:
-        """How often the environment raised, and what first, in words; empty if it did not."""
+        """A text with the number of exceptions and the first of them; empty if the environment raised none."""
         first = self.failures[0].strip().splitlines()[-1] if self.failures else ""
         return first and f"the environment raised {len(self.failures)} times in random play, first {first}"
 
@@ -120,47 +122,51 @@ class RandomPlay:
         return f"the observation never changed in {self.steps:,} steps of random play"
 
 
-def random_actions(head: distributions.Head, rows: int, rng: np.random.Generator, mask: Array | None) -> Array:
+def sample_random_actions(head: distributions.Head, rows: int, rng: np.random.Generator, mask: Array | None) -> Array:
     """Raw actions `[rows, ...]`, uniform among those that are allowed."""
     if head.choices:
         return distributions.sample(head, np.zeros((rows, head.parameters), np.float32), rng, mask)
     return rng.uniform(-1, 1, (rows, *head.action_shape)).astype(np.float32)
 
 
-def wrappers_of(env: object) -> tuple[type, ...]:
+def list_wrappers(env: object) -> tuple[type, ...]:
     """The classes of the wrappers around the first environment of a batch, and its own."""
-    return tuple(map(type, layers(env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None))))
+    return tuple(map(type, list_layers(env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None))))
 
 
-def _features(described: Description) -> list[Feature]:
+def _list_features(described: Description) -> list[Feature]:
     boxes, at = [], 0
-    for path, leaf in paths(described.observation_space) if described.team is None else ():
+    for path, leaf in list_leaf_paths(described.observation_space) if described.team is None else ():
         if described.images_apart and fits_cnn(leaf):
             continue
-        place, at = slice(at, at + width(leaf)), at + width(leaf)
+        place, at = slice(at, at + count_features(leaf)), at + count_features(leaf)
         if isinstance(leaf, spaces.Box) and not is_image(leaf):
             name = "observation" + "".join(f"[{key!r}]" for key in path)
-            boxes.append(Feature(name, leaf, place, *np.full((2, width(leaf)), np.nan)))
+            boxes.append(Feature(name, leaf, place, *np.full((2, count_features(leaf)), np.nan)))
     return boxes
 
 
 def is_small(described: Description) -> bool:
     """Tell whether one agent has few enough features and actions for the test of partial observability."""
     single = described.team is None and not described.two_players
-    return single and max(math.prod(described.shape), described.head.outputs) <= history.WIDEST
+    return single and max(math.prod(described.shape), described.head.outputs) <= history.MAX_FEATURES
 
 
 def _flatten_features(described: Description, obs: Array) -> Array:
     """Return the first row as float64; beside images, the floats are stored as their bytes."""
     if (parts := described.encoder.parts) is None:
         return np.array(obs[0].ravel(), np.float64)
-    return np.concatenate([described.encoder.numbers(obs)[0], obs[0, 4 * parts.numbers :]], dtype=np.float64)
+    return np.concatenate([described.encoder.view_floats(obs)[0], obs[0, 4 * parts.numbers :]], dtype=np.float64)
 
 
 def _locate_grid(described: Description) -> slice | None:
     """Return where the bytes of small grids are in an encoded observation, if it has no other images."""
     if described.team is None and (parts := described.encoder.parts) is not None:
-        return slice(4 * parts.numbers, None) if all(usual(shape) == "small" for shape in parts.pictures) else None
+        return (
+            slice(4 * parts.numbers, None)
+            if all(choose_default_torso(shape) == "small" for shape in parts.pictures)
+            else None
+        )
     return slice(None) if described.torso == "small" and described.dtype == np.uint8 else None
 
 
@@ -176,22 +182,24 @@ def play(
 
     `recorded` returns the next action of random play that has already happened.
     """
-    played, rows = RandomPlay.of(env), list[tuple[Any, ...]]()
+    played, rows = RandomPlay.from_environment(env), list[tuple[Any, ...]]()
     d = played.description
     small, grid = is_small(d), _locate_grid(d)
-    played.features = _features(played.description)
+    played.features = _list_features(played.description)
     obs, mask = env.reset()
     origin = np.zeros(env.encoder.floats if played.features else 0)
     if played.features:  # from now on differences from the first observation, which float32 does not round away
         for feature in played.features:
-            origin[feature.place] = np.nan_to_num(env.encoder.numbers(obs).ravel()[feature.place], posinf=0, neginf=0)
+            origin[feature.place] = np.nan_to_num(
+                env.encoder.view_floats(obs).ravel()[feature.place], posinf=0, neginf=0
+            )
         env.encoder = replace(env.encoder, offset=tuple(origin.tolist()), scale=())
     low, high = np.full((2, len(origin)), np.nan)
     total, length, begun = 0.0, 0, time.perf_counter()
     seen = _flatten_features(d, obs) if small else origin.copy()
     seen[: len(origin)] -= origin
     while played.steps < steps and len(played.returns) < episodes and not enough(played):
-        action = recorded() if recorded else random_actions(env.head, env.agents, rng, mask)
+        action = recorded() if recorded else sample_random_actions(env.head, env.agents, rng, mask)
         step = played.cost.time_step(env, action)
         if small:
             before, seen = seen, _flatten_features(d, step.obs)
@@ -210,7 +218,7 @@ def play(
         if d.team is None and step.terminated[0]:
             played.terminal_steps.append(len(played.rewards) - 1)
         played.states.add(crc32(step.obs.tobytes()))
-        numbers = env.encoder.numbers(step.obs).ravel() if played.features else step.obs
+        numbers = env.encoder.view_floats(step.obs).ravel() if played.features else step.obs
         if not played.not_finite and not (np.isfinite(numbers).all() and np.isfinite(step.reward).all()):
             what = "the observation" if np.isfinite(step.reward).all() else "the reward"
             played.not_finite = f"{what} was NaN or infinite at step {played.steps:,} of random play"
@@ -230,20 +238,22 @@ def play(
     if rows:
         first, actions, reward, following, age, ended_early = map(np.array, zip(*rows, strict=True))
         first, following = first.astype(np.float64), following.astype(np.float64)
-        played.transitions = history.Transitions(first, _encoded(d.head, actions), reward, following, age, ended_early)
+        played.transitions = history.Transitions(
+            first, _encode_actions(d.head, actions), reward, following, age, ended_early
+        )
     return played
 
 
-def _encoded(head: distributions.Head, actions: Array) -> Array:
+def _encode_actions(head: distributions.Head, actions: Array) -> Array:
     """Raw actions `[N, ...]` with their discrete components one-hot."""
     flat, sizes = actions.reshape(len(actions), -1), head.sizes if head.choices else ()
     hot = [flat[:, i, None] == np.arange(n) for i, n in enumerate(sizes)]
     return np.hstack([*hot, flat[:, len(sizes) :]], dtype=np.float64)
 
 
-def timed(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
-    """Only the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
-    played, (obs, mask) = RandomPlay.of(env), env.reset()
+def measure_step_cost(env: Environment, act: Callable[[Array, Array | None], Array], steps: int) -> RandomPlay:
+    """Measure the cost of some steps, whose raw actions `act(obs, mask)` chooses."""
+    played, (obs, mask) = RandomPlay.from_environment(env), env.reset()
     for _ in range(steps):
         step = played.cost.time_step(env, act(obs, mask))
         obs, mask, played.steps = step.obs, step.mask, played.steps + env.agents
@@ -257,7 +267,7 @@ def record_trajectory(env: Environment, steps: int) -> bytes:
         obs, mask = env.reset()
         seen = [obs.tobytes()]
         for _ in range(steps):
-            step = env.step(random_actions(env.head, env.agents, rng, mask))
+            step = env.step(sample_random_actions(env.head, env.agents, rng, mask))
             mask = step.mask
             seen += [step.obs.tobytes(), step.reward.tobytes()]
     return b"".join(seen)

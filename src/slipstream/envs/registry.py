@@ -1,4 +1,4 @@
-"""From whatever names an environment to the family that makes it. Every command finds environments here."""
+"""Maps an environment's name or factory to the family that makes it. Every command finds environments here."""
 
 from __future__ import annotations
 
@@ -75,8 +75,8 @@ class Request:
 
     @property
     def name(self) -> str:
-        """For messages."""
-        return self.env if isinstance(self.env, str) else name_of(self.env)
+        """The environment's name in messages."""
+        return self.env if isinstance(self.env, str) else get_env_name(self.env)
 
 
 @dataclass(frozen=True)
@@ -102,7 +102,7 @@ class Family:
     copies: int | None = None
 
 
-def family_of(env: str | Factory) -> Family:
+def find_family(env: str | Factory) -> Family:
     """The family of a name or factory."""
     return next(family for family in FAMILIES if family.owns(env))
 
@@ -115,17 +115,17 @@ def find(env: str) -> str:
     """
     if scenes.owns(env):
         return scenes.find(env)
-    family_of(env).check(env)
+    find_family(env).check(env)
     return Named(env).text if is_python(env) else env
 
 
 def is_python(env: str | Factory) -> bool:
     """Whether an environment is a class, function or object, or the name of one; these have no presets."""
-    return family_of(env).name == "python"
+    return find_family(env).name == "python"
 
 
-def name_of(factory: object) -> str:
-    """What a run calls an environment that is given in Python."""
+def get_env_name(factory: object) -> str:
+    """Return the name under which a run stores an environment that is given in Python."""
     if isinstance(factory, Named):
         return factory.text
     return getattr(factory, "__name__", None) or getattr(getattr(factory, "func", None), "__name__", "callable")
@@ -137,9 +137,9 @@ def make(request: Request) -> Environment:
     Raises:
         ConfigError: as the family does, or the request has options that the family does not take.
     """
-    family = family_of(request.env)
+    family = find_family(request.env)
     if request.time_limit and not family.wraps:
-        raise _no_time_limit(request)
+        raise _make_time_limit_error(request)
     made = make_single(request) if request.levels else family.make(request)
     if isinstance(made, agents.Agents):
         made.counts_late = request.revised_adapters and not request.levels
@@ -152,11 +152,11 @@ def make(request: Request) -> Environment:
 
 
 def render(request: Request, mode: str) -> Rendered:
-    """One environment that renders in `mode`, `rgb_array` or `human`; raises ConfigError where it cannot."""
-    return family_of(request.env).render(replace(request, copies=1, failures=0), mode)
+    """Make one environment that renders in `mode`, `rgb_array` or `human`; raise ConfigError if it cannot."""
+    return find_family(request.env).render(replace(request, copies=1, failures=0), mode)
 
 
-def _no_time_limit(r: Request) -> ConfigError:
+def _make_time_limit_error(r: Request) -> ConfigError:
     return ConfigError(
         f"time_limit: {r.time_limit} is for Gymnasium environments of one agent, other than Atari's; for {r.name} set "
         "it to 0, and give its own limit in env_kwargs"
@@ -173,31 +173,33 @@ def _owns_python(env: object) -> bool:
     if not place or name in gymnasium.registry:
         return False
     with suppress(ConfigError):  # Gymnasium's family says what is missing
-        module = factories.module_of(place, env)
-        return name not in gymnasium.registry and all(part.isidentifier() for part in name.split(".")) and (
-            hasattr(module, name.partition(".")[0]) or bool(factories.environments_in(module))
-        )  # fmt: skip
+        module = factories.import_env_module(place, env)
+        return (
+            name not in gymnasium.registry
+            and all(part.isidentifier() for part in name.split("."))
+            and (hasattr(module, name.partition(".")[0]) or bool(factories.list_environment_classes(module)))
+        )
     return False
 
 
-def factory_of(env: str | Factory) -> Factory:
-    """What makes single environments of a Gymnasium id, or of a class, function or its name."""
+def find_factory(env: str | Factory) -> Factory:
+    """Find the factory of single environments for a Gymnasium id, a class, a function or its name."""
     return env if not isinstance(env, str) else Named(env) if is_python(env) else gym.EnvFactory(env)
 
 
 def takes_index(env: str | Factory) -> bool:
     """Tell whether an environment's class or function picks one of several simulators by `env_index`."""
-    return family_of(env).name in ("python", "gymnasium") and factories.takes_index(factory_of(env))
+    return find_family(env).name in ("python", "gymnasium") and factories.takes_index(find_factory(env))
 
 
-def _gymnasium(r: Request) -> Environment:
-    if r.time_limit or r.same_step or factories.takes_index(factory_of(r.env)):
+def _make_gymnasium(r: Request) -> Environment:
+    if r.time_limit or r.same_step or factories.takes_index(find_factory(r.env)):
         return make_single(r)
     made = gym.make(r.env, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart)
-    return _or_tuples(r, made, factory_of(r.env))
+    return _adapt_tuple_agents(r, made, find_factory(r.env))
 
 
-def _or_tuples(r: Request, made: Any, factory: Factory) -> Environment:
+def _adapt_tuple_agents(r: Request, made: Any, factory: Factory) -> Environment:
     """Environments as they are, or as multi-agent ones if each holds several agents as tuples."""
     if not (isinstance(made, Copies) and tuples.holds_agents(made.envs[0], may_step=not r.exclusive)):
         return cast(Environment, made)
@@ -216,52 +218,52 @@ def _or_tuples(r: Request, made: Any, factory: Factory) -> Environment:
 
 def make_single(r: Request) -> Environment:
     """Environments that are made one by one; the first one tells whether they are multi-agent."""
-    one, first = agents.first(Distinct(factory_of(r.env), r.first_index, r.exclusive), r.kwargs)
+    one, first = agents.peek_first_environment(Distinct(find_factory(r.env), r.first_index, r.exclusive), r.kwargs)
     if isinstance(first, gymnasium.vector.VectorEnv):
         if r.time_limit or r.levels:
             close(first)
             raise ConfigError(f"{'hierarchy.every' if r.levels else 'time_limit'}: is not for a vectorized environment")
         batch = Native(lambda: one(**r.kwargs), first.num_envs, r.seeds, r.failures, r.images_apart)
         return FirstOfBatch(batch) if r.copies == 1 else batch
-    several = pettingzoo_envs.many(first)
+    several = pettingzoo_envs.is_pettingzoo_env(first)
     if r.time_limit:
         if several:
-            raise _no_time_limit(r)
+            raise _make_time_limit_error(r)
         one = Shortened(one, r.time_limit)
     if r.levels:
         return hierarchy.make(one, r.copies, r.seeds, r.kwargs, r.failures, *r.levels)
-    if aec.in_turns(first) is not None:
-        return _aec(r, lambda: aec.AecGame(one(**r.kwargs)), aec.AecGame(first).alternating)
+    if aec.find_aec_env(first) is not None:
+        return _make_aec(r, lambda: aec.AecGame(one(**r.kwargs)), aec.AecGame(first).alternating)
     if several:
         return agents.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.seen)
-    return _or_tuples(r, gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart), one)
+    return _adapt_tuple_agents(r, gym.make(one, r.copies, r.seeds, r.kwargs, r.failures, r.images_apart), one)
 
 
-def _aec(r: Request, build: Callable[[], aec.AecGame], alternating: bool) -> Environment:
+def _make_aec(r: Request, build: Callable[[], aec.AecGame], alternating: bool) -> Environment:
     """A declared game has one row for both players, unless they have networks of their own or it exists once."""
     if alternating and r.seen == agents.Seen() and not r.exclusive:
         return Alternating(DeclaredGame(build), r.copies, r.seeds, r.failures)
     return Turns(build, r.copies, r.seeds, r.failures, r.seen)
 
 
-def turn_game(r: Request) -> TurnGame:
-    """One game in turns; raises ConfigError if the environment is none."""
+def make_turn_game(r: Request) -> TurnGame:
+    """Make one turn-based game; raise ConfigError if the environment is not one."""
     if spiel.owns(r.env):
         return spiel.SpielGame(r.name)
-    family = family_of(r.env).name
+    family = find_family(r.env).name
     if family in ("pettingzoo", "python"):
-        made = (pettingzoo_envs.find(r.name) if family == "pettingzoo" else factory_of(r.env))(**r.kwargs)
-        if aec.in_turns(made) is not None:
+        made = (pettingzoo_envs.find(r.name) if family == "pettingzoo" else find_factory(r.env))(**r.kwargs)
+        if aec.find_aec_env(made) is not None:
             return aec.AecGame(made)
         close(made)
     raise ConfigError(f"env: {r.name} is not a game in turns; openspiel:NAME and PettingZoo's AEC environments are")
 
 
 def _render_single(r: Request, mode: str) -> Rendered:
-    return _with_render_mode(make_single, r, mode)
+    return _make_with_render_mode(make_single, r, mode)
 
 
-def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: str) -> Rendered:
+def _make_with_render_mode(make: Callable[[Request], Environment], r: Request, mode: str) -> Rendered:
     """Make it once to learn how it renders, and again with `render_mode` unless it renders so already."""
     rows = cast(Copies, make(r))
     first = rows.game.made[0] if isinstance(rows, Alternating) else rows.envs[0]
@@ -270,7 +272,7 @@ def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: 
     if getattr(first, "render_mode", None) == mode:
         return rows, fps
     rows.close()
-    by_gymnasium = mode == "human" and "rgb_array" in modes and family_of(r.env).name == "gymnasium"
+    by_gymnasium = mode == "human" and "rgb_array" in modes and find_family(r.env).name == "gymnasium"
     if not (mode in modes or by_gymnasium):
         what = "images" if mode == "rgb_array" else "a window"
         raise ConfigError(
@@ -289,16 +291,16 @@ def _with_render_mode(make: Callable[[Request], Environment], r: Request, mode: 
 # -- the other families ------------------------------------------------------------------------------
 
 
-def _plain(make: Callable[..., Any]) -> Callable[[Request], Environment]:
+def _adapt_plain_maker(make: Callable[..., Any]) -> Callable[[Request], Environment]:
     return lambda r: cast(Environment, make(r.env, r.copies, r.seeds, r.kwargs, r.failures))
 
 
-def _traffic(r: Request) -> Environment:
+def _make_traffic(r: Request) -> Environment:
     kwargs = {"choices": r.discrete} | r.kwargs
     return traffic.make(r.name, r.seeds, kwargs, r.failures, r.seen, r.former_signals, r.outputs, r.revised_adapters)
 
 
-def _pettingzoo(r: Request) -> Environment:
+def _make_pettingzoo(r: Request) -> Environment:
     factory = pettingzoo_envs.find(r.name)
     if r.env != simple_spread.NAME:
         return make_single(replace(r, env=factory))
@@ -307,7 +309,7 @@ def _pettingzoo(r: Request) -> Environment:
 
 def _render_atari(r: Request, mode: str) -> Rendered:
     """Whole games behind Gymnasium's wrappers, which give the observations of the vectorized environment."""
-    kwargs = atari.drawn(r.kwargs, mode)
+    kwargs = atari.make_render_kwargs(r.kwargs, mode)
     return cast(Copies, atari.make(r.name, 1, r.seeds, kwargs, 0)), ATARI_FPS / kwargs.get("frame_skip", 4)
 
 
@@ -323,15 +325,15 @@ def _render_envpool(r: Request, mode: str) -> Rendered:
 def _render_board(r: Request, mode: str) -> Rendered:
     if mode != "rgb_array":
         raise ConfigError(f"env: {r.name} has no window; without --live a video of its text is written")
-    return cast(boards.Boards | Turns, family_of(r.env).make(r)), 1.0
+    return cast(boards.Boards | Turns, find_family(r.env).make(r)), 1.0
 
 
-def _spiel(r: Request) -> Environment:
+def _make_spiel(r: Request) -> Environment:
     boards.reject_arguments(r.name, r.kwargs)
     return Turns(lambda: spiel.SpielGame(r.name, r.revised_adapters), r.copies, r.seeds, r.failures, r.seen)
 
 
-def _jax(r: Request) -> Environment:
+def _make_jax(r: Request) -> Environment:
     from slipstream.envs.jax_envs import gymnax_envs, jaxmarl_envs
 
     jax_envs.check(r.name)
@@ -344,28 +346,36 @@ def _render_jax(r: Request, mode: str) -> Rendered:
     from slipstream.envs.jax_envs import jaxmarl_envs
 
     jax_envs.check(r.name)
-    return jaxmarl_envs.rendered(r.name, r.seeds, r.kwargs, r.seen, mode)
+    return jaxmarl_envs.make_rendered_battle(r.name, r.seeds, r.kwargs, r.seen, mode)
 
 
-def _external(r: Request, mode: str = "") -> NoReturn:
-    raise external.cannot_step()
+def _refuse_external(r: Request, mode: str = "") -> NoReturn:
+    raise external.make_no_environment_error()
 
 
 FAMILIES = (  # the first that owns a name makes it
-    Family("external", external.owns, str, _external, _external),
+    Family("external", external.owns, str, _refuse_external, _refuse_external),
     Family(
-        "traffic", scenes.owns, scenes.find, _traffic, lambda r, mode: _with_render_mode(_traffic, r, mode),
-        episodes=5, copies=1,
+        "traffic",
+        scenes.owns,
+        scenes.find,
+        _make_traffic,
+        lambda r, mode: _make_with_render_mode(_make_traffic, r, mode),
+        episodes=5,
+        copies=1,
     ),
-    Family("atari", atari.owns, gym.find, _plain(atari.make), _render_atari),
-    Family("jax", jax_envs.owns, jax_envs.check, _jax, _render_jax),
-    Family("game in turns", spiel.owns, spiel.load, _spiel, _render_board),
-    Family("board game", boards.owns, boards.load, _plain(boards.make), _render_board),
-    Family("envpool", envpool.owns, envpool.load, _plain(envpool.make), _render_envpool),
+    Family("atari", atari.owns, gym.find, _adapt_plain_maker(atari.make), _render_atari),
+    Family("jax", jax_envs.owns, jax_envs.check, _make_jax, _render_jax),
+    Family("game in turns", spiel.owns, spiel.load, _make_spiel, _render_board),
+    Family("board game", boards.owns, boards.load, _adapt_plain_maker(boards.make), _render_board),
+    Family("envpool", envpool.owns, envpool.load, _adapt_plain_maker(envpool.make), _render_envpool),
     Family(
-        "pettingzoo", agents.owns, pettingzoo_envs.find, _pettingzoo,
-        lambda r, mode: _with_render_mode(_pettingzoo, r, mode),
+        "pettingzoo",
+        agents.owns,
+        pettingzoo_envs.find,
+        _make_pettingzoo,
+        lambda r, mode: _make_with_render_mode(_make_pettingzoo, r, mode),
     ),
-    Family("python", _owns_python, factory_of, make_single, _render_single, wraps=True),
-    Family("gymnasium", lambda env: True, gym.find, _gymnasium, _render_single, wraps=True),
-)  # fmt: skip
+    Family("python", _owns_python, find_factory, make_single, _render_single, wraps=True),
+    Family("gymnasium", lambda env: True, gym.find, _make_gymnasium, _render_single, wraps=True),
+)

@@ -22,7 +22,7 @@ STARTING_SECONDS, CLOSING_SECONDS = 60.0, 20.0
 
 
 class Closable(Protocol):
-    """What is held."""
+    """An object that can be closed."""
 
     def close(self) -> None:
         """Release its environment."""
@@ -60,11 +60,11 @@ class Remote(Generic[Held]):
         self._exchange(make, STARTING_SECONDS)
 
     def call(self, method: Callable[[Held], Answer]) -> Answer:
-        """Apply a function to the object; what it raises arrives as a SlipstreamError."""
+        """Apply a function to the remote object; its exceptions arrive as SlipstreamError."""
         return cast(Answer, self._exchange(method))
 
     def _exchange(self, function: object, patience: float = 0.0) -> object:
-        """For `patience` seconds, a process that computes does not hang: a new interpreter imports everything."""
+        """Send a call and wait for its result. A busy process gets `patience` seconds, as it may still be importing."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         try:

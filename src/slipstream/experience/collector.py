@@ -16,7 +16,7 @@ from slipstream.envs.description import Description, describe
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.exploration.interface import ActionSelector
 from slipstream.nets import distributions
-from slipstream.rollout import Array, Environment, Forward, Rollout, Step, aligned, shapes
+from slipstream.rollout import Array, Environment, Forward, Rollout, Step, allocate_aligned, get_rollout_shapes
 from slipstream.store.counters import Counter
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
@@ -68,7 +68,7 @@ class Collector:
         self.log_prob = log_prob or partial(distributions.log_prob, env.head)
 
         dtype = np.float32 if normalizer.obs else env.dtype
-        arrays = shapes(
+        arrays = get_rollout_shapes(
             described,
             T,
             B,
@@ -79,7 +79,7 @@ class Collector:
             again=selector.marks_revisits,
         )
         arrays.pop("mask", None)  # until one comes
-        made: Any = {k: aligned(*v) for k, v in arrays.items()}
+        made: Any = {k: allocate_aligned(*v) for k, v in arrays.items()}
         self.rollout = Rollout(**made, stack=self.stack)
         self.raw_reward = np.zeros((T, B), np.float32)
         self.lost = np.zeros((T, B), bool)
@@ -97,7 +97,7 @@ class Collector:
 
         The rollout returned is overwritten by the next call.
         """
-        return self.rollout if together([self], version, stopped) else None
+        return self.rollout if collect_rollouts([self], version, stopped) else None
 
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
         """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""
@@ -121,7 +121,7 @@ class Collector:
             params, state = self.act(seen, state, r.starts[t])
             action = self.selector.select(t, params, obs_out[t + self.stack - 1], self.rng, self.mask)
             if self.behaviour or self.mask is not None or r.mask is not None:
-                self._note(t, params)
+                self._store_policy_outputs(t, params)
             if r.flip is not None:
                 self.side[t], self.opponent[t] = extended.side, extended.opponent
             if overlap:
@@ -136,18 +136,18 @@ class Collector:
                 self.spans.add(ENVIRONMENT, begun)
                 yield
             obs = step.obs
-            obs_out[t + self.stack] = obs if self.stack == 1 else self._frames(obs)[:, -1]
+            obs_out[t + self.stack] = obs if self.stack == 1 else self._unstack_frames(obs)[:, -1]
             r.action[t], self.raw_reward[t] = action, step.reward
             self.mask = step.mask
             if not step.uneventful:
-                self._events(t, step, state)
+                self._store_events(t, step, state)
         self.obs, self.starts, r.mask_after = obs.copy(), r.starts[-1].copy(), self.mask
         self.state = np.array(state)
         if self.raw is not None:
             norm.observations(self.raw[-1], out=r.obs[-1])
         self._finish(r)
 
-    def _events(self, t: int, step: Step, state: Array) -> None:
+    def _store_events(self, t: int, step: Step, state: Array) -> None:
         """Store what a step returned besides observations and rewards."""
         r = self.rollout
         r.terminated[t], r.truncated[t] = step.terminated, step.truncated
@@ -164,7 +164,7 @@ class Collector:
             for name, (total, count) in step.info.items():
                 self.numbers.add(f"info/{name}", total, count)
         if step.final is not None:
-            self._value_final(t, step, state)
+            self._evaluate_final_observations(t, step, state)
         if step.failures:
             r.failures += step.failures
         if step.late_reward is not None:
@@ -198,7 +198,7 @@ class Collector:
                     "one was not. Raise algo.rollout_steps, or keep the agent until the episode ends"
                 )
 
-    def _frames(self, obs: Array) -> Array:
+    def _unstack_frames(self, obs: Array) -> Array:
         """Observations `[B, stack * channels, ...]` as `[B, stack, channels, ...]`."""
         return obs.reshape(len(obs), self.stack, -1, *obs.shape[2:])
 
@@ -207,9 +207,9 @@ class Collector:
         if self.stack == 1:
             obs_out[0] = self.obs
         else:
-            obs_out[: self.stack] = self._frames(self.obs).swapaxes(0, 1)
+            obs_out[: self.stack] = self._unstack_frames(self.obs).swapaxes(0, 1)
 
-    def _note(self, t: int, params: Array) -> None:
+    def _store_policy_outputs(self, t: int, params: Array) -> None:
         """Store the policy's outputs at step t, other than the action."""
         r, T = self.rollout, len(self.rollout.action)
         if self.behaviour:
@@ -217,12 +217,12 @@ class Collector:
                 self.params = np.zeros((T, *params.shape), np.float32)
             self.params[t] = params
         if self.mask is not None and r.mask is None:  # the first one need not come with the reset
-            r.mask = aligned((T, *self.mask.shape), np.dtype(bool))
+            r.mask = allocate_aligned((T, *self.mask.shape), np.dtype(bool))
             r.mask[:t] = True
         if r.mask is not None:
             r.mask[t] = True if self.mask is None else self.mask
 
-    def _value_final(self, t: int, step: Step, state: Array) -> None:
+    def _evaluate_final_observations(self, t: int, step: Step, state: Array) -> None:
         """Value of final observations that the environment has already replaced by reset ones."""
         assert step.final is not None
         rows, obs = step.final
@@ -238,7 +238,7 @@ class Collector:
         """Scale rewards, gather moments and the statistics of finished episodes."""
         r.samples = int(r.valid.sum())
         ended = r.terminated | r.truncated | (~r.valid & r.starts[1:])
-        self._episodes(r, ended & ~self.lost)
+        self._track_episodes(r, ended & ~self.lost)
         if math.isfinite(total := float(self.raw_reward.sum())):
             self.counters[Counter.REWARD] += total
             self.counters[Counter.REWARDED] += r.samples
@@ -259,7 +259,7 @@ class Collector:
             if self.raw is not None:
                 r.obs[:] = self.raw
         elif self.normalizer.reward:
-            self.normalizer.rewards(r.reward)
+            self.normalizer.scale_rewards(r.reward)
         if self.reward_scale != 1:
             r.reward *= np.float32(self.reward_scale)
         obs = r.obs[self.stack - 1 :] if self.raw is None else self.raw
@@ -271,7 +271,7 @@ class Collector:
             for raw, seen in zip(self.raw, r.obs, strict=True):
                 self.normalizer.observations(raw, out=seen)
 
-    def _episodes(self, r: Rollout, ended: Array) -> None:
+    def _track_episodes(self, r: Rollout, ended: Array) -> None:
         reward = self.raw_reward if r.flip is None else self.raw_reward * self.side
         if not ended.any():
             self.returns += reward.sum(0)
@@ -294,9 +294,13 @@ class Collector:
     def save(self) -> tuple[Json | None, dict[str, Array]]:
         """The state for a resume: the environment's values (None if unavailable), and arrays."""
         arrays = {
-            "obs": self.obs, "starts": self.starts, "state": self.state, "returns": self.returns,
-            "lengths": self.lengths, "discounted": self.discounted,
-        }  # fmt: skip
+            "obs": self.obs,
+            "starts": self.starts,
+            "state": self.state,
+            "returns": self.returns,
+            "lengths": self.lengths,
+            "discounted": self.discounted,
+        }
         if self.mask is not None:
             arrays["mask"] = self.mask
         arrays |= self.selector.save()
@@ -306,7 +310,7 @@ class Collector:
         return env[0], arrays | {f"env.{k}": v for k, v in env[1].items()}
 
     def restore(self, env: Json | None, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave.
+        """Restore the state that `save` returned.
 
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
@@ -322,7 +326,7 @@ class Collector:
         self.mask = arrays["mask"].astype(bool) if "mask" in arrays else None
         self.selector.restore(arrays)
 
-    def blank(self) -> None:
+    def invalidate_rollout(self) -> None:
         """Mark a rollout with non-finite values as entirely invalid."""
         r = self.rollout
         r.valid[:], r.samples, r.moments = False, 0, np.zeros_like(r.moments)
@@ -339,8 +343,8 @@ class Collector:
         self.obs = np.where(np.isfinite(self.obs), self.obs, 0).astype(self.obs.dtype)
 
 
-def together(collectors: list[Collector], version: int, stopped: Callable[[], bool]) -> bool:
-    """Have each collector fill its rollout; False if `stopped()` before the end.
+def collect_rollouts(collectors: list[Collector], version: int, stopped: Callable[[], bool]) -> bool:
+    """Fill the rollout of each collector; return False if `stopped()` is true before the end.
 
     Several take turns: while the copies of one step, actions are chosen for those of another (double buffering).
     """

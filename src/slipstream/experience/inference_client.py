@@ -11,26 +11,29 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.experience.rollout_queue import arrays_at, slot_bytes
+from slipstream.experience.rollout_queue import count_slot_bytes, view_arrays
 from slipstream.rollout import Array, Form, Forward, Shapes
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import LINE, Snapshot, as_memoryview
+from slipstream.store.layout import CACHE_LINE, Snapshot, as_memoryview
 from slipstream.store.messages import Tally
 from slipstream.store.parameters import Store
 
 
-def shapes(env: Form, rows: int, state: int, dtype: Any) -> Shapes:
+def get_mailbox_shapes(env: Form, rows: int, state: int, dtype: Any) -> Shapes:
     """The arrays of a question, `obs`, `before` and `starts`, and of its answer, `params` and `after`."""
     f, outputs = np.dtype(np.float32), env.head.parameters
     return {
-        "obs": ((rows, *env.shape), np.dtype(dtype)), "before": ((rows, state), f), "starts": ((rows,), np.dtype(bool)),
-        "params": ((rows, outputs), f), "after": ((rows, state), f),
-    }  # fmt: skip
+        "obs": ((rows, *env.shape), np.dtype(dtype)),
+        "before": ((rows, state), f),
+        "starts": ((rows,), np.dtype(bool)),
+        "params": ((rows, outputs), f),
+        "after": ((rows, state), f),
+    }
 
 
-def size(arrays: Shapes) -> int:
+def count_mailbox_bytes(arrays: Shapes) -> int:
     """Bytes of a mailbox."""
-    return 2 * LINE + slot_bytes(arrays, 0)
+    return 2 * CACHE_LINE + count_slot_bytes(arrays, 0)
 
 
 class Mailbox:
@@ -38,25 +41,25 @@ class Mailbox:
 
     def __init__(self, store: Store, actor: int, place: int, arrays: Shapes) -> None:
         """`place`: which of the actor's collectors."""
-        base = store.questions + actor * store.layout.questions + place * size(arrays)
+        base = store.questions + actor * store.layout.questions + place * count_mailbox_bytes(arrays)
         self.tally = Tally(store, actor, base, 1, hub=store.layout.workers - 1)
-        self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, base + 2 * LINE))
-        self.time = as_memoryview(np.frombuffer(store.memory, np.float64, 1, base + 2 * LINE + 16))
-        made = arrays_at(store.memory, base + 3 * LINE, arrays)
+        self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, base + 2 * CACHE_LINE))
+        self.time = as_memoryview(np.frombuffer(store.memory, np.float64, 1, base + 2 * CACHE_LINE + 16))
+        made = view_arrays(store.memory, base + 3 * CACHE_LINE, arrays)
         self.obs, self.before, self.starts = made["obs"], made["before"], made["starts"]
         self.params, self.after = made["params"], made["after"]
 
     # -- the actor's end ---------------------------------------------------------------------------
 
     def ask(self, obs: Array, state: Array, starts: Array, least: int) -> int:
-        """Put a question, to be answered with the weights of tick `least` or later ones; returns its number."""
+        """Post a request for the weights of tick `least` or later ones, and return its number."""
         number = self.tally.next
         self.obs[:], self.before[:], self.starts[:] = obs, state, starts
         self.numbers[0], self.time[0] = least, perf_counter()
         self.tally.publish(number)
         return number
 
-    def answered(self, number: int) -> bool:
+    def is_answered(self, number: int) -> bool:
         """Whether this question has its answer: `params`, `after` and `version`."""
         there = int(self.tally.tail[0]) == number
         if there:
@@ -70,7 +73,7 @@ class Mailbox:
 
     # -- the server's end --------------------------------------------------------------------------
 
-    def asked(self) -> int:
+    def get_pending_request(self) -> int:
         """Number of the question that waits for an answer; 0: none."""
         number = int(self.tally.head[0])
         if number == self.tally.tail[0]:
@@ -85,11 +88,11 @@ class Mailbox:
 
     @property
     def since(self) -> float:
-        """When the question was put, in seconds of perf_counter."""
+        """The time of the request, in seconds of `perf_counter`."""
         return float(self.time[0])
 
     def answer(self, number: int, params: Array, after: Array, version: int) -> None:
-        """Give the answer. One that its actor no longer waits for is overwritten by the next."""
+        """Post the response. If its actor no longer waits for it, the next response overwrites it."""
         self.params[:], self.after[:], self.numbers[1] = params, after, version
         self.tally.acknowledge(number)
 
@@ -109,13 +112,13 @@ class Asking:
         while not self.away:
             if not number:
                 number = box.ask(obs, state, starts, self.snapshot.tick)
-            elif box.answered(number):
-                self._acted(box.version)
+            elif box.is_answered(number):
+                self._record_version(box.version)
                 return box.params.copy(), box.after.copy()
             self.row[Counter.BEAT] += 1
             self.store.bell.wait()
         self.row[Counter.ALONE] += len(obs)
-        self._acted(self.snapshot.version)
+        self._record_version(self.snapshot.version)
         return self.alone(obs, state, starts)
 
     @property
@@ -124,5 +127,5 @@ class Asking:
         phase, beat = self.server[Counter.PHASE], self.server[Counter.BEAT]
         return bool(phase == Phase.LEFT or (phase == Phase.STARTING and beat))
 
-    def _acted(self, version: int) -> None:
+    def _record_version(self, version: int) -> None:
         self.oldest = version if self.oldest < 0 else min(self.oldest, version)

@@ -12,16 +12,16 @@ from slipstream.nets.kernels import library
 from slipstream.rollout import Array, Rollout
 from slipstream.store.running_stats import (
     Vector,
-    invariant_mean_and_scale,
-    mean_and_scale,
+    compute_invariant_mean_and_scale,
+    compute_mean_and_scale,
+    compute_moments,
+    get_stats_size,
     merge,
-    stats_of,
-    stats_size,
 )
 
 CLIP = 10.0  # bound of normalized observations and rewards
 LARGEST = float(np.finfo(np.float32).max)  # a reward such as exp(-100) would get an infinite scale
-HEADROOM = 0.8  # the fraction of a categorical critic's support that the returns so far may fill
+MAX_SUPPORT_FRACTION = 0.8  # the fraction of a categorical critic's support that the returns so far may fill
 
 
 class Normalizer:
@@ -32,23 +32,31 @@ class Normalizer:
     """
 
     def __init__(
-        self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, epsilon: float = 0.0,
+        self,
+        shape: tuple[int, ...],
+        obs: bool,
+        reward: bool,
+        gamma: float,
+        epsilon: float = 0.0,
         alike: tuple[slice, slice] | None = None,
-        *, invariant: bool = False, whole: bool = False, support: float = 0.0,
-    ) -> None:  # fmt: skip
+        *,
+        invariant: bool = False,
+        whole: bool = False,
+        support: float = 0.0,
+    ) -> None:
         """`epsilon`: see `Run.normalize_epsilon`; `alike`: features that share their statistics pairwise.
 
         `invariant`: see `Run.unit_invariant`. `whole`: see `Run.whole_signal`. `support`: of a categorical critic,
         within which the scaled returns must lie.
         """
         self.whole, self.support = whole, support
-        self.invariant, self.kernels = invariant, library.loaded()
-        self.mean_and_scale = invariant_mean_and_scale if invariant else mean_and_scale
+        self.invariant, self.kernels = invariant, library.get_library()
+        self.mean_and_scale = compute_invariant_mean_and_scale if invariant else compute_mean_and_scale
         self.epsilon, self.alike = epsilon, alike
         self.features = int(np.prod(shape))
         self.obs, self.reward, self.gamma = obs, reward, gamma
-        self.obs_size = stats_size(self.features) if obs else 0
-        self.size = self.obs_size + (stats_size(2 if support else 1) if reward else 0)
+        self.obs_size = get_stats_size(self.features) if obs else 0
+        self.size = self.obs_size + (get_stats_size(2 if support else 1) if reward else 0)
         self.mean: Array = np.zeros(shape, np.float32)
         self.scale: Array = np.ones(shape, np.float32)
         self.reward_scale = 1.0
@@ -73,7 +81,7 @@ class Normalizer:
             scale = min(scale or np.inf, CLIP / abs(mean))
         if self.support and moments[2]:  # (E G^8 / E G^4)^(1/4) is near the largest return, however rare that is
             peak = (moments[2] + moments[4] / moments[0] / moments[2]) ** 0.25
-            scale = min(scale or np.inf, HEADROOM * self.support / peak)
+            scale = min(scale or np.inf, MAX_SUPPORT_FRACTION * self.support / peak)
         self.reward_scale = min(float(scale), LARGEST)
 
     def include(self, gathered: Array) -> bool:
@@ -102,7 +110,7 @@ class Normalizer:
         out *= self.scale
         np.clip(out, -CLIP, CLIP, out=out)
 
-    def rewards(self, reward: Array, columns: Array | None = None) -> None:
+    def scale_rewards(self, reward: Array, columns: Array | None = None) -> None:
         """Scale rewards in place."""
         reward *= self.reward_scale
         if not (self.whole and self.invariant):  # there the statistics include every reward, which bounds it
@@ -114,12 +122,12 @@ class Normalizer:
         if self.obs and raw is not None:
             # every observation but the last row's, which opens the next rollout
             seen = raw[:-1][valid] if self.whole else raw[:-1]  # a terminal observation may be a placeholder
-            parts.append(self.adjusted(stats_of(seen.reshape(-1, self.features))))
+            parts.append(self.adjust_statistics(compute_moments(seen.reshape(-1, self.features))))
         if self.reward:
-            parts.append(of_returns(reward, valid, ended, discounted, self.gamma, bool(self.support)))
+            parts.append(compute_return_moments(reward, valid, ended, discounted, self.gamma, bool(self.support)))
         return np.concatenate(parts) if parts else np.zeros(0)
 
-    def adjusted(self, stats: Vector) -> Vector:
+    def adjust_statistics(self, stats: Vector) -> Vector:
         """Statistics of observations as they are to be used, in place."""
         rows, mean, squares = stats[0], *np.split(stats[1:], 2)
         if self.alike is not None:
@@ -131,7 +139,7 @@ class Normalizer:
         return stats
 
 
-def of_returns(
+def compute_return_moments(
     reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float, peak: bool = False
 ) -> Vector:
     """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` continues.
@@ -146,7 +154,7 @@ def of_returns(
         if ends:
             discounted[ended[t]] = 0.0
     returns = seen[valid][:, None]
-    return stats_of(np.hstack([returns, returns**4]) if peak else returns)
+    return compute_moments(np.hstack([returns, returns**4]) if peak else returns)
 
 
 class Normalizers:
@@ -157,10 +165,20 @@ class Normalizers:
     """
 
     def __init__(
-        self, shape: tuple[int, ...], obs: bool, reward: bool, gamma: float, network: Array, epsilon: float = 0.0,
-        last_frozen: bool = False, *, invariant: bool = False, whole: bool = False, support: float = 0.0,
-    ) -> None:  # fmt: skip
-        """`network`: the number of each agent's, `[agents]`; `last_frozen`: what the last observes is not gathered."""
+        self,
+        shape: tuple[int, ...],
+        obs: bool,
+        reward: bool,
+        gamma: float,
+        network: Array,
+        epsilon: float = 0.0,
+        last_frozen: bool = False,
+        *,
+        invariant: bool = False,
+        whole: bool = False,
+        support: float = 0.0,
+    ) -> None:
+        """`network [agents]` is each agent's network index. With `last_frozen`, the last network's statistics stay."""
         self.network, count = network, int(network.max()) + 1
         self.each = [
             Normalizer(shape, obs, reward, gamma, epsilon, invariant=invariant, whole=whole, support=support)
@@ -173,20 +191,20 @@ class Normalizers:
 
     def use(self, pulled: Array) -> None:
         """Normalize with these moments from now on."""
-        for one, own in zip(self.each, self._apart(pulled), strict=True):
+        for one, own in zip(self.each, self._split_moments(pulled), strict=True):
             one.use(own)
 
     def include(self, gathered: Array) -> bool:
         """As `Normalizer.include`, for each network."""
-        first = [one.include(own) for one, own in zip(self.each, self._apart(gathered), strict=True)]
+        first = [one.include(own) for one, own in zip(self.each, self._split_moments(gathered), strict=True)]
         return any(first)
 
-    def _apart(self, moments: Array) -> list[Array]:
+    def _split_moments(self, moments: Array) -> list[Array]:
         """The moments of each network."""
         obs, reward = (part.reshape(len(self.each), -1) for part in np.split(moments, [self.obs_size]))
         return [np.concatenate(pair) for pair in zip(obs, reward, strict=True)]
 
-    def _mine(self, columns: Array) -> list[Array]:
+    def _group_columns(self, columns: Array) -> list[Array]:
         """Places among `columns` of those of each network."""
         of = self.network[columns % len(self.network)]
         return [np.flatnonzero(of == g) for g in range(len(self.each))]
@@ -194,33 +212,35 @@ class Normalizers:
     def observations(self, raw: Array, out: Array, columns: Array | None = None) -> None:
         """Write normalized `raw [B, *shape]` to `out`."""
         columns = np.arange(len(raw)) if columns is None else columns
-        for one, mine in zip(self.each, self._mine(columns), strict=True):
+        for one, mine in zip(self.each, self._group_columns(columns), strict=True):
             part = np.empty((len(mine), *raw.shape[1:]), out.dtype)
             one.observations(raw[mine], out=part)
             if len(self.each) > 1:
                 part[:, -1] = raw[mine, -1]  # the number of the network
             out[mine] = part  # which may be `raw` itself
 
-    def rewards(self, reward: Array, columns: Array | None = None) -> None:
+    def scale_rewards(self, reward: Array, columns: Array | None = None) -> None:
         """Scale rewards `[T, B]` in place."""
         columns = np.arange(reward.shape[1]) if columns is None else columns
-        for one, mine in zip(self.each, self._mine(columns), strict=True):
+        for one, mine in zip(self.each, self._group_columns(columns), strict=True):
             part = reward[:, mine]
-            one.rewards(part)
+            one.scale_rewards(part)
             reward[:, mine] = part
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
         """Moments of this rollout's observations and discounted returns; `discounted [B]` continues."""
         of_obs, of_reward = [], []
-        for one, mine in zip(self.each, self._mine(np.arange(valid.shape[1])), strict=True):
+        for one, mine in zip(self.each, self._group_columns(np.arange(valid.shape[1])), strict=True):
             if self.obs and raw is not None:
                 rows = raw[:-1, mine][valid[:, mine]].reshape(-1, one.features)
                 frozen = self.last_frozen and one is self.each[-1]
-                of_obs.append(one.adjusted(stats_of(rows[:0] if frozen else rows)))
+                of_obs.append(one.adjust_statistics(compute_moments(rows[:0] if frozen else rows)))
             if self.reward:
                 part = discounted[mine]
                 of_reward.append(
-                    of_returns(reward[:, mine], valid[:, mine], ended[:, mine], part, self.gamma, bool(one.support))
+                    compute_return_moments(
+                        reward[:, mine], valid[:, mine], ended[:, mine], part, self.gamma, bool(one.support)
+                    )
                 )
                 discounted[mine] = part
         return np.concatenate([*of_obs, *of_reward]) if self.size else np.zeros(0)
@@ -235,6 +255,6 @@ def normalize_rollout(by: Normalizer | Normalizers, rollout: Rollout, gathered: 
         by.observations(obs, out=obs)
         rollout.obs = obs.reshape(rollout.obs.shape)
     if by.reward:
-        by.rewards(rollout.reward)
+        by.scale_rewards(rollout.reward)
     if reward_scale != 1:
         rollout.reward *= np.float32(reward_scale)

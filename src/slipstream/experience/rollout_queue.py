@@ -17,31 +17,35 @@ from numpy.typing import NDArray
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.rollout import Array, Rollout, Shapes, Source, aligned
+from slipstream.rollout import Array, Rollout, Shapes, Source, allocate_aligned
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import LINE, Word, as_memoryview, padded
-from slipstream.store.messages import Tally, sending
+from slipstream.store.layout import CACHE_LINE, Word, as_memoryview, pad_to_cache_line
+from slipstream.store.messages import Tally, find_active_senders
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
-NUMBERS = 8  # int64 of a slot's head: see `send`
+HEADER_WORDS = 8  # int64 of a slot's head: see `send`
 
 
-def slot_bytes(arrays: Shapes, moments: int) -> int:
+def count_slot_bytes(arrays: Shapes, moments: int) -> int:
     """Bytes of a rollout in a ring."""
-    return padded(8 * NUMBERS) + padded(8 * moments) + sum(padded(_bytes(*v)) for v in arrays.values())
+    return (
+        pad_to_cache_line(8 * HEADER_WORDS)
+        + pad_to_cache_line(8 * moments)
+        + sum(pad_to_cache_line(_count_bytes(*v)) for v in arrays.values())
+    )
 
 
-def _bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
+def _count_bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
     return int(np.prod(shape)) * dtype.itemsize
 
 
-def arrays_at(memory: Any, at: int, arrays: Shapes) -> dict[str, Array]:
+def view_arrays(memory: Any, at: int, arrays: Shapes) -> dict[str, Array]:
     """Views of arrays that lie one after the other in memory, from byte `at` on."""
     made: dict[str, Array] = {}
     for name, (shape, dtype) in arrays.items():
         made[name] = np.frombuffer(memory, dtype, int(np.prod(shape)), at).reshape(shape)
-        at += padded(_bytes(shape, dtype))
+        at += pad_to_cache_line(_count_bytes(shape, dtype))
     return made
 
 
@@ -51,29 +55,29 @@ class RolloutRing:
     def __init__(self, store: Store, actor: int, arrays: Shapes, stack: int) -> None:
         self.store, layout = store, store.layout
         depth, size = layout.rollouts
-        base = store.rollouts + actor * (2 * LINE + depth * size)
+        base = store.rollouts + actor * (2 * CACHE_LINE + depth * size)
         self.tally = Tally(store, actor, base, depth)
         self.slots: list[Rollout] = []
         self.numbers: list[Any] = []
         self.moments: list[NDArray[np.float64]] = []
         self.masks: list[Array | None] = []
         for i in range(depth):
-            at, memory = base + 2 * LINE + i * size, store.memory
-            self.numbers.append(as_memoryview(np.frombuffer(memory, np.int64, NUMBERS, at)))
-            at += padded(8 * NUMBERS)
+            at, memory = base + 2 * CACHE_LINE + i * size, store.memory
+            self.numbers.append(as_memoryview(np.frombuffer(memory, np.int64, HEADER_WORDS, at)))
+            at += pad_to_cache_line(8 * HEADER_WORDS)
             self.moments.append(np.frombuffer(memory, np.float64, layout.moments, at))
-            at += padded(8 * layout.moments)
-            made = arrays_at(memory, at, arrays)
+            at += pad_to_cache_line(8 * layout.moments)
+            made = view_arrays(memory, at, arrays)
             self.masks.append(made.get("mask"))
             self.slots.append(Rollout(**cast(Any, made), stack=stack))
 
     # -- the actor's end ---------------------------------------------------------------------------
 
     def full(self, rollouts: int) -> bool:
-        """Whether there is no room for so many rollouts, yet."""
+        """Tell whether the ring lacks room for this many more rollouts."""
         return self.tally.in_flight > self.tally.depth - rollouts
 
-    def free(self, ahead: int = 0) -> Rollout:
+    def get_free_rollout(self, ahead: int = 0) -> Rollout:
         """Memory of the next rollout, or of the one `ahead` of that; the caller has waited while the ring was full."""
         return self.slots[(self.tally.next + ahead) % self.tally.depth]
 
@@ -86,9 +90,15 @@ class RolloutRing:
             raise ValueError("a rollout was sent that had not been collected into the ring")
         s = rollout.source or Source(self.tally.worker, 0, 0, 0)
         values = (
-            number, rollout.version, rollout.samples, int(rollout.mask is not None), s.incarnation, s.rollout, s.tick,
+            number,
+            rollout.version,
+            rollout.samples,
+            int(rollout.mask is not None),
+            s.incarnation,
+            s.rollout,
+            s.tick,
             s.fingerprint,
-        )  # fmt: skip
+        )
         for j, value in enumerate(values):
             self.numbers[i][j] = value
         self.moments[i][:] = rollout.moments
@@ -99,7 +109,7 @@ class RolloutRing:
 
     # -- the learner's end -------------------------------------------------------------------------
 
-    def version(self, number: int) -> int:
+    def get_version(self, number: int) -> int:
         """Version of the policy that collected a rollout that has arrived."""
         return int(self.numbers[number % self.tally.depth][1])
 
@@ -120,9 +130,15 @@ class RolloutQueue:
     """The learner's source of batches: all actors' rollouts, oldest policy first."""
 
     def __init__(
-        self, run: Run, store: Store, arrays: Shapes, stack: int, shape: tuple[int, ...], sizes: tuple[int, ...],
+        self,
+        run: Run,
+        store: Store,
+        arrays: Shapes,
+        stack: int,
+        shape: tuple[int, ...],
+        sizes: tuple[int, ...],
         rng: np.random.Generator,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`arrays` are those of a rollout, `shape` that of an observation, `sizes` the parts of moments."""
         self.run, self.store, self.row, self.rng, self.shape, self.sizes = run, store, store.row, rng, shape, sizes
         self.rings = [RolloutRing(store, a, arrays, stack) for a in range(store.layout.actors)]
@@ -133,17 +149,19 @@ class RolloutQueue:
         self.release()
         self.sources: tuple[Source, ...] = ()  # the same for the record
         stacks_itself = find_algorithm(run.algorithm).takes_tensors
-        self.room = self._room(arrays, run.batch_rollouts, stack if run.stays_on_device and stacks_itself else 1)
+        self.room = self._allocate_batch(
+            arrays, run.batch_rollouts, stack if run.stays_on_device and stacks_itself else 1
+        )
         self.rollout = self.room  # the batch
 
-    def _room(self, arrays: Shapes, rollouts: int, stack: int) -> Rollout:
+    def _allocate_batch(self, arrays: Shapes, rollouts: int, stack: int) -> Rollout:
         """Allocate a batch: the rollouts' columns side by side. With `stack` 1 it holds whole observations."""
         T, B = arrays["reward"][0]
         whole = arrays if stack > 1 else {**arrays, "obs": ((T + 1, B, *self.shape), arrays["obs"][1])}
         made: dict[str, Array] = {}
         for name, (shape, dtype) in whole.items():
             axis = 0 if name == "state" else 1
-            made[name] = aligned((*shape[:axis], shape[axis] * rollouts, *shape[axis + 1 :]), dtype)
+            made[name] = allocate_aligned((*shape[:axis], shape[axis] * rollouts, *shape[axis + 1 :]), dtype)
         return Rollout(**cast(Any, made), stack=stack)
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
@@ -154,10 +172,10 @@ class RolloutQueue:
         row = self.row
         while True:
             row[Counter.BEAT] += 1
-            count = self.ready(version)
+            count = self.count_ready(version)
             if count:
                 return self.take(version, count)
-            if stopped() or self.drained():
+            if stopped() or self.is_drained():
                 return None
             row[Counter.PHASE] = Phase.WAIT
             begun = perf_counter()
@@ -165,14 +183,14 @@ class RolloutQueue:
             self.store.spans.add(Counter.T_IDLE, begun)
 
     def poll(self) -> None:
-        """Note what has arrived."""
+        """Register the rollouts that have arrived."""
         for actor, ring in enumerate(self.rings):
-            while ring.tally.arrived(self.seen[actor]):
+            while ring.tally.has_arrived(self.seen[actor]):
                 self.seen[actor] += 1
-                self.queue.append((ring.version(self.seen[actor]), actor, self.seen[actor]))
+                self.queue.append((ring.get_version(self.seen[actor]), actor, self.seen[actor]))
         self.queue.sort()  # rollouts of an actor stay in order: its versions never fall
 
-    def ready(self, version: int) -> int:
+    def count_ready(self, version: int) -> int:
         """The number of rollouts to learn from now; 0 to wait.
 
         Rollouts are consumed in the order of their versions, and none in flight may exceed `max_lag` by its turn. If
@@ -184,7 +202,7 @@ class RolloutQueue:
         self.store.fence()
         self.poll()
         count = min(len(self.queue), s.batch)
-        if count < s.batch and sending(self.store).any():
+        if count < s.batch and find_active_senders(self.store).any():
             return 0
         under_way = sorted(
             [v for v, *_ in self.queue[count:]] + [v for v in collecting for _ in range(self.run.halves)]
@@ -193,14 +211,14 @@ class RolloutQueue:
         late = [ahead + i // s.batch * self.run.updates_per_batch - v > s.max_lag for i, v in enumerate(under_way)]
         return 0 if any(late) else count
 
-    def paused(self) -> bool:
+    def are_actors_paused(self) -> bool:
         """Whether every actor has obeyed a request to pause."""
         control = self.store.control
-        return bool(control[Word.RESUME] < control[Word.PAUSE]) and not sending(self.store).any()
+        return bool(control[Word.RESUME] < control[Word.PAUSE]) and not find_active_senders(self.store).any()
 
-    def drained(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether the learner is to pause: the actors have, and it has learned from all that they sent."""
-        return self.paused() and not self.left()
+        return self.are_actors_paused() and not self.count_remaining()
 
     def take(self, version: int, count: int) -> Rollout:
         """Copy the first `count` of the queue into the batch."""
@@ -213,11 +231,11 @@ class RolloutQueue:
             row[Counter.LAG_MAX] = max(row[Counter.LAG_MAX], version - behind)
         self.taken = tuple((actor, number) for _, actor, number in chosen)
         self.sources = tuple(p.source for p in parts if p.source is not None)
-        self.rollout = side_by_side(parts, self.room, self.sizes)
+        self.rollout = concatenate_rollouts(parts, self.room, self.sizes)
         return self.rollout
 
     def release(self) -> None:
-        """Give the memory of the batch's rollouts back to their actors: the updates made of it are published."""
+        """Return the batch's rollout slots to their actors, after its updates have been published."""
         for actor, number in self.taken:
             self.rings[actor].tally.acknowledge(number)
         self.taken = ()
@@ -233,14 +251,14 @@ class RolloutQueue:
 
         return release
 
-    def left(self) -> int:
+    def count_remaining(self) -> int:
         """Rollouts that have arrived and were not learned from."""
         self.poll()
         return len(self.queue)
 
 
-def side_by_side(parts: list[Rollout], room: Rollout, sizes: tuple[int, ...]) -> Rollout:
-    """One rollout with the columns of all `parts`, in the memory of `room` (or its first columns)."""
+def concatenate_rollouts(parts: list[Rollout], room: Rollout, sizes: tuple[int, ...]) -> Rollout:
+    """Concatenate the columns of `parts` into the memory of `room`, or into its first columns."""
     columns = [len(p.state) for p in parts]
     ends = np.cumsum(columns)
     made: Json = {"mask": room.mask} if any(p.mask is not None for p in parts) else {}

@@ -9,10 +9,10 @@ import numpy as np
 from slipstream.experience.rollout_queue import RolloutQueue
 from slipstream.rollout import Array, Rollout
 from slipstream.store.layout import Word
-from slipstream.store.messages import sending
+from slipstream.store.messages import find_active_senders
 
-WINDOW = 64  # rollouts of an average actor over which speeds are estimated
-HEAVIEST = 10.0  # the largest weight of a slow actor's steps
+SPEED_WINDOW = 64  # rollouts of an average actor over which speeds are estimated
+MAX_ACTOR_WEIGHT = 10.0  # the largest weight of a slow actor's steps
 
 
 class Rounds(RolloutQueue):
@@ -21,19 +21,19 @@ class Rounds(RolloutQueue):
     Learning overlaps collection, and timing decides nothing: a seed gives the same run.
     """
 
-    def ready(self, version: int) -> int:
-        """All actors' next rollouts, once they have arrived."""
+    def count_ready(self, version: int) -> int:
+        """Count one rollout per actor once all have arrived, and 0 before."""
         self.poll()
         self.queue.sort(key=lambda rollout: (rollout[2], rollout[1]))
         actors = len(self.rings)
         return actors if len(self.queue) >= actors and self.queue[0][2] == self.queue[actors - 1][2] else 0
 
-    def drained(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether the actors have paused, and no whole batch is left."""
-        return self.paused() and not self.ready(0)
+        return self.are_actors_paused() and not self.count_ready(0)
 
     def release(self) -> None:
-        """Keep the weights for the rollouts that take the place of the batch's, then free the memory of those."""
+        """Keep the weights for the actors' next rollouts, then free the slots of this batch."""
         if self.taken:
             self.store.keep(self.taken[0][1])
         super().release()
@@ -51,13 +51,13 @@ class Independent(RolloutQueue):
         """The exponentially decaying number of each actor's rollouts."""
         return np.zeros(len(self.rings))
 
-    def ready(self, version: int) -> int:
+    def count_ready(self, version: int) -> int:
         """A whole batch; less only when every actor has left."""
         self.poll()
         size = self.run.split.batch
-        return 0 if len(self.queue) < size and sending(self.store).any() else min(size, len(self.queue))
+        return 0 if len(self.queue) < size and find_active_senders(self.store).any() else min(size, len(self.queue))
 
-    def drained(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether a pause is requested: the actors continue during a checkpoint, and their rollouts wait."""
         control = self.store.control
         return bool(control[Word.RESUME] < control[Word.PAUSE])
@@ -66,9 +66,9 @@ class Independent(RolloutQueue):
         """The batch, with its `weight`."""
         batch, recent = super().take(version, count), self.recent
         actors = [actor for actor, _ in self.taken]
-        recent *= WINDOW * len(recent) / (WINDOW * len(recent) + count)
+        recent *= SPEED_WINDOW * len(recent) / (SPEED_WINDOW * len(recent) + count)
         recent += np.bincount(actors, minlength=len(recent))
-        weights = np.minimum(recent[recent > 0].mean() / recent[actors], HEAVIEST).astype(np.float32)
+        weights = np.minimum(recent[recent > 0].mean() / recent[actors], MAX_ACTOR_WEIGHT).astype(np.float32)
         steps, columns = batch.reward.shape
         batch.weight = np.tile(weights.repeat(columns // count), (steps, 1))
         return batch

@@ -17,7 +17,7 @@ NO, YES = FLAGS = np.broadcast_to(False, 1), np.broadcast_to(True, 1)
 
 
 class Message(NamedTuple):
-    """What a program reports, checked. `raw` is its observation; `obs` and `mask` are encoded, as a batch of one."""
+    """A program's checked report. `raw` is its observation; `obs` and `mask` are encoded, as a batch of one."""
 
     raw: object
     obs: Array
@@ -29,7 +29,7 @@ class Message(NamedTuple):
 
 
 class Stream:
-    """One episode after another, which its collector sees as an asynchronous environment with next-step autoreset.
+    """A sequence of episodes, which its collector treats as an asynchronous environment with next-step autoreset.
 
     Attributes:
         action: the raw answer to the last message.
@@ -61,7 +61,7 @@ class Stream:
             deliver(self.collector.rollout)
 
     def advance(self, m: Message) -> None:
-        """Take the outcome of the last action."""
+        """Record the outcome of the last action."""
         reward, ended = np.array([m.reward], np.float32), m.terminated or m.truncated
         if m.info:
             self.infos.add(0, m.info)

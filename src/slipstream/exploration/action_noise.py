@@ -9,10 +9,10 @@ from itertools import pairwise
 import numpy as np
 
 from slipstream.exploration.interface import Sample
-from slipstream.nets.distributions import Head, greedy, sample
+from slipstream.nets.distributions import Head, sample, select_greedy_actions
 from slipstream.rollout import Array
 
-PERSISTENCE = 0.95  # the autocorrelation of the slow part of `CorrelatedNoise` after one step
+AUTOCORRELATION = 0.95  # the autocorrelation of the slow part of `CorrelatedNoise` after one step
 
 
 class ActionNoise:
@@ -43,7 +43,7 @@ class EpsilonGreedy(ActionNoise):
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[B]` from Q-values `[B, actions]`."""
         noisy = params + self.temperature * rng.gumbel(size=params.shape) if self.temperature else params
-        best = greedy(self.head, noisy, mask)
+        best = select_greedy_actions(self.head, noisy, mask)
         scores = rng.random(params.shape)  # their argmax is uniform
         if mask is not None:
             scores[~mask] = -1.0
@@ -66,17 +66,17 @@ class CorrelatedNoise:
     def __call__(self, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
         """Actions `[B, components]` from distribution parameters `[B, P]`, which end in means and log deviations."""
         if not self.shifts:
-            self.shifts = list(self._of_rollout(params, rng)[::-1])
+            self.shifts = list(self._sample_rollout_noise(params, rng)[::-1])
         return self.policy(params + self.shifts.pop(), rng, mask)
 
-    def _of_rollout(self, params: Array, rng: np.random.Generator) -> Array:
+    def _sample_rollout_noise(self, params: Array, rng: np.random.Generator) -> Array:
         n, shifts = self.n, np.zeros((self.steps, *params.shape), np.float32)
         shifts[..., -n:] = params[:, -n:]
         # sigma e, by the policy's own sampler: that of the kernels has the same bits on every CPU
         slow = self.policy(shifts.reshape(-1, params.shape[1]), rng, None)[:, -n:].reshape(self.steps, -1, n)
-        slow[1:] *= np.float32(math.sqrt(1 - PERSISTENCE * PERSISTENCE))
+        slow[1:] *= np.float32(math.sqrt(1 - AUTOCORRELATION * AUTOCORRELATION))
         for before, now in pairwise(slow):
-            now += np.float32(PERSISTENCE) * before
+            now += np.float32(AUTOCORRELATION) * before
         shifts[..., -2 * n : -n] = np.float32(math.sqrt(self.fraction)) * slow
         shifts[..., -n:] = math.log(1 - self.fraction) / 2
         return shifts

@@ -17,7 +17,7 @@ from slipstream.exploration.state_hash import BUCKETS, StateHash, Visits
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.named_numbers import NamedNumbers
 
-FADE = 20  # episodes above `Run.explore_until` that divide the bonus by e
+DECAY_EPISODES = 20  # episodes above `Run.explore_until` that divide the bonus by e
 
 
 class Counts(Exploration):
@@ -52,7 +52,7 @@ class Counts(Exploration):
         self.counts = shared
         if self.until is not None:
             left = min(1.0, max(0.0, 3 - 4 * shared[:-1].sum() / self.budget))  # 1 at half of it, 0 at three quarters
-            self.bonus = np.float32(self.initial * left * math.exp(-min(shared[-1] / FADE, 50)))
+            self.bonus = np.float32(self.initial * left * math.exp(-min(shared[-1] / DECAY_EPISODES, 50)))
 
     def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
         """See `Exploration.selector`."""
@@ -61,25 +61,25 @@ class Counts(Exploration):
     def reward_bonus(self, batch: Drawn) -> Array | None:
         """The bonus by the present counts."""
         if self.actions.size:
-            batch.bonus = self.optimism(self.pairs(batch.flat_next_obs))
+            batch.bonus = self.compute_optimism(self.hash_pairs(batch.flat_next_obs))
             return None
-        return self._bonus(self.counts[self.buckets(batch.flat_obs)])
+        return self._compute_bonus(self.counts[self.buckets(batch.flat_obs)])
 
     def visit(self, buckets: Array, valid: Array) -> tuple[Array, Array]:
         """The bonuses of visits `[T, B]`, and the counts that the valid ones add."""
         added = np.bincount(buckets[valid], minlength=self.size).astype(np.float64)
-        return np.where(valid, self._bonus(self.counts[buckets] + added[buckets]), np.float32(0)), added
+        return np.where(valid, self._compute_bonus(self.counts[buckets] + added[buckets]), np.float32(0)), added
 
-    def pairs(self, obs: Array) -> Array:
+    def hash_pairs(self, obs: Array) -> Array:
         """The bucket of each state-action pair, `[N, actions]`."""
         states = self.buckets(obs)[:, None]
         return np.asarray(states ^ self.actions if self.shared else states * len(self.actions) + self.actions)
 
-    def optimism(self, pairs: Array) -> Array:
+    def compute_optimism(self, pairs: Array) -> Array:
         """The bonus of the next visit of these pairs."""
         return np.asarray(self.bonus / np.sqrt(self.counts.take(pairs) + 1), np.float32)
 
-    def _bonus(self, visits: Array) -> Array:
+    def _compute_bonus(self, visits: Array) -> Array:
         return np.asarray(self.bonus / np.sqrt(np.maximum(visits, 1)), np.float32)
 
 
@@ -93,18 +93,18 @@ class _Selector(ActionSelector):
     def select(self, t: int, params: Array, obs: Array, rng: np.random.Generator, mask: Array | None) -> Array:
         if self.taken is None:
             return self.sample(params, rng, mask)
-        pairs = self.counts.pairs(obs)
-        action = self.sample(params + self.counts.optimism(pairs), rng, mask)
+        pairs = self.counts.hash_pairs(obs)
+        action = self.sample(params + self.counts.compute_optimism(pairs), rng, mask)
         self.taken[t] = pairs[np.arange(len(pairs)), action]
         return action
 
     def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
-        buckets = self.counts.buckets.of_rollout(obs[:-1]) if self.taken is None else self.taken
+        buckets = self.counts.buckets.hash_rollout(obs[:-1]) if self.taken is None else self.taken
         bonus, added = self.counts.visit(buckets, rollout.valid)
         if (until := self.counts.until) is not None:
             added[-1] = sum(total > until for _, total, *_ in rollout.episodes)
         if self.visits is not None:  # only the first visit in an episode earns it
-            bonus[~self.visits.first(buckets, rollout.starts[:-1])] = 0
+            bonus[~self.visits.mark_first_visits(buckets, rollout.starts[:-1])] = 0
             rollout.reward += bonus
         metrics.add("exploration_bonus", float(bonus.sum()), rollout.samples)
         return added

@@ -1,4 +1,4 @@
-"""What the data path knows of exploration. These base classes add no bonus; each method overrides what it needs."""
+"""The interface between exploration methods and the data path. The base classes add no bonus."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class ActionSelector:
         return {}
 
     def restore(self, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` returned."""
+        """Restore the state that `save` returned."""
 
 
 class Exploration:
@@ -60,7 +60,7 @@ class Exploration:
         """Use the shared state that was pulled with the weights."""
 
     def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
-        """For a collector of `[steps, envs]` rollouts. `deferred`: the learner normalizes them and adds the bonus."""
+        """Make the selector for `[steps, envs]` rollouts. If `deferred`, the learner normalizes and adds the bonus."""
         return ActionSelector(sample)
 
     def reward_bonus(self, batch: Drawn) -> Array | None:
@@ -68,12 +68,12 @@ class Exploration:
         return None
 
     def attach(self, predictor: Predictor) -> None:
-        """With `has_loss`: take the network that the method trains."""
+        """Attach the network that the method trains. Only a method with `has_loss` is called."""
 
     def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: NamedNumbers) -> dict[str, Array]:
-        """With `has_loss`: add intrinsic rewards, update the end of `statistics`, and return the data of the loss."""
+        """Add intrinsic rewards, update the end of `statistics`, and return the data of the loss, if `has_loss`."""
         return {}
 
     def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
-        """Add the gradient of its own loss on part of that data; returns metrics."""
+        """Add the gradient of the method's loss on a part of the data from `before_update`, and return metrics."""
         return {}

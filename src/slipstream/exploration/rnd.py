@@ -37,7 +37,7 @@ class RND(Exploration):
         buckets: StateHash | None = None,
         inputs: InputStatistics | None = None,
     ) -> None:
-        """`bonus`: weight of the intrinsic reward. `to_advantages`: it has a value function of its own.
+        """`bonus` weights the intrinsic reward, which has a separate value function if `to_advantages`.
 
         `buckets`: finds revisited states, if observations are discrete. `inputs`: standardizes observations.
         """
@@ -69,10 +69,10 @@ class RND(Exploration):
         """See `Exploration.before_update`."""
         if isinstance(experience, Rollout):
             obs = experience.observations()
-            obs = self._standardized(obs.reshape(-1, *obs.shape[2:]), statistics)
+            obs = self._standardize_observations(obs.reshape(-1, *obs.shape[2:]), statistics)
             error, reward, target, weight = self._reward_rollout(experience, obs)
         else:
-            obs = self._standardized(experience.flat_next_obs, statistics)
+            obs = self._standardize_observations(experience.flat_next_obs, statistics)
             error, _ = self.networks.predict(obs)
             reward = self.reward(error)
             experience.reward += reward.reshape(experience.reward.shape)
@@ -89,7 +89,7 @@ class RND(Exploration):
             return {}
         return {"distillation_loss": self.networks.learn(data["seen"], data["target"], data["weight"])}
 
-    def _standardized(self, obs: Array, statistics: Array) -> Array:
+    def _standardize_observations(self, obs: Array, statistics: Array) -> Array:
         if self.inputs is not None:
             obs, statistics[-self.size : -MEANS] = self.inputs.standardize(obs)
         return obs
@@ -130,7 +130,9 @@ class _Selector(ActionSelector):
 
     def after_rollout(self, rollout: Rollout, obs: Array, metrics: NamedNumbers) -> Array:
         if self.buckets is not None:
-            np.logical_not(self.visits.first(self.buckets.of_rollout(obs[1:]), rollout.starts[1:]), out=rollout.again)
+            np.logical_not(
+                self.visits.mark_first_visits(self.buckets.hash_rollout(obs[1:]), rollout.starts[1:]), out=rollout.again
+            )
         return np.zeros(self.size)  # `before_update` fills it
 
     def save(self) -> dict[str, Array]:

@@ -11,10 +11,10 @@ import numpy as np
 
 from slipstream.nets.images import Parts
 from slipstream.rollout import Array
-from slipstream.store.running_stats import Vector, merge, stats_of, stats_size
+from slipstream.store.running_stats import Vector, compute_moments, get_stats_size, merge
 
 CLIP = 5.0
-ROWS = 256  # most observations of a batch that enter the statistics: float64 copies of images are slow
+MAX_ROWS = 256  # most observations of a batch that enter the statistics: float64 copies of images are slow
 
 
 class InputStatistics:
@@ -24,13 +24,13 @@ class InputStatistics:
         """`parts`: the layout of an observation that packs floats and images into one row of bytes."""
         self.parts = parts
         self.features = parts.numbers + sum(map(math.prod, parts.pictures)) if parts else math.prod(shape)
-        self.size = stats_size(self.features)
+        self.size = get_stats_size(self.features)
         self.pulled: Vector = np.zeros(self.size)
 
     def standardize(self, obs: Array) -> tuple[Array, Vector]:
         """`obs [N, ...]` standardized as float32, and the statistics of this batch, which count already."""
-        x = self._floats(obs)
-        batch = stats_of(x[:: len(x) // ROWS + 1])
+        x = self._copy_as_floats(obs)
+        batch = compute_moments(x[:: len(x) // MAX_ROWS + 1])
         total = self.pulled.copy()
         merge(total, batch)
         mean, squares = total[1 : 1 + self.features], total[1 + self.features :]
@@ -41,7 +41,7 @@ class InputStatistics:
         np.clip(x, -CLIP, CLIP, out=x)
         return x if self.parts else x.reshape(obs.shape), batch
 
-    def _floats(self, obs: Array) -> Array:
+    def _copy_as_floats(self, obs: Array) -> Array:
         """A copy, `[N, features]`."""
         if self.parts is None:
             return obs.reshape(len(obs), self.features).astype(np.float32)

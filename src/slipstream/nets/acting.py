@@ -15,7 +15,7 @@ import torch
 from slipstream.nets import device
 from slipstream.nets.cores import LSTM
 from slipstream.nets.kernels import lstm
-from slipstream.nets.kernels.definitions import edited
+from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.kernels.layers import Layers, as_inputs, plan_of
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.kernels.parameters import Parameters
@@ -28,7 +28,7 @@ from slipstream.rollout import Array, Forward
 Acting = Callable[[Policy], tuple[Forward, Forward]]
 
 
-def torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Forward, Forward]:
+def make_torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Forward, Forward]:
     """(parameters, values) of one step, computed by the training network in inference mode.
 
     `whole`: see `Policy.forward`.
@@ -46,23 +46,23 @@ def torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Fo
         params, _, after = run(obs, state, starts)
         return params, after
 
-    def value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+    def compute_value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         _, v, after = run(obs, state, starts)
         return v, after
 
-    return act, value
+    return act, compute_value
 
 
-def compiled_forward(library: Library, weights: Array, policy: Policy) -> tuple[Forward, Forward]:
+def make_compiled_forward(library: Library, weights: Array, policy: Policy) -> tuple[Forward, Forward]:
     """The parameters of one step by the kernels, from the flat `weights` that an MLP policy's parameters are views of.
 
     Values are needed only where an episode is truncated, so torch computes them.
     """
     address, torso = weights.ctypes.data, cast(MLP, policy.torso)
     pieces = [Piece(name, tuple(p.shape), (p.data_ptr() - address) // 4) for name, p in policy.named_parameters()]
-    flat = Parameters.over(library, pieces, weights)
+    flat = Parameters.from_module(library, pieces, weights)
     hidden, head = plan_of(flat, "torso.", torso.activation_name), plan_of(flat, "pi.")
-    core = None if policy.core is None else lstm.LSTM(library, [flat.weight(name) for name in lstm.NAMES])
+    core = None if policy.core is None else lstm.LSTM(library, [flat.get_weight(name) for name in lstm.NAMES])
     before_core = Layers(flat, hidden) if core and hidden else None
     last = Layers(flat, head if core else hidden + head)
     log_std = None if policy.deviations is None else policy.deviations.detach().numpy()
@@ -79,10 +79,10 @@ def compiled_forward(library: Library, weights: Array, policy: Policy) -> tuple[
         params[:, outputs:] = log_std
         return params, state
 
-    return act, torch_forward(policy)[1]
+    return act, make_torch_forward(policy)[1]
 
 
-def team_forward(team: MultiPolicy, of_mlp: Acting) -> tuple[Forward, Forward]:
+def make_team_forward(team: MultiPolicy, of_mlp: Acting) -> tuple[Forward, Forward]:
     """(parameters, values) of one step: each row by its own network."""
     each = [forward_for(one, of_mlp) for one in team.each]
 
@@ -90,33 +90,38 @@ def team_forward(team: MultiPolicy, of_mlp: Acting) -> tuple[Forward, Forward]:
         params, after = np.zeros((len(obs), team.outputs), np.float32), np.zeros_like(state)
         for one, (forward, _), mine in zip(team.each, each, team.networks(obs[None]), strict=True):
             if len(mine):
-                said, kept = forward(team.seen(one, obs[mine]), state[mine, : one.state_size], starts[mine])
-                params[mine[:, None], team.places(one, said.shape[-1])], after[mine, : one.state_size] = said, kept
+                said, kept = forward(team.select_features(one, obs[mine]), state[mine, : one.state_size], starts[mine])
+                params[mine[:, None], team.locate_outputs(one, said.shape[-1])], after[mine, : one.state_size] = (
+                    said,
+                    kept,
+                )
         return params, after
 
-    def value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+    def compute_value(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         values = np.zeros(len(obs), np.float32)
         for one, (_, forward), mine in zip(team.each, each, team.networks(obs[None]), strict=True):
             if len(mine):
-                values[mine], _ = forward(team.seen(one, obs[mine]), state[mine, : one.state_size], starts[mine])
+                values[mine], _ = forward(
+                    team.select_features(one, obs[mine]), state[mine, : one.state_size], starts[mine]
+                )
         return values, state
 
-    return act, value
+    return act, compute_value
 
 
-def forward_for(policy: Policy | MultiPolicy, of_mlp: Acting = torch_forward) -> tuple[Forward, Forward]:
+def forward_for(policy: Policy | MultiPolicy, of_mlp: Acting = make_torch_forward) -> tuple[Forward, Forward]:
     """(parameters, values) of one step: by `of_mlp` for an MLP whose code has not been edited, else by torch."""
     if isinstance(policy, MultiPolicy):
-        return team_forward(policy, of_mlp)
+        return make_team_forward(policy, of_mlp)
     plain = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
     plain = plain and (policy.core is None or isinstance(policy.core, LSTM))
-    return of_mlp(policy) if plain and not edited() else torch_forward(policy)
+    return of_mlp(policy) if plain and not find_edited_file() else make_torch_forward(policy)
 
 
-def acting_on(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:
+def make_device_forward(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:
     """A forward function on a device, and a function that copies new weights there."""
     if name == "cpu":
         return forward_for(policy)[0], lambda: None
     device.select_device(name)
     twin = device.DeviceCopy(policy, device.find_device(name))
-    return torch_forward(twin.network)[0], twin.upload_weights
+    return make_torch_forward(twin.network)[0], twin.upload_weights

@@ -20,7 +20,7 @@ from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.categorical_critics import CategoricalCritics, Layers, Statistics
 from slipstream.nets.distributions import LOG_STD, Head
 from slipstream.nets.images import Parts
-from slipstream.nets.policy import Policy, make_torso, pieces
+from slipstream.nets.policy import Policy, locate_parameters, make_torso
 from slipstream.nets.torsos import MLP
 
 
@@ -30,9 +30,15 @@ class ActorCritic(Policy):
     noise: Tensor | None
 
     def __init__(
-        self, shape: tuple[int, ...], head: Head, net: Net, critics: Critics, torso: Any = None,
-        parts: Parts | None = None, explore: str = "none",
-    ) -> None:  # fmt: skip
+        self,
+        shape: tuple[int, ...],
+        head: Head,
+        net: Net,
+        critics: Critics,
+        torso: Any = None,
+        parts: Parts | None = None,
+        explore: str = "none",
+    ) -> None:
         if net.core != "none":
             raise ConfigError(
                 f"net.core: {net.core!r} is incompatible with Q-networks for continuous actions, which are feed-forward"
@@ -60,7 +66,7 @@ class ActorCritic(Policy):
         activation = IN_TORCH[net.activation]
         self.categorical = CategoricalCritics(self._layers, critics.support, activation) if critics.support else None
         self.log_temperature = nn.Parameter(torch.zeros(())) if head.kind == "squashed" else None
-        self.novelty = self._novelty(explore, parts)
+        self.novelty = self._make_novelty_networks(explore, parts)
 
     @property
     def deviations(self) -> Tensor | None:
@@ -75,7 +81,7 @@ class ActorCritic(Policy):
     @property
     def own_weights(self) -> int:
         """Elements of the flat vector before those of the critics."""
-        return next(p.offset for p in pieces(self)[0] if p.name.startswith(("encoder.", "weights.")))
+        return next(p.offset for p in locate_parameters(self)[0] if p.name.startswith(("encoder.", "weights.")))
 
     def forward(
         self, obs: Tensor, state: Tensor, starts: Tensor, carry: bool = True, whole: bool = False
@@ -89,8 +95,8 @@ class ActorCritic(Policy):
 
     def parameters_of(self, obs: Tensor) -> Tensor:
         """Distribution parameters `[N, P]` for observations `[N, *shape]`."""
-        with self._half(obs):
-            x = self._torso("torso", obs)
+        with self._make_autocast(obs):
+            x = self._run_torso("torso", obs)
         params: Tensor = self.pi(x.float())
         return params if self.noise is None else torch.cat([params, self.noise.expand_as(params)], -1)
 
@@ -101,14 +107,14 @@ class ActorCritic(Policy):
 
         Categorical critics give their mean, under these `statistics` or the running ones.
         """
-        layers = [(w.detach(), b.detach()) if frozen else (w, b) for w, b in self.critic_layers(statistics)]
-        with self._half(obs):
-            x = self._judged(layers, self._inputs(obs, action, frozen)).float()
+        layers = [(w.detach(), b.detach()) if frozen else (w, b) for w, b in self.get_critic_layers(statistics)]
+        with self._make_autocast(obs):
+            x = self._run_critics(layers, self._build_critic_inputs(obs, action, frozen)).float()
         return x if self.categorical is None else x.softmax(-1) @ self.categorical.atoms[:, None]
 
     judge = q_values  # for algorithms that were copied from an earlier sac.py
 
-    def _half(self, obs: Tensor) -> Any:
+    def _make_autocast(self, obs: Tensor) -> Any:
         """The autocast context for learning, in the requested precision."""
         half = self.precision == "bfloat16" and torch.is_grad_enabled()
         return torch.autocast(obs.device.type, torch.bfloat16) if half else nullcontext()
@@ -117,17 +123,19 @@ class ActorCritic(Policy):
     def _layers(self) -> Layers:
         return list(zip(self.weights, self.biases, strict=True))
 
-    def critic_layers(self, statistics: Sequence[Statistics] | None = None) -> Layers:
+    def get_critic_layers(self, statistics: Sequence[Statistics] | None = None) -> Layers:
         """The critics as plain linear layers; `statistics` are as in `q_values`."""
-        return self._layers if self.categorical is None else self.categorical.folded(self._layers, statistics)
+        return (
+            self._layers if self.categorical is None else self.categorical.fold_normalization(self._layers, statistics)
+        )
 
     def logits(self, obs: Tensor, action: Tensor, rows: slice) -> tuple[Tensor, list[Statistics]]:
         """See `CategoricalCritics.logits`."""
         assert self.categorical is not None
         with torch.autocast(obs.device.type, torch.bfloat16) if self.precision == "bfloat16" else nullcontext():
-            return self.categorical.logits(self._layers, self._inputs(obs, action, frozen=False), rows)
+            return self.categorical.logits(self._layers, self._build_critic_inputs(obs, action, frozen=False), rows)
 
-    def _inputs(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
+    def _build_critic_inputs(self, obs: Tensor, action: Tensor, frozen: bool) -> Tensor:
         if self.encoder is None:
             x = self.torso.inputs(obs).float()
         else:
@@ -135,7 +143,7 @@ class ActorCritic(Policy):
                 x = self.encoder(obs)
         return torch.cat([x, action], -1)
 
-    def _judged(self, layers: Layers, inputs: Tensor) -> Tensor:
+    def _run_critics(self, layers: Layers, inputs: Tensor) -> Tensor:
         x = inputs.expand(self.critics.count, -1, -1)
         activation, last = IN_TORCH[self.net.activation], len(layers) - 1
         for i, (w, b) in enumerate(layers):

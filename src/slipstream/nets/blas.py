@@ -9,7 +9,7 @@ import numpy as np
 
 
 def warm_up() -> None:
-    """To be called by each process before it acts or learns in NumPy; takes some milliseconds, once."""
+    """Warm up BLAS before a process acts or learns in NumPy. The first call takes some milliseconds."""
     _warm_up(os.getpid())
 
 

@@ -24,7 +24,7 @@ class Statistics(NamedTuple):
 
 
 class CategoricalCritics(nn.Module):
-    """What XQC adds to the linear layers of an `ActorCritic`: BN, then (linear, BN, activation)*, then linear.
+    """XQC's critics over the linear layers of an `ActorCritic`: BN, then (linear, BN, activation)*, then linear.
 
     The shifts of the hidden normalizations are the layers' biases. The running statistics are parameters that follow
     the batches' by `tracking_loss`, so that they are shared, stored and replayed as all weights are.
@@ -33,7 +33,7 @@ class CategoricalCritics(nn.Module):
     atoms: Tensor
 
     def __init__(self, layers: Layers, support: float, activation: Callable[[Tensor], Tensor]) -> None:
-        """It initializes the layers."""
+        """Initialize the given linear layers, and add their batch normalization."""
         super().__init__()
         shapes = [(len(w), 1, w.shape[1]) for w, _ in layers]
         self.shift = nn.Parameter(torch.zeros(shapes[0]))
@@ -66,7 +66,7 @@ class CategoricalCritics(nn.Module):
             each.append(x)
         return torch.stack(each).float() + biases[-1], statistics
 
-    def folded(self, layers: Layers, statistics: Sequence[Statistics] | None) -> Layers:
+    def fold_normalization(self, layers: Layers, statistics: Sequence[Statistics] | None) -> Layers:
         """Plain linear layers that include the normalizations by these statistics, or by the running ones."""
         if statistics is None:
             statistics = [Statistics(m, (2 * s).exp()) for m, s in zip(self.means, self.log_deviations, strict=True)]

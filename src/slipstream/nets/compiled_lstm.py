@@ -18,7 +18,7 @@ from slipstream.rollout import Array
 def _forward(
     weights: list[Tensor], x: Tensor, state: Tensor, starts: Tensor, keep: bool
 ) -> tuple[lstm.LSTM, Tensor, Array]:
-    kernels = library.loaded()
+    kernels = library.get_library()
     assert kernels is not None
     core = lstm.LSTM(kernels, [w.detach().numpy() for w in weights])
     rows = x.detach().flatten(0, 1).contiguous().numpy()
@@ -59,7 +59,7 @@ def act(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor
     return outputs, torch.from_numpy(after)
 
 
-def accelerate(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor, carry: bool) -> tuple[Tensor, Tensor] | None:
+def run_lstm(cell: nn.LSTM, x: Tensor, state: Tensor, starts: Tensor, carry: bool) -> tuple[Tensor, Tensor] | None:
     """Compute an LSTM as a `cores.Accelerator`."""
     if not carry:
         return learn(cell, x, state, starts), state

@@ -51,7 +51,7 @@ class LSTM(nn.Module):
         if plain and self.accelerator and (result := self.accelerator(self.cell, x, state, starts, carry)):
             return result
         if inside and not carry:
-            return self._episodes(x, state, starts), state
+            return self._unroll_episodes(x, state, starts), state
         # One call of the cell for each span without an episode start.
         cuts = [0, *(t for t in range(1, len(x)) if inside and bool(starts[t].any())), len(x)]
         outputs = []
@@ -71,7 +71,7 @@ class LSTM(nn.Module):
             out, (h, c) = self.cell(x, (h, c))
         return out, torch.cat([h[0], c[0]], -1)
 
-    def _episodes(self, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:
+    def _unroll_episodes(self, x: Tensor, state: Tensor, starts: Tensor) -> Tensor:
         """Compute each episode fragment as its own column, batching fragments of similar length.
 
         A call of the cell costs mostly overhead, and frequent episode starts would otherwise need up to T calls.
@@ -129,7 +129,10 @@ class Attention(nn.Module):
         n = self.lstm.state_size
         own, seen, held = state[:, :n], state[:, n:-1], state[:, -1:]
         h, own = self.lstm(x, own, starts, carry)
-        before, past = self._before(held[:, 0], move(starts, x.device)), seen.view(B, W - 1, self.size).transpose(0, 1)
+        before, past = (
+            self._count_visible_steps(held[:, 0], move(starts, x.device)),
+            seen.view(B, W - 1, self.size).transpose(0, 1),
+        )
         known = torch.arange(W - 1, 0, -1, device=x.device).unsqueeze(-1) <= held[:, 0].nan_to_num()
         past = torch.where(known.unsqueeze(-1), past, 0.0)
         line = torch.cat([past, h])  # [W - 1 + T, B, size]
@@ -149,7 +152,7 @@ class Attention(nn.Module):
         kept = torch.where(mine.unsqueeze(-1), line[T:], 0.0).transpose(0, 1).reshape(B, (W - 1) * self.size)
         return y, torch.cat([own, kept, held], -1)
 
-    def _before(self, held: Tensor, starts: Tensor) -> Tensor:
+    def _count_visible_steps(self, held: Tensor, starts: Tensor) -> Tensor:
         """Steps of the same episode before each one that it may look back to, `[T, B]`, at most `window - 1`."""
         row = torch.arange(len(starts), device=starts.device).unsqueeze(-1)
         last = torch.where(starts, row, -1)

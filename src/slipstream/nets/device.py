@@ -10,7 +10,7 @@ from torch import Tensor, nn
 from slipstream.config.machine import list_devices
 from slipstream.errors import ConfigError
 from slipstream.nets.multi_policy import Network
-from slipstream.nets.policy import vectors
+from slipstream.nets.policy import flatten_on_device
 
 Outputs = tuple[tuple[Tensor, Tensor], Tensor]
 
@@ -58,7 +58,7 @@ class DeviceCopy:
         assert first.grad is not None
         self.home, self.home_gradient = (torch.empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
         self.network, self.version = deepcopy(home).to(device), -1
-        self.weights, self.gradient = vectors(self.network, device)
+        self.weights, self.gradient = flatten_on_device(self.network, device)
         self.device = self.weights.device  # with its index
         self.called_from_host = False
         self.network.register_forward_pre_hook(self._upload_inputs)

@@ -77,7 +77,7 @@ class Head:
         return choices, (params[..., n:], None if action is None else action[..., m:])
 
 
-def _halves(params: Array) -> tuple[Array, Array]:
+def _split_mean_and_log_std(params: Array) -> tuple[Array, Array]:
     """Means and log standard deviations; `np.split` takes twenty times as long."""
     n = params.shape[-1] // 2
     return params[..., :n], params[..., n:]
@@ -86,7 +86,7 @@ def _halves(params: Array) -> tuple[Array, Array]:
 def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
     """Sample actions `[B, ...]` from parameters `[B, P]` (Gumbel-max for discrete actions)."""
     if head.kind in ("gaussian", "squashed", "noisy"):
-        mean, log_std = _halves(params)
+        mean, log_std = _split_mean_and_log_std(params)
         noise = rng.standard_normal(mean.shape, dtype=np.float32)
         if head.kind == "squashed":
             return np.asarray(np.tanh(mean + np.exp(np.clip(log_std, *LOG_STD)) * noise))
@@ -98,13 +98,13 @@ def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | No
         drawn = sample(choices, first[0], rng, first[2]), sample(numbers, rest[0], rng)
         return np.concatenate(drawn, -1, dtype=np.float32)
     noisy = params + rng.gumbel(size=params.shape)
-    return greedy(head, noisy, mask)
+    return select_greedy_actions(head, noisy, mask)
 
 
 def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None) -> Array:
     """log pi(a|s), `[...]`, of raw samples from parameters `[..., P]`; masked choices have no probability."""
     if head.kind == "gaussian":
-        mean, log_std = _halves(params)
+        mean, log_std = _split_mean_and_log_std(params)
         z = (action - mean) * np.exp(-log_std)
         return np.asarray((-0.5 * z * z - log_std - 0.5 * np.log(2 * np.pi)).sum(-1))
     if head.kind == "mixed":
@@ -137,18 +137,20 @@ def by_action(grad: Array, action: Array, choices: int, dueling: bool) -> tuple[
     return out.reshape(*grad.shape, choices), grad if dueling else None
 
 
-def mode(head: Head, params: Array, mask: Array | None = None) -> Array:
+def compute_mode(head: Head, params: Array, mask: Array | None = None) -> Array:
     """The deterministic actions `[B, ...]`."""
     if head.kind in ("gaussian", "squashed", "noisy"):
-        mean = _halves(params)[0]
+        mean = _split_mean_and_log_std(params)[0]
         return mean if head.kind == "gaussian" else np.tanh(mean)
     if head.kind == "mixed":
         (choices, numbers), (first, rest) = head.halves, head.cut(params, mask=mask)
-        return np.concatenate([mode(choices, first[0], first[2]), mode(numbers, rest[0])], -1, dtype=np.float32)
-    return greedy(head, params, mask)
+        return np.concatenate(
+            [compute_mode(choices, first[0], first[2]), compute_mode(numbers, rest[0])], -1, dtype=np.float32
+        )
+    return select_greedy_actions(head, params, mask)
 
 
-def greedy(head: Head, scores: Array, mask: Array | None) -> Array:
+def select_greedy_actions(head: Head, scores: Array, mask: Array | None) -> Array:
     """The allowed discrete actions with the highest scores."""
     if mask is not None:
         scores = np.where(mask, scores, MASKED * 10)

@@ -28,7 +28,7 @@ class BaseFeaturesExtractor(nn.Module):
         return self._features_dim
 
 
-def _channels_last(space: spaces.Space[Any]) -> bool:
+def _is_channels_last(space: spaces.Space[Any]) -> bool:
     """Whether a space is of byte images whose smallest axis is not the first."""
     image = isinstance(space, spaces.Box) and space.dtype == np.uint8 and len(space.shape) == 3
     return image and bool(np.argmin(space.shape or ()))
@@ -38,7 +38,7 @@ def _as_extracted(space: spaces.Space[Any]) -> spaces.Space[Any]:
     """The space that an extractor is told: images have their channels first."""
     if isinstance(space, spaces.Dict):
         return spaces.Dict([(key, _as_extracted(part)) for key, part in space.spaces.items()])
-    if _channels_last(space):
+    if _is_channels_last(space):
         height, width, channels = space.shape or ()
         return spaces.Box(0, 255, (channels, height, width), np.uint8)
     return space
@@ -48,10 +48,16 @@ class ExtractorTorso(nn.Module):
     """Gives the extractor floats: images in [0, 1] with channels first, discrete values one-hot, a Dict as a dict."""
 
     def __init__(
-        self, shape: tuple[int, ...], *, space: spaces.Space[Any], extractor: Callable[..., Any],
-        hidden: Sequence[int], activation: str, orthogonal: bool,
+        self,
+        shape: tuple[int, ...],
+        *,
+        space: spaces.Space[Any],
+        extractor: Callable[..., Any],
+        hidden: Sequence[int],
+        activation: str,
+        orthogonal: bool,
         raw: Callable[[spaces.Space[Any]], bool] = lambda _: False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`extractor(space)` makes a module with `features_dim`; `orthogonal`: initialize all layers so.
 
         `activation` may name a class of torch.nn. `raw` says which spaces of bytes keep their range of 0 to 255.
@@ -77,15 +83,15 @@ class ExtractorTorso(nn.Module):
             parts = torch.split(x, [spaces.flatdim(part) for part in self.space.values()], 1)
             parts = tuple(part * factor for part, factor in zip(parts, self.factors, strict=True))
             x = self.extractor(
-                {key: _shaped(part, self.space[key]) for key, part in zip(self.space, parts, strict=True)}
+                {key: _to_channels_first(part, self.space[key]) for key, part in zip(self.space, parts, strict=True)}
             )
         else:
-            x = self.extractor(_shaped(x if self.factors == [1] else x * 255, self.space))
+            x = self.extractor(_to_channels_first(x if self.factors == [1] else x * 255, self.space))
         for layer in self.layers:
             x = self.activation(layer(x))
         return x
 
 
-def _shaped(x: Tensor, space: spaces.Space[Any]) -> Tensor:
+def _to_channels_first(x: Tensor, space: spaces.Space[Any]) -> Tensor:
     x = x.reshape(-1, *space.shape) if isinstance(space, spaces.Box) else x
-    return x.permute(0, 3, 1, 2) if _channels_last(space) else x
+    return x.permute(0, 3, 1, 2) if _is_channels_last(space) else x

@@ -30,7 +30,7 @@ def log_prob_and_entropy(
         log_prob = (-0.5 * z * z - log_std - 0.5 * math.log(2 * math.pi)).sum(-1)
         return log_prob, (log_std + 0.5 * math.log(2 * math.pi * math.e)).sum(-1)
     if head.kind == "categorical":
-        return _categorical(params, action, mask)
+        return _evaluate_categorical(params, action, mask)
     if head.kind == "mixed":
         (choices, numbers), ((logits, chosen, allowed), rest) = head.halves, head.cut(params, action, mask)
         first = log_prob_and_entropy(choices, logits, chosen.long(), allowed)
@@ -41,7 +41,7 @@ def log_prob_and_entropy(
     log_prob, entropy, at = torch.zeros(()), torch.zeros(()), 0
     for i, n in enumerate(head.sizes):
         part = mask[..., at : at + n] if mask is not None else None
-        one, h = _categorical(params[..., at : at + n], action[..., i], part)
+        one, h = _evaluate_categorical(params[..., at : at + n], action[..., i], part)
         log_prob, entropy, at = log_prob + one, entropy + h, at + n
     return log_prob, entropy
 
@@ -92,7 +92,7 @@ def quantile_loss(found: Tensor, target: Tensor, huber: bool = True) -> Tensor:
 
 
 def distance(a: Tensor, b: Tensor) -> Tensor:
-    """How far apart two distributions are of which there are as many samples, `[..., N]`: 1-Wasserstein, `[...]`."""
+    """Compute the 1-Wasserstein distance `[...]` of two distributions with equally many samples, `[..., N]`."""
     return (a.sort(-1).values - b.sort(-1).values).abs().mean(-1)
 
 
@@ -103,7 +103,7 @@ def best_action(q: Tensor, mask: Tensor | None = None) -> Tensor:
     return q.argmax(-1)
 
 
-def _categorical(logits: Tensor, action: Tensor, mask: Tensor | None) -> tuple[Tensor, Tensor]:
+def _evaluate_categorical(logits: Tensor, action: Tensor, mask: Tensor | None) -> tuple[Tensor, Tensor]:
     if action.shape != logits.shape[:-1]:
         raise ValueError(f"actions {tuple(action.shape)} do not fit logits {tuple(logits.shape)}")
     if mask is not None:

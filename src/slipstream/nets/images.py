@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from slipstream.errors import ConfigError
 
-SMALLEST = 36  # pixels a side below which the convolutions have nothing left
-LEAST = 5  # pixels a side below which nothing is an image
-MOST_CHANNELS = 16
+MIN_CNN_SIDE = 36  # pixels a side below which the convolutions have nothing left
+MIN_IMAGE_SIDE = 5  # pixels a side below which nothing is an image
+MAX_CHANNELS = 16
 TORSOS = ("nature", "nips", "a3c", "impala", "small", "codes", "board")  # those of torsos.py that take images
 
 CONVOLUTIONS = {  # the plain CNNs: (channels, kernel size, stride) of each convolution, and the features
@@ -21,45 +21,45 @@ CONVOLUTIONS = {  # the plain CNNs: (channels, kernel size, stride) of each conv
 }
 
 
-def layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
+def find_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
     """(channels, height, width, whether channels come last) of images, channels first if both would do."""
     if len(shape) == 3:
         for (channels, height, width), last in ((shape, False), ((shape[2], *shape[:2]), True)):
-            if channels <= MOST_CHANNELS and min(height, width) >= SMALLEST:
+            if channels <= MAX_CHANNELS and min(height, width) >= MIN_CNN_SIDE:
                 return channels, height, width, last
     return None
 
 
-def checked_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
-    """As `layout`; raises ConfigError for observations that are no images."""
-    known = layout(shape)
+def require_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool]:
+    """As `find_image_layout`; raises ConfigError for observations that are no images."""
+    known = find_image_layout(shape)
     if known is None:
         raise ConfigError(
-            f"net.torso: convolutions need images of at least {SMALLEST}x{SMALLEST} pixels and at most "
-            f"{MOST_CHANNELS} channels, observations are {shape}; use --net.torso mlp"
+            f"net.torso: convolutions need images of at least {MIN_CNN_SIDE}x{MIN_CNN_SIDE} pixels and at most "
+            f"{MAX_CHANNELS} channels, observations are {shape}; use --net.torso mlp"
         )
     return known
 
 
-def small_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
-    """The same of images that are smaller, square ones first, then those with channels last."""
-    if len(shape) != 3 or image_like(shape):
+def find_small_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
+    """Find the layout of a small image, preferring square images and then those with channels last."""
+    if len(shape) != 3 or is_large_image(shape):
         return None
     ways = [((*shape[2:], *shape[:2]), True), (shape, False)]
     for (channels, height, width), last in sorted(ways, key=lambda way: way[0][1] != way[0][2]):
-        if channels <= MOST_CHANNELS and min(height, width) >= LEAST:
+        if channels <= MAX_CHANNELS and min(height, width) >= MIN_IMAGE_SIDE:
             return channels, height, width, last
     return None
 
 
-def image_like(shape: tuple[int, ...]) -> bool:
+def is_large_image(shape: tuple[int, ...]) -> bool:
     """Whether observations of this shape are images large enough for convolutions."""
-    return layout(shape) is not None
+    return find_image_layout(shape) is not None
 
 
-def usual(shape: tuple[int, ...]) -> str:
+def choose_default_torso(shape: tuple[int, ...]) -> str:
     """The torso for observations of this shape, where none is named."""
-    return "nature" if image_like(shape) else "mlp" if small_layout(shape) is None else "small"
+    return "nature" if is_large_image(shape) else "mlp" if find_small_image_layout(shape) is None else "small"
 
 
 @dataclass(frozen=True)
@@ -71,5 +71,5 @@ class Parts:
 
     @property
     def size(self) -> int:
-        """Bytes of a row, so many that the floats of the next are in their place."""
+        """The bytes of a row, padded so that the floats of the next row are aligned."""
         return -(-(4 * self.numbers + sum(math.prod(shape) for shape in self.pictures)) // 4) * 4

@@ -13,7 +13,7 @@ from torch import Tensor, nn
 
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import Head
-from slipstream.nets.policy import Policy, pieces
+from slipstream.nets.policy import Policy, locate_parameters
 from slipstream.nets.transfers import upload
 from slipstream.rollout import Array, Batch
 
@@ -40,12 +40,12 @@ class MultiPolicy(nn.Module):
         number = obs[0, :, -1].cpu().numpy() if isinstance(obs, Tensor) else obs[0, :, -1]
         return [np.flatnonzero(number == g) for g in range(len(self.each))]
 
-    def seen(self, one: Policy, rows: Any) -> Any:
-        """What a network sees of rows `[..., features]`."""
+    def select_features(self, one: Policy, rows: Any) -> Any:
+        """Select one network's input features from rows `[..., features]`."""
         return rows[..., : math.prod(one.shape)].reshape(*rows.shape[:-1], *one.shape)
 
-    def places(self, one: Policy, provided: int) -> Array:
-        """Which of a row's parameters the `provided` ones of a network are.
+    def locate_outputs(self, one: Policy, provided: int) -> Array:
+        """Locate the `provided` outputs of one network among a row's distribution parameters.
 
         What follows one for each action (log standard deviations, the spread of quantiles) begins a part of its own.
         """
@@ -63,11 +63,11 @@ class MultiPolicy(nn.Module):
             if not len(mine):
                 continue
             columns, n = upload(mine, obs.device), one.state_size
-            rows = self.seen(one, obs[:, columns])
+            rows = self.select_features(one, obs[:, columns])
             (said, value), kept = one(rows, state[columns, :n], starts[:, mine], carry, whole)
             width = said.shape[-1]
             row = said.new_zeros(*said.shape[:-1], self.head.outputs * width // one.head.outputs)
-            row[..., upload(self.places(one, width), obs.device)] = said
+            row[..., upload(self.locate_outputs(one, width), obs.device)] = said
             params.append(row)
             values.append(value)
             order.append(mine)
@@ -76,7 +76,7 @@ class MultiPolicy(nn.Module):
         back = upload(np.argsort(np.concatenate(order)), obs.device)
         return (torch.cat(params, 1)[:, back], torch.cat(values, 1)[:, back]), after
 
-    def drawn(self, batch: Batch) -> list[tuple[Array, Batch]]:
+    def split_batch(self, batch: Batch) -> list[tuple[Array, Batch]]:
         """A batch split by network: the indices, and the transitions in that network's spaces."""
         made = []
         for g, (one, mine) in enumerate(zip(self.each, self.networks(batch.obs[None]), strict=True)):
@@ -85,11 +85,11 @@ class MultiPolicy(nn.Module):
                 (
                     mine,
                     Batch(
-                        obs=self.seen(one, batch.obs[mine]),
+                        obs=self.select_features(one, batch.obs[mine]),
                         action=batch.action[mine, :width],
                         reward=batch.reward[mine],
                         discount=batch.discount[mine],
-                        following=self.seen(one, batch.next_obs[mine]),
+                        following=self.select_features(one, batch.next_obs[mine]),
                         mask=batch.mask[mine],
                         weight=batch.weight[mine],
                         error=batch.error[mine],
@@ -105,7 +105,7 @@ class MultiPolicy(nn.Module):
         """See `Layout`: the actor's and the critics' weights of each network."""
         spans, begin = [], 0
         for one in self.each:
-            size = pieces(one)[1]
+            size = locate_parameters(one)[1]
             if isinstance(one, ActorCritic):
                 own = begin + one.own_weights
                 spans += [(begin, own), (own, begin + size)]
@@ -114,15 +114,15 @@ class MultiPolicy(nn.Module):
 
     @property
     def beginnings(self) -> tuple[int, ...]:
-        """Where each network's weights begin in the flat vector."""
-        return tuple(accumulate((pieces(one)[1] for one in self.each[:-1]), initial=0))
+        """The offset of each network's weights in the flat vector."""
+        return tuple(accumulate((locate_parameters(one)[1] for one in self.each[:-1]), initial=0))
 
     def clip(self, gradient: Tensor, norm: float, most: float) -> float:
         """Scale the part of each network in the flat gradient to a norm of at most `most`; returns the norm of all.
 
         So no network's learning depends on the others.
         """
-        parts = torch.split(gradient, [pieces(one)[1] for one in self.each])
+        parts = torch.split(gradient, [locate_parameters(one)[1] for one in self.each])
         norms = [float(torch.linalg.vector_norm(part)) for part in parts]
         for part, own in zip(parts, norms, strict=True):
             if own > most:

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from slipstream.nets.transfers import download, upload
 from slipstream.rollout import Array
 
-OUTPUTS = 64  # the size of the target network's embedding
+EMBEDDING_SIZE = 64  # the size of the target network's embedding
 MEMBERS = 10  # of an ensemble
 
 
@@ -29,7 +29,7 @@ class Novelty(nn.Module):
         super().__init__()
         self.fixed_torso, self.torso = torso(), torso()
         features = self.torso.out_features
-        self.fixed, self.guess, self.value = (nn.Linear(features, n) for n in (OUTPUTS, OUTPUTS, 1))
+        self.fixed, self.guess, self.value = (nn.Linear(features, n) for n in (EMBEDDING_SIZE, EMBEDDING_SIZE, 1))
 
     def forward(self, obs: Tensor) -> tuple[Tensor, Tensor]:
         """Mean squared errors and values, both `[N]`, of observations `[N, *shape]`."""
@@ -40,7 +40,7 @@ class Novelty(nn.Module):
         return (self.guess(x) - wanted).square().mean(-1), self.value(x.detach()).squeeze(-1)
 
     def predict(self, seen: Array) -> tuple[Array, Array]:
-        """The same of arrays."""
+        """Compute the prediction errors and the intrinsic values of a NumPy array of observations."""
         with torch.no_grad():
             error, value = download(self(upload(seen, self.fixed.weight.device)))
         return error, value
@@ -61,7 +61,7 @@ class Members(nn.Module):
     """
 
     def __init__(self, features: int, outputs: int, torso: Any) -> None:
-        """`features` of the policy; `torso` is for what never changes."""
+        """`features` is the width of the policy's features, and `torso` belongs to the fixed prior."""
         super().__init__()
         self.learned = nn.Linear(features, outputs * MEMBERS)
         self.fixed_torso, self.fixed = torso, nn.Parameter(torch.randn(torso.out_features, outputs * MEMBERS))

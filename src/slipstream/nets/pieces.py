@@ -1,4 +1,4 @@
-"""Where each parameter of a network lies in its flat float32 vector of weights."""
+"""The layout of a network's parameters in its flat float32 vector of weights."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ GAINS = {"pi": 0.01, "spread": 0.01, "v": 1.0, "core": 1.0}  # of orthogonal ini
 
 @dataclass(frozen=True)
 class Piece:
-    """Where a parameter lies in the flat vector."""
+    """The position of one parameter in the flat vector."""
 
     name: str
     shape: tuple[int, ...]
@@ -31,12 +31,12 @@ class Piece:
         path = set(self.name.split("."))
         return len(self.shape) > 1 and bool(path & {"weight", "weights"}) and "novelty" not in path
 
-    def of(self, flat: Array) -> Array:
-        """Its view of a flat vector."""
+    def view_in(self, flat: Array) -> Array:
+        """Return this parameter's view of a flat vector."""
         return flat[self.offset : self.end].reshape(self.shape)
 
 
-def placed(shapes: Iterable[tuple[str, tuple[int, ...]]]) -> tuple[list[Piece], int]:
+def lay_out_parameters(shapes: Iterable[tuple[str, tuple[int, ...]]]) -> tuple[list[Piece], int]:
     """The place of each parameter, and the length of the flat vector."""
     pieces, offset = [], 0
     for name, shape in shapes:

@@ -20,12 +20,12 @@ from slipstream.errors import ConfigError, nearest
 from slipstream.nets.buffers import freeze_buffers
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
-from slipstream.nets.images import Parts, image_like
+from slipstream.nets.images import Parts, is_large_image
 from slipstream.nets.novelty import Members, Novelty
-from slipstream.nets.pieces import GAINS, Piece, placed
+from slipstream.nets.pieces import GAINS, Piece, lay_out_parameters
 from slipstream.nets.torsos import CNNS, MLP, NAMES, OURS, Joined, keep_background
 
-PART = 256  # images per forward pass without gradients; more would not fit the cache
+IMAGES_PER_PASS = 256  # images per forward pass without gradients; more would not fit the cache
 
 
 class Policy(nn.Module):
@@ -39,9 +39,16 @@ class Policy(nn.Module):
     """
 
     def __init__(
-        self, shape: tuple[int, ...], head: Head, net: Net, torso: Any = None, own: int = 0, quantiles: int = 0,
-        parts: Parts | None = None, explore: str = "none",
-    ) -> None:  # fmt: skip
+        self,
+        shape: tuple[int, ...],
+        head: Head,
+        net: Net,
+        torso: Any = None,
+        own: int = 0,
+        quantiles: int = 0,
+        parts: Parts | None = None,
+        explore: str = "none",
+    ) -> None:
         """Build the network for observations of `shape`; `torso` overrides `net.torso` by a callable.
 
         `own`: with `net.critic: central`, the number of features that the actor sees; the critic sees all. `quantiles`:
@@ -64,10 +71,10 @@ class Policy(nn.Module):
         self.v = nn.Linear(self.value_torso.out_features if self.value_torso is not None else features, 1)
         self.spread = nn.Linear(features, head.outputs * quantiles) if quantiles else None
         self.log_std = nn.Parameter(torch.full((head.deviations,), net.log_std)) if head.deviations else None
-        self.ensemble = Members(features, head.outputs, self._another(parts)) if explore == "ucb" else None
-        self.novelty = self._novelty(explore, parts)
+        self.ensemble = Members(features, head.outputs, self._make_auxiliary_torso(parts)) if explore == "ucb" else None
+        self.novelty = self._make_novelty_networks(explore, parts)
 
-    def _another(self, parts: Parts | None, standardized: bool = False) -> Any:
+    def _make_auxiliary_torso(self, parts: Parts | None, standardized: bool = False) -> Any:
         """A small torso for the same observations; `standardized`: they come as floats of mean 0, images too."""
         net = replace(self.net, torso="auto", hidden=(128,), activation="relu")
         torso = make_torso(
@@ -77,15 +84,19 @@ class Policy(nn.Module):
             torso.standardized = standardized
         return torso
 
-    def _novelty(self, explore: str, parts: Parts | None) -> Novelty | None:
-        return Novelty(partial(self._another, parts, bool(self.net.standardize_rnd))) if explore == "rnd" else None
+    def _make_novelty_networks(self, explore: str, parts: Parts | None) -> Novelty | None:
+        return (
+            Novelty(partial(self._make_auxiliary_torso, parts, bool(self.net.standardize_rnd)))
+            if explore == "rnd"
+            else None
+        )
 
     @property
     def own_torso(self) -> bool:
         """Whether the torso is the user's, which may have dropout or other layers that depend on the mode."""
         return not isinstance(self.torso, OURS)
 
-    def learning(self, on: bool) -> None:
+    def set_training_mode(self, on: bool) -> None:
         """Put the torsos in `train()` mode, or in `eval()` mode, in which they act and compute targets."""
         for name, module in self.named_children():
             if name in ("torso", "value_torso", "encoder"):
@@ -117,11 +128,11 @@ class Policy(nn.Module):
         flat = obs.reshape(T * B, *self.shape)
         half = self.precision == "bfloat16" and not carry
         with torch.autocast(obs.device.type, torch.bfloat16) if half else nullcontext():
-            x = self._torso("torso", flat if self.own is None else flat[:, : self.own])
+            x = self._run_torso("torso", flat if self.own is None else flat[:, : self.own])
             if self.core is not None:
                 x, state = self.core(x.view(T, B, -1), state, starts, carry)
                 x = x.reshape(T * B, -1)
-            y = x if self.value_torso is None else self._torso("value_torso", flat)
+            y = x if self.value_torso is None else self._run_torso("value_torso", flat)
         if half:
             x, y, state = x.float(), y.float(), state.float()
         params, value = self.pi(x), self.v(y)
@@ -133,12 +144,12 @@ class Policy(nn.Module):
             params = torch.cat([params, self.ensemble(x, flat)], -1)
         return (params.view(T, B, -1), value.view(T, B)), state
 
-    def _torso(self, name: str, flat: Tensor) -> Tensor:
+    def _run_torso(self, name: str, flat: Tensor) -> Tensor:
         run = self.compiled.get(name) if torch.is_grad_enabled() else None
         torso: Callable[[Tensor], Tensor] = run or getattr(self, name)
-        if torch.is_grad_enabled() or flat.dim() < 3 or len(flat) <= PART:
+        if torch.is_grad_enabled() or flat.dim() < 3 or len(flat) <= IMAGES_PER_PASS:
             return torso(flat)
-        return torch.cat([torso(part) for part in torch.split(flat, PART)])
+        return torch.cat([torso(part) for part in torch.split(flat, IMAGES_PER_PASS)])
 
     def networks(self, obs: object) -> list[Any]:
         """Columns of `obs [T, B, ...]` by the network they are for: there is one."""
@@ -165,10 +176,10 @@ class Policy(nn.Module):
         for name in ("torso", "value_torso"):
             module = getattr(self, name)
             if module is not None:
-                self.compiled[name] = _compiled(module)
+                self.compiled[name] = _compile_module(module)
 
 
-def _compiled(module: nn.Module) -> Callable[[Tensor], Tensor]:
+def _compile_module(module: nn.Module) -> Callable[[Tensor], Tensor]:
     """`module` compiled once for every number of rows."""
     run = torch.compile(module.forward)
 
@@ -194,7 +205,7 @@ def make_core(features: int, net: Net) -> LSTM | Attention | None:
 def make_torso(
     shape: tuple[int, ...], net: Net, provided: Callable[..., Any] | None = None, parts: Parts | None = None
 ) -> Any:
-    """The torso named by `net.torso`, or what `given(shape)` returns.
+    """Make the torso that `net.torso` names, or else call `provided(shape)`.
 
     Raises:
         ConfigError: it cannot be imported, has no `out_features`, or does not fit the observations.
@@ -205,7 +216,7 @@ def make_torso(
             _prepare_images(picture, seen, net)
         return joined
     if provided is None:
-        name = net.torso if net.torso != "auto" else "nature" if image_like(shape) else "mlp"
+        name = net.torso if net.torso != "auto" else "nature" if is_large_image(shape) else "mlp"
         if name == "mlp":
             return MLP(shape, net.hidden, net.activation)
         if name in CNNS:
@@ -258,14 +269,14 @@ def initialize(policy: Policy, seed: int) -> None:
                 nn.init.orthogonal_(p, GAINS.get(part, math.sqrt(2)), generator=generator)
 
 
-def pieces(policy: nn.Module) -> tuple[list[Piece], int]:
+def locate_parameters(policy: nn.Module) -> tuple[list[Piece], int]:
     """The place of each parameter, and the length of the flat vector."""
-    return placed((name, tuple(p.shape)) for name, p in policy.named_parameters())
+    return lay_out_parameters((name, tuple(p.shape)) for name, p in policy.named_parameters())
 
 
-def decaying(policy: nn.Module) -> tuple[tuple[int, int], ...]:
+def list_weight_decay_spans(policy: nn.Module) -> tuple[tuple[int, int], ...]:
     """Spans of the flat vector for weight decay: the layers' weights, but none that are fixed or measure novelty."""
-    each = zip(pieces(policy)[0], policy.parameters(), strict=True)
+    each = zip(locate_parameters(policy)[0], policy.parameters(), strict=True)
     return tuple((piece.offset, piece.end) for piece, p in each if p.requires_grad and piece.decays)
 
 
@@ -275,19 +286,19 @@ def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32
     Afterwards copying weights is one memcpy and a gradient is one vector. The few elements of padding
     between parameters are always 0. `locked`: in memory that a GPU copies from and to by itself.
     """
-    weights, gradient = vectors(policy, torch.device("cpu"), locked)
+    weights, gradient = flatten_on_device(policy, torch.device("cpu"), locked)
     return weights.numpy(), gradient.numpy()
 
 
 def adopt(policy: nn.Module, weights: NDArray[np.float32]) -> None:
     """Make every parameter a view of these flat weights."""
-    for piece, p in zip(pieces(policy)[0], policy.parameters(), strict=True):
-        p.data = torch.from_numpy(piece.of(weights))
+    for piece, p in zip(locate_parameters(policy)[0], policy.parameters(), strict=True):
+        p.data = torch.from_numpy(piece.view_in(weights))
 
 
-def vectors(policy: nn.Module, device: torch.device, locked: bool = False) -> tuple[Tensor, Tensor]:
-    """The same with the vectors, and so the parameters, on a device."""
-    places, size = pieces(policy)
+def flatten_on_device(policy: nn.Module, device: torch.device, locked: bool = False) -> tuple[Tensor, Tensor]:
+    """Flatten a policy's parameters and gradients into vectors on a device."""
+    places, size = locate_parameters(policy)
     weights, gradient = (torch.zeros(size, device=device, pin_memory=locked) for _ in range(2))
     for piece, p in zip(places, policy.parameters(), strict=True):
         span = slice(piece.offset, piece.offset + p.numel())

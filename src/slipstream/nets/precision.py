@@ -1,11 +1,11 @@
-"""How a learner computes its network: bfloat16 and `torch.compile`."""
+"""The precision and the compilation of a learner's network: bfloat16 and `torch.compile`."""
 
 from __future__ import annotations
 
 import time
 from typing import TYPE_CHECKING
 
-from slipstream.config.machine import native_bfloat16
+from slipstream.config.machine import detect_native_bfloat16
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import MultiPolicy
@@ -25,7 +25,7 @@ def configure(policy: Policy | MultiPolicy, precision: str, compile: bool) -> li
         return list(dict.fromkeys(said for one in policy.each for said in configure(one, precision, compile)))
     said = []
     policy.precision = precision
-    if precision == "bfloat16" and next(policy.parameters()).is_cpu and not (native := native_bfloat16()):
+    if precision == "bfloat16" and next(policy.parameters()).is_cpu and not (native := detect_native_bfloat16()):
         why = "may not be native" if native is None else "is emulated"
         said.append(("warning", f"precision: bfloat16 {why} on this CPU, and may be slower than float32"))
     if compile:
@@ -52,10 +52,10 @@ def _rehearse(policy: Policy) -> None:
     """Forward and backward of a batch."""
     import torch
 
-    from slipstream.nets.images import image_like
+    from slipstream.nets.images import is_large_image
     from slipstream.nets.torsos import Joined
 
-    seen = image_like(policy.shape) or isinstance(policy.torso, Joined)
+    seen = is_large_image(policy.shape) or isinstance(policy.torso, Joined)
     kind = torch.uint8 if seen else torch.float32  # images as floats: compiled again when seen
     device = next(policy.parameters()).device
     obs = torch.zeros(ROWS, 1, *policy.shape, dtype=kind, device=device)

@@ -25,16 +25,16 @@ class RelativeGoals:
     reached: slice
     wanted: slice
 
-    def of_tensor(self, x: Tensor) -> Tensor:
+    def transform_tensor(self, x: Tensor) -> Tensor:
         """Inputs for observations `[N, width]`."""
         import torch
 
-        return torch.cat(self._columns(x), 1)
+        return torch.cat(self._split_columns(x), 1)
 
-    def of_array(self, x: Array) -> Array:
-        """The same in NumPy."""
-        return np.concatenate(self._columns(x), 1)
+    def transform_array(self, x: Array) -> Array:
+        """Compute the inputs for observations `[N, width]` in NumPy."""
+        return np.concatenate(self._split_columns(x), 1)
 
-    def _columns(self, x: Any) -> list[Any]:
+    def _split_columns(self, x: Any) -> list[Any]:
         way = GAIN * (x[:, self.wanted] - x[:, self.reached])
         return [x[:, : self.reached.start], way, x[:, self.reached.stop :]]

@@ -56,7 +56,7 @@ class RolloutTensors(Tensors[Rollout]):
     log_prob: Tensor | None
 
     def observations(self) -> Tensor:
-        """Return what the policy saw, `[T+1, B, *shape]`. A device gets each frame once, and stacks the frames."""
+        """Return the policy's observations, `[T+1, B, *shape]`. A device gets each frame once, and stacks them."""
         host = self.host
         if self.device == CPU and host.uploaded_obs is None:
             return torch.from_numpy(host.observations())
@@ -69,7 +69,7 @@ class RolloutTensors(Tensors[Rollout]):
 
 
 class SampledTensors(Tensors[Sampled]):
-    """What was sampled from the replay buffer, as tensors."""
+    """A sample from the replay buffer, as tensors."""
 
     discount: Tensor
     mask: Tensor

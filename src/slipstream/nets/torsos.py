@@ -20,7 +20,15 @@ from torch.nn import functional as F
 
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
-from slipstream.nets.images import CONVOLUTIONS, LEAST, SMALLEST, Parts, checked_layout, image_like, small_layout, usual
+from slipstream.nets.images import (
+    CONVOLUTIONS,
+    MIN_CNN_SIDE,
+    MIN_IMAGE_SIDE,
+    Parts,
+    choose_default_torso,
+    find_small_image_layout,
+    require_image_layout,
+)
 from slipstream.nets.relative_goals import RelativeGoals
 from slipstream.nets.transfers import move
 from slipstream.rollout import Array
@@ -49,15 +57,15 @@ class MLP(nn.Module):
     def inputs(self, x: Tensor) -> Tensor:
         """Observations `[N, *shape]` as the first layer takes them, `[N, width]`."""
         x = x.flatten(1).float() / 255.0 if x.dtype == torch.uint8 else x.flatten(1)
-        return x if self.relative is None else self.relative.of_tensor(x)
+        return x if self.relative is None else self.relative.transform_tensor(x)
 
-    def numpy_inputs(self, x: Array) -> Array:
-        """The same in NumPy."""
+    def prepare_numpy_inputs(self, x: Array) -> Array:
+        """Prepare observations for the first layer in NumPy."""
         if x.ndim != 2:
             x = x.reshape(len(x), -1)
         if x.dtype == np.uint8:
             x = x.astype(np.float32) / np.float32(255)
-        return x if self.relative is None else self.relative.of_array(x)
+        return x if self.relative is None else self.relative.transform_array(x)
 
 
 class Convolutions(nn.Module):
@@ -67,12 +75,10 @@ class Convolutions(nn.Module):
     exact_mean = False  # a mean halfway between two bytes is rounded as in the kernels
     background: nn.Parameter | None
 
-    def __init__(
-        self, shape: tuple[int, ...], layers: tuple[tuple[int, int, int], ...], features: int
-    ) -> None:  # fmt: skip
+    def __init__(self, shape: tuple[int, ...], layers: tuple[tuple[int, int, int], ...], features: int) -> None:
         """`layers`: (channels, kernel, stride) of each convolution."""
         super().__init__()
-        before, height, width, self.last = checked_layout(shape)
+        before, height, width, self.last = require_image_layout(shape)
         made = []
         for channels, kernel, stride in layers:
             made.append(nn.Conv2d(before, channels, kernel, stride))
@@ -98,7 +104,7 @@ class Residual(nn.Module):
 
     def __init__(self, shape: tuple[int, ...], depths: tuple[int, ...] = (16, 32, 32), features: int = 256) -> None:
         super().__init__()
-        before, height, width, self.last = checked_layout(shape)
+        before, height, width, self.last = require_image_layout(shape)
         entries: list[nn.Module] = []
         blocks: list[nn.Module] = []
         for depth in depths:
@@ -123,7 +129,7 @@ class Residual(nn.Module):
 
 
 class Small(nn.Module):
-    """For small grid images: two 3 x 3 convolutions, then a linear layer.
+    """A torso for small grid images: two 3 x 3 convolutions, then a linear layer.
 
     With `codes`, bytes are categories rather than brightness, and each bit becomes a channel.
     """
@@ -132,10 +138,11 @@ class Small(nn.Module):
 
     def __init__(self, shape: tuple[int, ...], codes: bool = False, features: int = 128) -> None:
         super().__init__()
-        known = small_layout(shape)
+        known = find_small_image_layout(shape)
         if known is None:
             raise ConfigError(
-                f"net.torso: this one is for images of {LEAST} to {SMALLEST - 1} pixels a side, observations are "
+                f"net.torso: this one is for images of {MIN_IMAGE_SIDE} to {MIN_CNN_SIDE - 1} pixels "
+                f"a side, observations are "
                 f"{shape}; use --net.torso auto"
             )
         before, height, width, self.last = known
@@ -163,7 +170,7 @@ class Small(nn.Module):
 
 
 class Board(nn.Module):
-    """For board games: a shared layer over each 4 x 4 window, then a layer over all windows."""
+    """A torso for board games: a shared layer over each 4 x 4 window, then a layer over all windows."""
 
     SIDE = 4  # of a window
 
@@ -194,14 +201,17 @@ IMAGES: dict[str, Callable[[tuple[int, ...]], nn.Module]] = {
     "impala": Residual,
 }
 CNNS: dict[str, Callable[[tuple[int, ...]], nn.Module]] = {
-    **IMAGES, "small": Small, "codes": partial(Small, codes=True), "board": Board,
-}  # fmt: skip
-__all__ = ["CNNS", "IMAGES", "MLP", "NAMES", "OURS", "Convolutions", "Joined", "Residual", "image_like"]
+    **IMAGES,
+    "small": Small,
+    "codes": partial(Small, codes=True),
+    "board": Board,
+}
+__all__ = ["CNNS", "IMAGES", "MLP", "NAMES", "OURS", "Convolutions", "Joined", "Residual"]
 NAMES = ("auto", "mlp", *CNNS)
 
 
 class Joined(nn.Module):
-    """For mixed observations: a CNN for each image and an MLP for the vectors, concatenated.
+    """A torso for mixed observations: a CNN for each image and an MLP for the vectors, concatenated.
 
     They come as rows of bytes (`envs.spaces.Parts`), or as rows of floats in the same order, bytes as whole numbers.
     """
@@ -212,7 +222,7 @@ class Joined(nn.Module):
         """`name`: the convolutions, of `CNNS`."""
         super().__init__()
         self.parts = parts
-        names = [usual(shape) if name == "auto" else name for shape in parts.pictures]
+        names = [choose_default_torso(shape) if name == "auto" else name for shape in parts.pictures]
         self.pictures = nn.ModuleList(CNNS[n](shape) for n, shape in zip(names, parts.pictures, strict=True))
         self.numbers = MLP((parts.numbers,), hidden, activation) if parts.numbers else None
         each: list[Any] = [*self.pictures, *([self.numbers] if self.numbers is not None else [])]
@@ -242,12 +252,12 @@ OURS = (MLP, Convolutions, Residual, Small, Board, Joined)
 
 
 def keep_background(torso: nn.Module, shape: tuple[int, ...]) -> None:
-    """Give convolutions for images of this shape a background, black until `remember_background`.
+    """Add a background image to a torso's convolutions; it is black until `remember_background`.
 
     The background is a parameter without a gradient, so that it is stored with the weights.
     """
     if isinstance(torso, Convolutions | Residual):
-        torso.background = nn.Parameter(torch.zeros(checked_layout(shape)[:3]), requires_grad=False)
+        torso.background = nn.Parameter(torch.zeros(require_image_layout(shape)[:3]), requires_grad=False)
 
 
 def remember_background(network: nn.Module, seen: Tensor) -> None:
@@ -284,7 +294,7 @@ def _enter(
     if mean is not None and x.dtype == torch.uint8:
         mean = mean.round()
     copied = x.dtype != dtype
-    x = _channels_last(x).to(dtype)  # turned as bytes: a quarter of the work
+    x = _to_channels_last(x).to(dtype)  # turned as bytes: a quarter of the work
     if background is not None:
         ground = background[None].contiguous(memory_format=torch.channels_last)  # else it takes ten times as long
         x = x.sub_(ground) if copied else x - ground
@@ -297,15 +307,15 @@ def _enter(
     return _convolve(layer, x, scale) - share[:, :, None, None]
 
 
-def _plain_bytes(x: Tensor) -> bool:
+def _is_host_byte_tensor(x: Tensor) -> bool:
     """Whether these are bytes that NumPy may work on: in this process's memory, with no graph being taken down."""
     traced = torch.compiler.is_compiling() or torch.jit.is_tracing()
     return not traced and type(x) is Tensor and x.dtype == torch.uint8 and x.is_cpu
 
 
-def _channels_last(x: Tensor) -> Tensor:
+def _to_channels_last(x: Tensor) -> Tensor:
     """Images `[N, C, H, W]` with each pixel's channels side by side in memory; NumPy takes half of torch's time."""
-    if not _plain_bytes(x) or x.is_contiguous(memory_format=torch.channels_last):
+    if not _is_host_byte_tensor(x) or x.is_contiguous(memory_format=torch.channels_last):
         return x.contiguous(memory_format=torch.channels_last)
     return torch.from_numpy(np.stack(list(x.numpy().swapaxes(0, 1)), -1)).permute(0, 3, 1, 2)
 

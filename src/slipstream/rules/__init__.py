@@ -20,7 +20,7 @@ class Rule(Protocol):
         """Copy the newest weights into a snapshot, and return their version."""
 
     def push(self, contribution: Contribution) -> None:
-        """Have a gradient applied by `SharedOptimizer.apply`."""
+        """Submit a gradient, which `SharedOptimizer.apply` applies."""
 
     def leave(self) -> None:
         """Tell the other workers not to wait for this one."""

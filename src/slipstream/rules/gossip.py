@@ -20,7 +20,7 @@ from slipstream.store.parameters import Store
 if TYPE_CHECKING:
     from slipstream.store.optimizer import SharedOptimizer
 
-EVERY = 20  # pushes between measurements of the disagreement
+DISAGREEMENT_INTERVAL = 20  # pushes between measurements of the disagreement
 
 
 class Rule(lock.Rule):
@@ -39,7 +39,7 @@ class Rule(lock.Rule):
             self.store.note(slot, [contribution])
             self.store.show(contribution.gradient)
             apart = None
-            if self.pushes % EVERY == 0:
+            if self.pushes % DISAGREEMENT_INTERVAL == 0:
                 own = slot.replica(contribution.worker)
                 apart = float(np.linalg.norm(own - slot.weights)) / max(float(np.linalg.norm(slot.weights)), 1e-8)
         self.pushes += 1

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Rule:
-    """In place and lock-free; `version` is the number of pushes of all workers."""
+    """Updates the weights in place without a lock; `version` counts the pushes of all workers."""
 
     in_place = True
     consistent = False
@@ -89,4 +89,4 @@ class Rule:
             self.store.lock.release()
 
     def leave(self) -> None:
-        """Nothing to do: no worker waits for this one."""
+        """Do nothing, as no worker waits for this one."""

@@ -42,4 +42,4 @@ class Rule:
         count(self.store.row, contribution, staleness)
 
     def leave(self) -> None:
-        """Nothing to do: no worker waits for this one."""
+        """Do nothing, as no worker waits for this one."""

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Rule:
-    """One update a round; staleness is 0."""
+    """Makes one update per round, so staleness is 0."""
 
     meets = True
     consistent = True
@@ -110,7 +110,7 @@ class Rule:
         return done
 
     def leave(self) -> None:
-        """From now on no round waits for this worker."""
+        """Stop the following rounds from waiting for this worker."""
         self.store.lock.acquire()
         self.store.row[Counter.ACTIVE] = 0
         self.store.lock.release()

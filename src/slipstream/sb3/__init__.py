@@ -22,7 +22,7 @@ from slipstream.sb3.callbacks import (
 from slipstream.sb3.evaluation import evaluate_policy
 from slipstream.sb3.off_policy import DDPG, DQN, SAC, TD3, TQC, HerReplayBuffer, NormalActionNoise
 from slipstream.sb3.on_policy import A2C, PPO, MaskablePPO, RecurrentPPO
-from slipstream.sb3.original import helper
+from slipstream.sb3.original import import_helper
 from slipstream.sb3.unsupported import Unsupported
 from slipstream.sb3.vec_env import DummyVecEnv, SubprocVecEnv, make_vec_env
 
@@ -51,7 +51,7 @@ __all__ = [
     "SubprocVecEnv",
     "evaluate_policy",
     "make_vec_env",
-]  # fmt: skip
+]
 
 
 def __getattr__(name: str) -> Any:
@@ -62,7 +62,7 @@ def __getattr__(name: str) -> Any:
     if name.startswith("_") or find_spec(f"{__name__}.{name}"):
         raise AttributeError(name)
     try:
-        return helper(name)
+        return import_helper(name)
     except Unsupported as e:
         caller = sys._getframe(1)
         if caller.f_code.co_name == "_handle_fromlist":  # `from ... import` would drop an AttributeError's message

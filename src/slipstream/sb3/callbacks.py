@@ -10,12 +10,12 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.machine import installed
+from slipstream.config.machine import is_installed
 from slipstream.config.values import Json
 from slipstream.sb3 import original
 from slipstream.sb3.evaluation import evaluate_policy
 from slipstream.sb3.unsupported import refuse, refuse_any
-from slipstream.sb3.vec_env import vectorized
+from slipstream.sb3.vec_env import to_vec_env
 from slipstream.training.callbacks import EVENTS, Progress
 
 
@@ -147,7 +147,7 @@ class EvalCallback(BaseCallback):
     def __post_init__(self) -> None:
         super().__init__(self.verbose)
         self._children = [c for c in (self.callback_on_new_best, self.callback_after_eval) if c is not None]
-        self.eval_env = vectorized(self.eval_env)
+        self.eval_env = to_vec_env(self.eval_env)
         self.best_mean_reward = self.last_mean_reward = -math.inf
         self.evaluations_timesteps: list[int] = []
         self.evaluations_results: list[Any] = []
@@ -166,14 +166,14 @@ class EvalCallback(BaseCallback):
         return continues and (self.callback_after_eval is None or self.callback_after_eval.on_step())
 
     def _evaluate(self) -> float:
-        def note(step: Json, _: Json) -> None:
+        def record_success(step: Json, _: Json) -> None:
             if step["done"] and "is_success" in step["info"]:
                 successes.append(step["info"]["is_success"])
 
         if self.model.get_vec_normalize_env() is not None:
-            original.helper("sync_envs_normalization")(self.training_env, self.eval_env)
+            original.import_helper("sync_envs_normalization")(self.training_env, self.eval_env)
         successes: list[bool] = []
-        how = self.n_eval_episodes, self.deterministic, self.render, note
+        how = self.n_eval_episodes, self.deterministic, self.render, record_success
         returns, lengths = evaluate_policy(
             self.model, self.eval_env, *how, return_episode_rewards=True, use_masking=False
         )
@@ -193,7 +193,7 @@ class EvalCallback(BaseCallback):
         mean = float(np.mean(returns))
         if self.verbose:
             print(f"Eval num_timesteps={self.num_timesteps}, episode_reward={mean:.2f} +/- {np.std(returns):.2f}")
-        if self.model._logger is not None or (self.model.tensorboard_log and installed(original.PACKAGE)):
+        if self.model._logger is not None or (self.model.tensorboard_log and is_installed(original.PACKAGE)):
             for name, values in {"mean_reward": returns, "mean_ep_length": lengths, "success_rate": successes}.items():
                 if values:
                     self.logger.record(f"eval/{name}", float(np.mean(values)))
@@ -228,10 +228,10 @@ class CheckpointCallback(BaseCallback):
 def sort_out(callback: object, has_replay: bool) -> tuple[CallbackList, list[object]]:
     """The argument of `learn` as the callbacks for each step, and those that are Slipstream's."""
 
-    def each(one: Any) -> Iterator[Any]:
+    def flatten_callbacks(one: Any) -> Iterator[Any]:
         if type(one) is CallbackList or (isinstance(one, Iterable) and not hasattr(one, "on_step")):
             for inner in one:
-                yield from each(inner)
+                yield from flatten_callbacks(inner)
         elif any(hasattr(one, name) for name in (*EVENTS, "on_step")):
             yield one
         elif callable(one):
@@ -244,7 +244,7 @@ def sort_out(callback: object, has_replay: bool) -> tuple[CallbackList, list[obj
         for inner in filter(None, (getattr(one, "callback", None), *getattr(one, "callbacks", ()))):
             check(inner)
 
-    for one in (every := list(each(callback))):
+    for one in (every := list(flatten_callbacks(callback))):
         check(one)
     return CallbackList(c for c in every if hasattr(c, "on_step")), [c for c in every if not hasattr(c, "on_step")]
 

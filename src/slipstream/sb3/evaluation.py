@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.sb3 import original
-from slipstream.sb3.vec_env import vectorized
+from slipstream.sb3.vec_env import to_vec_env
 
 
 def evaluate_policy(
@@ -31,8 +31,8 @@ def evaluate_policy(
     Raises:
         AssertionError: the mean is not above `reward_threshold`.
     """
-    envs = vectorized(env)
-    monitored = original.is_imported() and envs.env_is_wrapped(original.helper("Monitor"))[0]
+    envs = to_vec_env(env)
+    monitored = original.is_imported() and envs.env_is_wrapped(original.import_helper("Monitor"))[0]
     masked = use_masking and "Maskable" in type(model).__name__
     left = (n_eval_episodes + np.arange(envs.num_envs)) // envs.num_envs
     totals, steps, dones = np.zeros(envs.num_envs), np.zeros(envs.num_envs, int), np.ones(envs.num_envs, bool)

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json
@@ -19,7 +19,7 @@ from slipstream.envs.external import StandIn
 from slipstream.errors import ArgumentError, Interrupted
 from slipstream.sb3.callbacks import CallbackList, Polled, is_periodic
 from slipstream.sb3.stepping import ScriptEnvironments
-from slipstream.sb3.vec_env import DummyVecEnv, stays_private
+from slipstream.sb3.vec_env import DummyVecEnv, can_copy_to_workers
 from slipstream.store import checkpoint
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.calling_thread import CallingThread
@@ -58,7 +58,7 @@ SLOWER = (
 
 
 class StoppedByUser(Interrupted, KeyboardInterrupt):
-    """Ctrl-C during `learn`; the model has what was trained."""
+    """Raised on Ctrl-C during `learn`. The model keeps the trained weights."""
 
 
 class Learning:
@@ -69,17 +69,17 @@ class Learning:
         self.model, self.env, self.callbacks, self.name = model, model.env, callbacks, name
         ours = isinstance(self.env, DummyVecEnv)
         spread = ours and (self.env.parallel or (model.policy == "CnnPolicy" and model.ALGORITHM in ("ppo", "a3c")))
-        self.workers = max(n for n in range(1, (usable_cores() if spread else 1) + 1) if model.n_envs % n == 0)
+        self.workers = max(n for n in range(1, (count_usable_cores() if spread else 1) + 1) if model.n_envs % n == 0)
         needed = not (ours and all(map(is_periodic, callbacks))) or model._calls_noise() or model._logger is not None
-        forced = [key for key, value in model._user_options().items() if key.startswith(NEED_WORKERS) and value]
+        forced = [key for key, value in model._get_user_options().items() if key.startswith(NEED_WORKERS) and value]
         if forced and needed:
             raise ArgumentError(f"options: {forced[0]} needs workers, which run no step callback or VecEnv wrapper")
-        self.here = needed or not (forced or stays_private(self.env))
+        self.here = needed or not (forced or can_copy_to_workers(self.env))
         if self.here and self.workers > 1 and self.env.parallel:
             warnings.warn(SLOWER, stacklevel=4)
         self.thread = CallingThread()
         called = Callbacks(own, [] if self.here else [Polled(callback, model) for callback in callbacks])
-        self.segments = Segments(show, None, called, self.thread.seat if self.here else None)
+        self.segments = Segments(show, None, called, self.thread.make_local_actor if self.here else None)
 
     def run(self, steps: int, log_interval: int | None) -> None:
         """Train for these steps. However that ends, the model then has the last checkpoint."""
@@ -88,9 +88,11 @@ class Learning:
             pending, progress = self._open(steps, Path(room)), self.segments.callbacks.progress
             model._progress = progress
             try:
-                model.result = self._here(pending, steps, log_interval) if self.here else finish(pending)
+                model.result = (
+                    self._run_in_calling_thread(pending, steps, log_interval) if self.here else finish(pending)
+                )
             except BaseException as e:
-                if progress.context.ended is not None and checkpoint.found(progress.directory):
+                if progress.context.ended is not None and checkpoint.list_checkpoints(progress.directory):
                     model.result = summarize(progress.context, 0.0, 0.0)
                 if isinstance(e, Interrupted) and progress.context.signal == "SIGINT":
                     raise StoppedByUser(str(e)) from None
@@ -111,12 +113,12 @@ class Learning:
         elif isinstance(self.env, DummyVecEnv) and not self.env.name:  # for slipstream.evaluate and resume
             model.result.given.env = self.env.for_training()
 
-    def _here(self, pending: Pending, steps: int, log_interval: int | None) -> Any:
+    def _run_in_calling_thread(self, pending: Pending, steps: int, log_interval: int | None) -> Any:
         model, callbacks, started = self.model, self.callbacks, False
-        batch = model._period() * model.n_envs
+        batch = model._get_rollout_length() * model.n_envs
         end = model.num_timesteps - -steps // batch * batch
 
-        def opened(job: Any) -> ScriptEnvironments:
+        def open_environments(job: Any) -> ScriptEnvironments:
             nonlocal started
             if model._last_obs is None:
                 model._last_obs = self.env.reset()
@@ -126,33 +128,33 @@ class Learning:
                 callbacks.on_training_start(_Locals(known, log_interval=log_interval, tb_log_name=self.name), {})
             return ScriptEnvironments(job, model, callbacks, end, log_interval)
 
-        return self.thread.run(pending, self.segments.callbacks.progress, opened)
+        return self.thread.run(pending, self.segments.callbacks.progress, open_environments)
 
-    def _settings(self, steps: int) -> tuple[Json, Any]:
+    def _build_settings(self, steps: int) -> tuple[Json, Any]:
         model, workers = self.model, 1 if self.here else self.workers
         done = 0 if model.result is None else model.result.steps
         model._offset = model.num_timesteps - done
-        settings, torso = model._settings(done + steps)
+        settings, torso = model._build_settings(done + steps)
         place: Json = {"workers": workers, "copies": model.n_envs // workers}
         if self.here:  # a callback may take any time; without a learner no other process is needed
             alone = "replay.kind" not in settings and "torch" in sys.modules
             place |= {"record": False, "limits.hang_seconds": 1e9, "backend": "thread" if alone else "process"}
-        return settings | place | model._user_options(), torso
+        return settings | place | model._get_user_options(), torso
 
     def _open(self, steps: int, room: Path) -> Pending:
-        model, (settings, torso) = self.model, self._settings(steps)
+        model, (settings, torso) = self.model, self._build_settings(steps)
         fixed = {key: value for key, value in settings.items() if not key.startswith(MAY_CHANGE)}
         changed = [key for key in fixed | model._fixed if fixed.get(key) != model._fixed.get(key)]
         if model.result is not None and (changed or model._was_edited()):
             what = ", ".join(changed) or "the weights"
             warnings.warn(f"{what} changed, so learn has a fresh optimizer and replay buffer", stacklevel=5)
             model._detach()
-            settings, torso = self._settings(steps)
+            settings, torso = self._build_settings(steps)
         model._fixed, ours = fixed, isinstance(self.env, DummyVecEnv)
         if self.here:
             name, objects = (
                 (ours and self.env.name) or EXTERNAL,
-                UserObjects(torso=torso, stand_in=self._stand_in(settings)),
+                UserObjects(torso=torso, stand_in=self._make_stand_in(settings)),
             )
         else:
             request, objects = make_request(self.env.for_training(), torso, settings, Run())
@@ -167,10 +169,10 @@ class Learning:
             settings["init"] = os.fspath(model.trained.save(room / "model.safetensors", {}))
         settings["env_kwargs"] = self.env.env_kwargs if ours and name == self.env.name else {}
         plan = make_plan(read_request(name, settings, Run()), objects)
-        return open_run(plan, objects, self._directory(), self.segments)
+        return open_run(plan, objects, self._choose_directory(), self.segments)
 
-    def _stand_in(self, settings: Json) -> Any:
-        """What other processes make of the environment: its spaces, and for HER a copy with its `compute_reward`."""
+    def _make_stand_in(self, settings: Json) -> Any:
+        """Make the environment's stand-in for other processes: its spaces, and for HER a copy with `compute_reward`."""
         if settings.get("replay.hindsight", "none") == "none":
             return partial(StandIn, self.env.observation_space, self.env.action_space)
         if self.model.get_vec_normalize_env() is not None:
@@ -184,7 +186,7 @@ class Learning:
             raise ArgumentError(f"HER calls compute_reward on a copy of the environment, and {copies.why_borrowed}")
         return copies
 
-    def _directory(self) -> Path | None:
+    def _choose_directory(self) -> Path | None:
         """`<tensorboard_log>/<name>_<n>` for the first n that is free."""
         if (logs := self.model.tensorboard_log) is None:
             return None

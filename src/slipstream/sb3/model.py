@@ -1,4 +1,4 @@
-"""What all models share: `learn`, `predict`, `save` and `load` over one run of Slipstream."""
+"""The base of all models: `learn`, `predict`, `save` and `load` over one Slipstream run."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.checks import check_run
-from slipstream.config.machine import list_devices, this_machine
+from slipstream.config.machine import describe_machine, list_devices
 from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
-from slipstream.config.values import Json, flat, nested
-from slipstream.envs.core.spaces import paths
+from slipstream.config.values import Json, flatten_options, nest_options
+from slipstream.envs.core.spaces import list_leaf_paths
 from slipstream.envs.external import StandIn
-from slipstream.errors import ArgumentError, ConfigError, reading
+from slipstream.errors import ArgumentError, ConfigError, explain_read_errors
 from slipstream.sb3 import callbacks, original, saving
 from slipstream.sb3.learning import Learning
-from slipstream.sb3.networks import policy_name
+from slipstream.sb3.networks import get_policy_name
 from slipstream.sb3.policy_view import PolicyView
-from slipstream.sb3.unsupported import explaining, missing, refuse, refuse_any
-from slipstream.sb3.vec_env import DummyVecEnv, vectorized
-from slipstream.schedule import POINTS, sampled
+from slipstream.sb3.unsupported import explain_unknown_arguments, make_unsupported_error, refuse, refuse_any
+from slipstream.sb3.vec_env import DummyVecEnv, to_vec_env
+from slipstream.schedule import POINTS, sample_schedule
 from slipstream.store.policy_file import PolicyFile
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.callbacks import Progress
 from slipstream.training.session.planning import make_plan
 from slipstream.training.session.result import Result
-from slipstream.training.trained.loading import load, untrained
+from slipstream.training.trained.loading import load, make_untrained_policy
 from slipstream.training.trained.policy import Policy
 
 Schedule = float | Callable[[float], float]
@@ -90,12 +90,12 @@ class Model:
             raise refuse("train", f"{cls.__name__}.{name}")
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
-        for name in kwargs.keys() - cls._arguments() if cls.__module__.startswith("slipstream.") else ():
+        for name in kwargs.keys() - cls._list_arguments() if cls.__module__.startswith("slipstream.") else ():
             raise refuse(name, kwargs[name])
         return super().__new__(cls)
 
     @classmethod
-    def _arguments(cls) -> set[str]:
+    def _list_arguments(cls) -> set[str]:
         return {field.name for field in dataclasses.fields(cls)}  # type: ignore[arg-type]
 
     def __post_init__(self) -> None:
@@ -115,19 +115,19 @@ class Model:
         self._caveat = ""  # for the next `learn`
         if self.env is not None:
             self.set_random_seed(self.seed)
-            self._configured()  # an argument without an equivalent raises here
+            self._make_config()  # an argument without an equivalent raises here
 
     def __setattr__(self, name: str, value: Any) -> None:
         name = "learning_rate" if name == "lr_schedule" else name
         if name == "policy":
-            (value := PolicyView(policy_name(value))).model = self
+            (value := PolicyView(get_policy_name(value))).model = self
         elif name == "device":
             value = _choose_device(str(value))
         elif name == "env" and value is not None:
-            value = vectorized(value)
+            value = to_vec_env(value)
             if "result" in vars(self) and value is not self.env:
                 self._detach()
-        if vars(self).get("_progress") is not None and name in self._arguments():
+        if vars(self).get("_progress") is not None and name in self._list_arguments():
             warnings.warn(f"{name} takes effect at the next call of learn, not during this one", stacklevel=2)
         super().__setattr__(name, value)
 
@@ -136,7 +136,7 @@ class Model:
             return getattr(self.policy, name)
         if hasattr(type(self), name):  # a property has raised
             return object.__getattribute__(self, name)
-        raise missing(name)
+        raise make_unsupported_error(name)
 
     def set_random_seed(self, seed: int | None = None) -> None:
         """Seed the global generators, the action space, the environments and the next run."""
@@ -156,7 +156,7 @@ class Model:
                 s for s in (seed, self.seed, own, random.getrandbits(31) if seed is None else 0) if s is not None
             )
 
-    def _period(self) -> int:
+    def _get_rollout_length(self) -> int:
         """Steps of each environment from `on_rollout_start` to `on_rollout_end`."""
         raise NotImplementedError
 
@@ -164,21 +164,21 @@ class Model:
         """Whether its `action_noise` is an object that must be called at each step."""
         return False
 
-    def _user_options(self) -> Json:
+    def _get_user_options(self) -> Json:
         if "time_budget" in (self.options or {}):
             raise ConfigError("time_budget: is for ss.train; a model trains for the steps that learn is given")
-        return flat(nested(self.options or {}))
+        return flatten_options(nest_options(self.options or {}))
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
         """The algorithm's options of `slipstream.train`, by dotted names, for a run of `total` steps; and its torso."""
         raise NotImplementedError
 
-    def _network(self, env: Any) -> tuple[Json, Torso]:
+    def _translate_network(self, env: Any) -> tuple[Json, Torso]:
         """The options of `net`, and the torso of a feature extractor, for an environment's spaces."""
         raise NotImplementedError
 
-    def _settings(self, total: int) -> tuple[Json, Torso]:
-        options, torso = self._options(total)
+    def _build_settings(self, total: int) -> tuple[Json, Torso]:
+        options, torso = self._translate_options(total)
         device = str(self.device)
         options |= {"algorithm": self.ALGORITHM, "total_steps": total, "seed": self.seed, "device": device}
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
@@ -188,22 +188,22 @@ class Model:
             ("algo.clip_range", "algo.clip_schedule"),
         ):
             if name in options:
-                options[name], options[schedule] = self._schedule(options[name], total)
-        return options | self._user_options(), torso
+                options[name], options[schedule] = self._translate_schedule(options[name], total)
+        return options | self._get_user_options(), torso
 
-    def _schedule(self, value: Schedule, total: int) -> tuple[float, Any]:
+    def _translate_schedule(self, value: Schedule, total: int) -> tuple[float, Any]:
         """The value and shape over the run's steps, of a function of the progress that `num_timesteps` has left."""
         if not callable(value):
             return value, "constant"
         end = total + self._offset
 
-        def of_run(left: float) -> float:
+        def evaluate_at_run_progress(left: float) -> float:
             return value(min(1.0, 1 - ((1 - left) * total + self._offset) / end))
 
-        return sampled(of_run, min(20 * POINTS, POINTS * -(-total // end)))
+        return sample_schedule(evaluate_at_run_progress, min(20 * POINTS, POINTS * -(-total // end)))
 
-    def _configured(self, init: str = "") -> tuple[Run, UserObjects]:
-        settings, torso = self._settings(Run.total_steps)
+    def _make_config(self, init: str = "") -> tuple[Run, UserObjects]:
+        settings, torso = self._build_settings(Run.total_steps)
         settings |= {"init": init} | ({"replay.hindsight": "none"} if "replay.kind" in settings else {})
         objects = UserObjects(torso=torso, stand_in=partial(StandIn, self.observation_space, self.action_space))
         name = self.env.name if isinstance(self.env, DummyVecEnv) else ""
@@ -222,7 +222,7 @@ class Model:
             if self._progress is not None:
                 self._policy = self._progress.policy()
             else:
-                self._policy = untrained(*self._configured()) if self.result is None else load(self.result)
+                self._policy = make_untrained_policy(*self._make_config()) if self.result is None else load(self.result)
             self._checksum = crc32(self._policy._flat.weights.data)
         self.policy.take_changes(self._policy)
         return self._policy
@@ -231,22 +231,22 @@ class Model:
         return self._policy is not None and crc32(self.trained._flat.weights.data) != self._checksum
 
     def _detach(self) -> None:
-        """Have the next `learn` start a new run from the current weights."""
+        """Make the next `learn` start a new run from the current weights."""
         if self.result is not None:
             self._policy, self._pretrained, self.result = self.trained, True, None
         self._last_obs = None
 
     @property
     def observation_space(self) -> Any:
-        """Of one environment."""
-        return self._with_spaces().observation_space
+        """The observation space of one environment."""
+        return self._get_spaces().observation_space
 
     @property
     def action_space(self) -> Any:
-        """Of one environment."""
-        return self._with_spaces().action_space
+        """The action space of one environment."""
+        return self._get_spaces().action_space
 
-    def _with_spaces(self) -> Any:
+    def _get_spaces(self) -> Any:
         if self.env is None and self._spaces is None:
             raise ArgumentError("env: the model has none; give one, or call set_env")
         return self._spaces if self.env is None else self.env
@@ -267,14 +267,14 @@ class Model:
 
     def get_vec_normalize_env(self) -> Any:
         """The environment's `VecNormalize`, or None."""
-        return original.helper("unwrap_vec_normalize")(self.env) if original.is_imported() else None
+        return original.import_helper("unwrap_vec_normalize")(self.env) if original.is_imported() else None
 
     def set_env(self, env: object, force_reset: bool = True) -> None:
         """Train in another environment with the same spaces; the next `learn` starts a new run from these weights."""
-        new = vectorized(env)
+        new = to_vec_env(env)
         if self.env is not None or self._spaces is not None:
             ours, theirs = ((e.observation_space, e.action_space) for e in (self, new))
-            if list(map(_form, ours)) != list(map(_form, theirs)):
+            if list(map(_summarize_space, ours)) != list(map(_summarize_space, theirs)):
                 raise ArgumentError(f"set_env: the model's spaces are {ours}, the environment's {theirs}")
         self.env, self._last_obs = new, None if force_reset or new is not self.env else self._last_obs
         self.set_random_seed()
@@ -285,7 +285,7 @@ class Model:
         if self._logger is None:
             run, formats = self._progress or self.result, ["stdout"] * bool(self.verbose)
             formats += ["tensorboard"] * bool(run and self.tensorboard_log)
-            self._logger = original.helper("configure")(
+            self._logger = original.import_helper("configure")(
                 run and str(run.directory / "tensorboard" / "script"), formats or [""]
             )
         return self._logger
@@ -294,7 +294,7 @@ class Model:
         """Also log to this logger of Stable-Baselines3."""
         self._logger = logger
 
-    def _note_episode(self, info: Json) -> None:
+    def _record_episode(self, info: Json) -> None:
         self._episode_num += 1
         for key, buffer in (("episode", self.ep_info_buffer), ("is_success", self.ep_success_buffer)):
             if info.get(key) is not None:
@@ -314,7 +314,7 @@ class Model:
         self.logger.record("time/total_timesteps", self.num_timesteps, exclude="tensorboard")
         self.logger.dump(self.num_timesteps)
 
-    @explaining
+    @explain_unknown_arguments
     def learn(
         self,
         total_timesteps: int,
@@ -324,7 +324,7 @@ class Model:
         reset_num_timesteps: bool = True,
         progress_bar: bool = False,
     ) -> Self:
-        """Train for so many more steps. Later calls continue the same run, with its optimizer and replay buffer."""
+        """Train for `total_timesteps` more. Later calls continue the run, with its optimizer and replay buffer."""
         if self.env is None:
             raise ArgumentError("learn: the model has no environment; give env= to load, or call set_env")
         if (steps := int(total_timesteps)) < 0:
@@ -336,7 +336,7 @@ class Model:
             self.ep_info_buffer.clear()
             self.ep_success_buffer.clear()
         self._total_timesteps, self._caveat = self.num_timesteps + steps, ""
-        each_step, own = callbacks.sort_out(callback, "buffer_size" in self._arguments())
+        each_step, own = callbacks.sort_out(callback, "buffer_size" in self._list_arguments())
         show = "auto" if progress_bar else "plain" if self.verbose else "none"
         if steps:
             Learning(self, each_step, own, show, tb_log_name).run(
@@ -368,7 +368,9 @@ class Model:
                 policy.starts = (
                     np.zeros(len(state), bool) if episode_start is None else np.array(episode_start, bool, ndmin=1)
                 )
-        action = self._act(_transposed(observation, policy.description.observation_space), deterministic, action_masks)
+        action = self._act(
+            _transpose_images(observation, policy.description.observation_space), deterministic, action_masks
+        )
         return np.asarray(action), policy.state if policy.state_size else None
 
     def _act(self, obs: Any, deterministic: bool, mask: Any) -> Any:
@@ -379,11 +381,11 @@ class Model:
         return {"policy": self.policy.state_dict()}
 
     def set_parameters(self, load_path_or_dict: Any, exact_match: bool = True, device: Any = "auto") -> None:
-        """Take the weights of `get_parameters` or of a saved model."""
+        """Load the weights from `get_parameters` or from a saved model."""
         if self._progress is not None:
             raise ArgumentError("set_parameters: is for the time between two calls of learn")
         if not isinstance(load_path_or_dict, dict):
-            self._take(saving.read(saving.existing(load_path_or_dict)))
+            self._take(saving.read(saving.find_saved_model(load_path_or_dict)))
         elif others := [key for key in load_path_or_dict if key != "policy" and "optimizer" not in key]:
             raise ArgumentError(f"set_parameters: there is no {others[0]!r}, only 'policy'")
         elif exact_match or "policy" in load_path_or_dict:
@@ -395,7 +397,11 @@ class Model:
         """Start from a file's weights, in this model's network."""
         with tempfile.TemporaryDirectory(prefix="slipstream-") as room:
             saved.write(file := Path(room, "model.safetensors"))
-            self._policy, self._pretrained, self.result = untrained(*self._configured(str(file))), True, None
+            self._policy, self._pretrained, self.result = (
+                make_untrained_policy(*self._make_config(str(file))),
+                True,
+                None,
+            )
         if saved.notes.get("fresh_critic"):
             self._caveat = "the critic of the loaded model has another form than Slipstream's, so it starts untrained"
 
@@ -407,7 +413,10 @@ class Model:
                 self.save(file := Path(room, "model.safetensors"))
                 path.write(file.read_bytes())
             return
-        arguments = {name: saving.plain(getattr(self, name)) for name in sorted(self._arguments() - {"env", "device"})}
+        arguments = {
+            name: saving.to_json_value(getattr(self, name))
+            for name in sorted(self._list_arguments() - {"env", "device"})
+        }
         notes = {"model": type(self).__name__, "arguments": arguments, "num_timesteps": self.num_timesteps}
         saving.write(self.trained, notes | {"_total_timesteps": self._total_timesteps}, path)
 
@@ -432,13 +441,13 @@ class Model:
                 (file := Path(room, "model")).write_bytes(path.read())
                 return cls.load(file, env, device, custom_objects, print_system_info, **kwargs)
         if print_system_info:
-            print(this_machine())
-        saved, names = saving.read(file := saving.existing(path)), cls._arguments()
+            print(describe_machine())
+        saved, names = saving.read(file := saving.find_saved_model(path)), cls._list_arguments()
         if saved.options["algorithm"] != cls.ALGORITHM:
             raise ArgumentError(f"{file} holds a policy of {saved.options['algorithm']}, not of {cls.__name__}")
         given = {name: value for name, value in (custom_objects or {}).items() if name in names} | kwargs
-        with reading(f"{file}: not a valid model"):
-            arguments, stored = saving.arguments_of(saved, names, given), saving.spaces_of(saved)
+        with explain_read_errors(f"{file}: not a valid model"):
+            arguments, stored = saving.read_arguments(saved, names, given), saving.read_spaces(saved)
         made = cls(**arguments | {"env": None, "device": device})
         counts = saved.notes.get(saving.NOTE) or saved.notes.get(sb3_zip.NOTE, {})
         made.num_timesteps, made._total_timesteps = (
@@ -452,19 +461,19 @@ class Model:
         if saved.description is None:
             made._take(saved)
         else:
-            made._policy = load(file, torso=made._network(stored)[1])
+            made._policy = load(file, torso=made._translate_network(stored)[1])
         return made
 
 
-def _form(space: Any) -> list[object]:
-    """What two spaces of one model share; images may have their channels first or last."""
-    return [(path, type(leaf), sorted(leaf.shape or ()), spaces.flatdim(leaf)) for path, leaf in paths(space)]
+def _summarize_space(space: Any) -> list[object]:
+    """Summarize a space for comparison, ignoring whether images have their channels first or last."""
+    return [(path, type(leaf), sorted(leaf.shape or ()), spaces.flatdim(leaf)) for path, leaf in list_leaf_paths(space)]
 
 
-def _transposed(obs: Any, space: Any) -> Any:
+def _transpose_images(obs: Any, space: Any) -> Any:
     """Observations whose images have their channels where the space has them."""
     if isinstance(space, spaces.Dict) and isinstance(obs, dict):
-        return {key: _transposed(value, space.spaces.get(key)) for key, value in obs.items()}
+        return {key: _transpose_images(value, space.spaces.get(key)) for key, value in obs.items()}
     if isinstance(space, spaces.Box) and len(space.shape) == 3 and isinstance(obs, np.ndarray) and obs.ndim >= 3:
         ways = obs, np.moveaxis(obs, -1, -3), np.moveaxis(obs, -3, -1)
         return next((way for way in ways if way.shape[-3:] == space.shape), obs)

@@ -11,9 +11,9 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import bounded, fits_cnn, is_image, leaves
+from slipstream.envs.core.spaces import find_bounded_components, fits_cnn, is_image, list_leaves
 from slipstream.errors import ArgumentError, unknown
-from slipstream.nets.images import image_like
+from slipstream.nets.images import is_large_image
 from slipstream.sb3 import original
 from slipstream.sb3.unsupported import refuse
 from slipstream.training.assembly.fine_tuning.sb3_zip import ACTIVATIONS, AS_ORIGINAL, EXTRACTORS
@@ -21,12 +21,12 @@ from slipstream.training.assembly.fine_tuning.sb3_zip import ACTIVATIONS, AS_ORI
 POLICIES = ("MlpPolicy", "CnnPolicy", "MultiInputPolicy")
 
 
-def name_of(thing: object) -> str:
+def get_class_name(thing: object) -> str:
     """The name of a class; a saved model has only that."""
     return thing if isinstance(thing, str) else getattr(thing, "__name__", repr(thing))
 
 
-def policy_name(policy: object) -> str:
+def get_policy_name(policy: object) -> str:
     """The name that a policy or one of Stable-Baselines3's policy classes stands for; empty: the one that fits."""
     if isinstance(policy, type):
         if not policy.__module__.startswith((original.PACKAGE, "sb3_contrib")):
@@ -37,7 +37,7 @@ def policy_name(policy: object) -> str:
     return str(policy or "")
 
 
-def network(
+def translate_network(
     policy: str | None, kwargs: Json, env: Any, hidden: list[int], on_policy: bool
 ) -> tuple[Json, Callable[..., Any] | None]:
     """The options of `net`, and the torso of a feature extractor. `hidden`: the algorithm's default widths.
@@ -46,28 +46,30 @@ def network(
         ArgumentError: `kwargs` has something without an equivalent, or the policy does not fit the observations.
     """
     kwargs, space = dict(kwargs), env.observation_space
-    policy = _checked(policy, space)
+    policy = _check_policy_name(policy, space)
     extractor = kwargs.pop("features_extractor_class", None)
     arguments = kwargs.pop("features_extractor_kwargs", None) or {}
     net_arch, activation = kwargs.pop("net_arch", None), kwargs.pop("activation_fn", "Tanh" if on_policy else "ReLU")
     as_original, scaled = kwargs.pop(AS_ORIGINAL, False), kwargs.pop("normalize_images", True)
-    actor, critic = _widths(net_arch, [] if policy == "CnnPolicy" and extractor is None else hidden)
-    layers: Json = {"hidden": actor, "activation": _activation(activation)}
+    actor, critic = _read_layer_widths(net_arch, [] if policy == "CnnPolicy" and extractor is None else hidden)
+    layers: Json = {"hidden": actor, "activation": _translate_activation(activation)}
     net: Json = {"log_std": _log_std(kwargs.pop("log_std_init", 0.0), env.action_space)} if on_policy else {}
     net["orthogonal"] = orthogonal = kwargs.pop("ortho_init", on_policy)
     shares = kwargs.pop("share_features_extractor", on_policy)
     for key, value in kwargs.items():
-        if (key, name_of(value)) != ("optimizer_class", "Adam") and value:
+        if (key, get_class_name(value)) != ("optimizer_class", "Adam") and value:
             raise refuse(key, value)
-    images = policy != "MlpPolicy" and any(map(is_image, leaves(space)))
+    images = policy != "MlpPolicy" and any(map(is_image, list_leaves(space)))
     separate = shares != on_policy and (extractor is not None or images)
     if separate and not on_policy:
         raise refuse("share_features_extractor", shares)
     usual = layers["activation"] in ACTIVATIONS.values() and scaled and not (policy == "CnnPolicy" and actor)
     if extractor is None and usual and not (as_original or arguments or separate):
-        return net | _built_in(policy, space, layers | ({} if critic == actor else {"value_hidden": critic})), None
+        return net | _translate_built_in_network(
+            policy, space, layers | ({} if critic == actor else {"value_hidden": critic})
+        ), None
     if extractor is None or extractor in EXTRACTORS:
-        extractor = original.helper(extractor or EXTRACTORS[POLICIES.index(policy)])
+        extractor = original.import_helper(extractor or EXTRACTORS[POLICIES.index(policy)])
         arguments = arguments | ({} if scaled or policy == "MlpPolicy" else {"normalized_image": True})
     if critic != actor and on_policy and not as_original:
         raise ArgumentError("net_arch: after this feature extractor, pi and vf must have the same widths")
@@ -88,9 +90,9 @@ def _keeps_range(as_original: bool, scaled: bool, space: spaces.Space[Any]) -> b
     return is_image(space) and (not scaled or (as_original and len(space.shape or ()) != 3))
 
 
-def _activation(activation: object) -> str:
+def _translate_activation(activation: object) -> str:
     """Our name of an activation, or else that of its class in torch.nn."""
-    if (name := name_of(activation)) in ACTIVATIONS:
+    if (name := get_class_name(activation)) in ACTIVATIONS:
         return ACTIVATIONS[name]
     from torch.nn.modules import activation as known
 
@@ -99,29 +101,29 @@ def _activation(activation: object) -> str:
     return name
 
 
-def _checked(policy: str | None, space: spaces.Space[Any]) -> str:
+def _check_policy_name(policy: str | None, space: spaces.Space[Any]) -> str:
     """The name of a policy that fits the observations; None is of a file that names none."""
     policy = policy or ("MultiInputPolicy" if isinstance(space, spaces.Dict) else "MlpPolicy")
     if policy not in POLICIES:
-        raise unknown("policy", name_of(policy), POLICIES)
+        raise unknown("policy", get_class_name(policy), POLICIES)
     if isinstance(space, spaces.Dict) != (policy == "MultiInputPolicy"):
         raise ArgumentError(f"policy: MultiInputPolicy is for Dict observations, and only it; these are {space}")
     return policy
 
 
-def _built_in(policy: str, space: spaces.Space[Any], layers: Json) -> Json:
+def _translate_built_in_network(policy: str, space: spaces.Space[Any], layers: Json) -> Json:
     """The options of the MLP or of the Nature CNN."""
     images = {"centre": False, "background": False}
     if policy != "CnnPolicy":
-        has_images = policy == "MultiInputPolicy" and any(map(fits_cnn, leaves(space)))
+        has_images = policy == "MultiInputPolicy" and any(map(fits_cnn, list_leaves(space)))
         return layers | (images if has_images else {"torso": "mlp"})
-    if not image_like(space.shape or ()):
+    if not is_large_image(space.shape or ()):
         raise ArgumentError(f"policy: CnnPolicy is for images of at least 36 x 36 pixels, not for {space}")
     return {"torso": "nature", **images}
 
 
-def _widths(net_arch: Any, default: list[int]) -> tuple[list[int], list[int]]:
-    """Of the actor and of the critic."""
+def _read_layer_widths(net_arch: Any, default: list[int]) -> tuple[list[int], list[int]]:
+    """Read the layer widths of the actor and of the critic."""
     if isinstance(net_arch, list) and len(net_arch) == 1 and isinstance(net_arch[0], dict):  # as before version 1.8
         net_arch = net_arch[0]
     actor = critic = default if net_arch is None else net_arch
@@ -136,5 +138,5 @@ def _log_std(log_std_init: float, space: spaces.Space[Any]) -> float:
     """Stable-Baselines3 measures the noise in the environment's units, and Slipstream in half the actions' range."""
     if not isinstance(space, spaces.Box):
         return 0.0
-    half = np.where(bounded(space), space.high.ravel() / 2 - space.low.ravel() / 2, 1)
+    half = np.where(find_bounded_components(space), space.high.ravel() / 2 - space.low.ravel() / 2, 1)
     return log_std_init - sum(math.log(h or 1) for h in half.tolist()) / len(half)

@@ -7,11 +7,11 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ArgumentError
 from slipstream.sb3 import saving
 from slipstream.sb3.model import Model, Schedule, Torso
-from slipstream.sb3.networks import name_of, network
+from slipstream.sb3.networks import get_class_name, translate_network
 from slipstream.sb3.unsupported import refuse, refuse_any
 
 PLAIN_BUFFERS = ("ReplayBuffer", "DictReplayBuffer", "NStepReplayBuffer")
@@ -71,11 +71,11 @@ class OffPolicy(Model):
     def _calls_noise(self) -> bool:
         return self.action_noise is not None
 
-    def _network(self, env: Any) -> tuple[Json, Torso]:
+    def _translate_network(self, env: Any) -> tuple[Json, Torso]:
         kwargs = {name: value for name, value in (self.policy_kwargs or {}).items() if name not in self.OF_CRITICS}
-        return network(self.policy, kwargs, env, self.HIDDEN, on_policy=False)
+        return translate_network(self.policy, kwargs, env, self.HIDDEN, on_policy=False)
 
-    def _round(self) -> tuple[int, int]:
+    def _get_round_size(self) -> tuple[int, int]:
         """The environment steps and the gradient steps of one round of Stable-Baselines3."""
         frequency, unit = self.train_freq if isinstance(self.train_freq, tuple | list) else (self.train_freq, "step")
         if unit == "episode" and self.gradient_steps < 0:  # one update for each step
@@ -87,12 +87,12 @@ class OffPolicy(Model):
         steps = frequency * self.n_envs
         return steps, steps if self.gradient_steps < 0 else self.gradient_steps
 
-    def _period(self) -> int:
-        return self._round()[0] // self.n_envs
+    def _get_rollout_length(self) -> int:
+        return self._get_round_size()[0] // self.n_envs
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
         refuse_any(optimize_memory_usage=self.optimize_memory_usage)
-        (net, torso), (steps, updates) = self._network(self), self._round()
+        (net, torso), (steps, updates) = self._translate_network(self), self._get_round_size()
         algo = {"learning_rate": self.learning_rate, "tau": self.tau, "gamma": self.gamma, "n_step": self.n_steps}
         replay = {
             "kind": "uniform",
@@ -102,29 +102,29 @@ class OffPolicy(Model):
             "start": max(1, self.learning_starts),
             "batch": self.batch_size,
             "updates_per_step": updates / steps,
-            **self._hindsight(),
+            **self._translate_hindsight(),
         }
-        options = flat({"algo": algo, "net": net, "replay": replay})
+        options = flatten_options({"algo": algo, "net": net, "replay": replay})
         kwargs = self.policy_kwargs or {}
         return options | {option: kwargs[name] for name, option in self.OF_CRITICS.items() if name in kwargs}, torso
 
-    def _hindsight(self) -> Json:
+    def _translate_hindsight(self) -> Json:
         kwargs = dict(self.replay_buffer_kwargs or {})
-        if self.replay_buffer_class is None or name_of(self.replay_buffer_class) in PLAIN_BUFFERS:
-            kwargs = {key: value for key, value in kwargs.items() if (key, value) not in self._buffer_defaults()}
+        if self.replay_buffer_class is None or get_class_name(self.replay_buffer_class) in PLAIN_BUFFERS:
+            kwargs = {key: value for key, value in kwargs.items() if (key, value) not in self._list_buffer_defaults()}
             refuse_any(replay_buffer_kwargs=kwargs)
             return {}
-        if name_of(self.replay_buffer_class) != "HerReplayBuffer":
+        if get_class_name(self.replay_buffer_class) != "HerReplayBuffer":
             raise refuse("replay_buffer_class", self.replay_buffer_class)
         goals, strategy = kwargs.pop("n_sampled_goal", 4), kwargs.pop("goal_selection_strategy", "future")
         kwargs.pop("copy_info_dict", None)  # `compute_reward` always gets the info that it reads
         refuse_any(replay_buffer_kwargs=kwargs)
         return {"hindsight": getattr(strategy, "name", strategy).lower(), "relabelled": goals / (goals + 1)}
 
-    def _buffer_defaults(self) -> list[tuple[str, object]]:
+    def _list_buffer_defaults(self) -> list[tuple[str, object]]:
         return [("handle_timeout_termination", True), ("n_steps", self.n_steps), ("gamma", self.gamma)]
 
-    def _of_actor_critics(self) -> Json:
+    def _translate_actor_critic_options(self) -> Json:
         """A trained policy needs no random actions before it learns."""
         return {"algo.random_steps": 0 if self._pretrained else self.learning_starts}
 
@@ -171,8 +171,8 @@ class DQN(OffPolicy):
             rng.random(shape) < self.exploration_rate, space.start + rng.integers(space.n, size=shape), greedy
         )
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
-        (options, torso), (steps, updates) = super()._options(total), self._round()
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
+        (options, torso), (steps, updates) = super()._translate_options(total), self._get_round_size()
         algo = {
             "double": False,
             "epsilon": 1e-8,
@@ -182,7 +182,7 @@ class DQN(OffPolicy):
             "explore_steps": round(self.exploration_fraction * (total + self._offset)) - self._offset,
             "max_gradient_norm": self.max_grad_norm,
         }
-        return options | flat({"algo": algo | {"explore_steps": max(0, algo["explore_steps"])}}), torso
+        return options | flatten_options({"algo": algo | {"explore_steps": max(0, algo["explore_steps"])}}), torso
 
 
 @dataclass(eq=False, kw_only=True)
@@ -198,20 +198,20 @@ class SAC(OffPolicy):
     sde_sample_freq: int = -1
     use_sde_at_warmup: bool = False
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
         refuse_any(
             target_update_interval=self.target_update_interval != 1 and self.target_update_interval,
             use_sde=self.use_sde,
             sde_sample_freq=self.sde_sample_freq != -1 and self.sde_sample_freq,
             use_sde_at_warmup=self.use_sde_at_warmup,
         )
-        options, torso = super()._options(total)
+        options, torso = super()._translate_options(total)
         if str(self.ent_coef).startswith("auto"):
             options["algo.initial_temperature"] = str(self.ent_coef).partition("_")[2] or 1.0
         else:  # a temperature of 0 would mean that it is learned
             options["algo.temperature"] = float(self.ent_coef) or 1e-12
         options["algo.target_entropy"] = None if self.target_entropy == "auto" else self.target_entropy
-        return options | self._of_actor_critics(), torso
+        return options | self._translate_actor_critic_options(), torso
 
 
 @dataclass(eq=False, kw_only=True)
@@ -222,8 +222,8 @@ class TQC(SAC):
     OF_CRITICS: ClassVar[dict[str, str]] = {"n_critics": "algo.critics", "n_quantiles": "algo.quantiles"}
     top_quantiles_to_drop_per_net: int = 2
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
-        options, torso = super()._options(total)
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._translate_options(total)
         return options | {"algo.dropped": self.top_quantiles_to_drop_per_net}, torso
 
 
@@ -240,17 +240,17 @@ class TD3(OffPolicy):
     target_policy_noise: float = 0.2
     target_noise_clip: float = 0.5
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
-        options, torso = super()._options(total)
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._translate_options(total)
         algo = {
-            "noise": self._sigma(),
+            "noise": self._get_noise_sigma(),
             "policy_every": self.policy_delay,
             "target_noise": self.target_policy_noise,
             "target_noise_clip": self.target_noise_clip,
         }
-        return options | flat({"algo": algo}) | self._of_actor_critics(), torso
+        return options | flatten_options({"algo": algo}) | self._translate_actor_critic_options(), torso
 
-    def _sigma(self) -> float:
+    def _get_noise_sigma(self) -> float:
         noise = self.action_noise
         return 0.0 if noise is None or self._calls_noise() else float(np.ravel(noise._sigma)[0])
 
@@ -268,6 +268,6 @@ class DDPG(TD3):
     policy_delay: int = 1
     target_noise_clip: float = 0.0
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
-        options, torso = super()._options(total)
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._translate_options(total)
         return {"algo.critics": 1} | options, torso

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, ClassVar, Self
 
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ArgumentError
 from slipstream.sb3.model import Model, Schedule, Torso
-from slipstream.sb3.networks import network
+from slipstream.sb3.networks import translate_network
 from slipstream.sb3.unsupported import refuse, refuse_any
 
 
@@ -28,17 +28,17 @@ class OnPolicy(Model):
     rollout_buffer_class: Any
     rollout_buffer_kwargs: Json | None
 
-    def _network(self, env: Any) -> tuple[Json, Torso]:
-        return network(self.policy, self.policy_kwargs or {}, env, [64, 64], on_policy=True)
+    def _translate_network(self, env: Any) -> tuple[Json, Torso]:
+        return translate_network(self.policy, self.policy_kwargs or {}, env, [64, 64], on_policy=True)
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
         refuse_any(
             use_sde=self.use_sde,
             sde_sample_freq=self.sde_sample_freq != -1 and self.sde_sample_freq,
             rollout_buffer_class=self.rollout_buffer_class,
             rollout_buffer_kwargs=self.rollout_buffer_kwargs,
         )
-        net, torso = self._network(self)
+        net, torso = self._translate_network(self)
         algo = {
             "learning_rate": self.learning_rate,
             "rollout_steps": self.n_steps,
@@ -49,9 +49,9 @@ class OnPolicy(Model):
             "max_gradient_norm": self.max_grad_norm,
             "normalize_advantages": self.normalize_advantage,
         }
-        return flat({"algo": algo, "net": net, "update": "sync", "autoreset": "same_step"}), torso
+        return flatten_options({"algo": algo, "net": net, "update": "sync", "autoreset": "same_step"}), torso
 
-    def _period(self) -> int:
+    def _get_rollout_length(self) -> int:
         return self.n_steps
 
 
@@ -88,10 +88,10 @@ class PPO(OnPolicy):
     _: KW_ONLY
     options: Json | None = None
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
         if callable(self.clip_range_vf):
             raise refuse("clip_range_vf", self.clip_range_vf)
-        options, torso = super()._options(total)
+        options, torso = super()._translate_options(total)
         algo = {
             "epochs": self.n_epochs,
             "minibatches": -(-self.n_steps * self.n_envs // max(1, self.batch_size)),
@@ -99,7 +99,7 @@ class PPO(OnPolicy):
             "value_clip": self.clip_range_vf or 0.0,
             "target_kl": self.target_kl or 0.0,
         }
-        return options | flat({"algo": algo}), torso
+        return options | flatten_options({"algo": algo}), torso
 
 
 @dataclass(eq=False)
@@ -122,12 +122,12 @@ class RecurrentPPO(PPO):
     n_steps: int = 128
     batch_size: int = 128
 
-    def _network(self, env: Any) -> tuple[Json, Torso]:
+    def _translate_network(self, env: Any) -> tuple[Json, Torso]:
         kwargs = dict(self.policy_kwargs or {})
         core = {"core": "lstm", "core_size": kwargs.pop("lstm_hidden_size", 256)}
         ours = {"n_lstm_layers": 1, "shared_lstm": True, "enable_critic_lstm": False}
         kwargs = {key: value for key, value in kwargs.items() if ours.get(key, ...) != value}
-        net, torso = network(self.policy.replace("Lstm", ""), kwargs, env, [64, 64], on_policy=True)
+        net, torso = translate_network(self.policy.replace("Lstm", ""), kwargs, env, [64, 64], on_policy=True)
         return net | core, torso
 
 
@@ -161,7 +161,7 @@ class A2C(OnPolicy):
     _: KW_ONLY
     options: Json | None = None
 
-    def _options(self, total: int) -> tuple[Json, Torso]:
-        options, torso = super()._options(total)
+    def _translate_options(self, total: int) -> tuple[Json, Torso]:
+        options, torso = super()._translate_options(total)
         rmsprop = {"algo.optimizer": "rmsprop", "algo.epsilon": self.rms_prop_eps}
         return options | (rmsprop if self.use_rms_prop else {}), torso

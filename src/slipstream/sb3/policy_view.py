@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.machine import installed
-from slipstream.envs.core.spaces import is_image, leaves
+from slipstream.config.machine import is_installed
+from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.sb3 import original
 from slipstream.sb3.unsupported import Unsupported
 from slipstream.store.checkpoint import Arrays
@@ -53,7 +53,7 @@ class PolicyView(str):
             raise AttributeError(name)
         policy = self.model.trained
         mirrored = _is_plain(policy)
-        module = self._module(policy) if mirrored else policy.network
+        module = self._get_module(policy) if mirrored else policy.network
         if (
             not hasattr(module, name)
             or name == "optimizer"
@@ -65,7 +65,7 @@ class PolicyView(str):
             )
         return getattr(module, name)
 
-    def _module(self, policy: Policy) -> Any:
+    def _get_module(self, policy: Policy) -> Any:
         import torch
 
         run, env = policy.run, policy.description
@@ -86,23 +86,25 @@ class PolicyView(str):
             self._mirror.load_state_dict(
                 {name: torch.tensor(theirs[name.replace("_target", "")]) for name in self._mirror.state_dict()}
             )
-            self._mirrored, self._seen = policy, self._bytes()
+            self._mirrored, self._seen = policy, self._serialize_weights()
         return self._mirror
 
-    def _bytes(self) -> bytes:
+    def _serialize_weights(self) -> bytes:
         return b"".join(parameter.detach().numpy().tobytes() for parameter in self._mirror.parameters())
 
     def take_changes(self, policy: Policy) -> None:
-        """Give the policy the parameters that the script has changed in the mirror."""
-        if self._mirrored is policy and (now := self._bytes()) != self._seen:
-            actor, critic = sb3_zip.actor_and_critic({k: v.numpy() for k, v in self._mirror.state_dict().items()})
+        """Copy the parameters that the script has changed from the mirror to the policy."""
+        if self._mirrored is policy and (now := self._serialize_weights()) != self._seen:
+            actor, critic = sb3_zip.convert_actor_and_critic(
+                {k: v.numpy() for k, v in self._mirror.state_dict().items()}
+            )
             self._seen, ours = now, sb3_zip.fit(actor | critic, policy.description)
             for piece in (piece for piece in policy._flat.pieces if piece.name in ours):
-                piece.of(policy._flat.weights)[...] = ours[piece.name]
+                piece.view_in(policy._flat.weights)[...] = ours[piece.name]
 
 
 def _is_plain(policy: Policy) -> bool:
-    """Whether Stable-Baselines3 is there, and its MLP computes this policy."""
+    """Tell whether Stable-Baselines3 is installed and its MLP can represent this policy."""
     run, net = policy.run, policy.run.net
     other = policy.objects.torso or run.normalize_observations or run.dueling or vars(run.algo).get("layer_norm")
     same = (net.torso, net.core, net.critic, net.relative_goals, run.explore) == ("mlp", "none", "auto", False, "none")
@@ -110,16 +112,16 @@ def _is_plain(policy: Policy) -> bool:
     return (
         same
         and not other
-        and not any(map(is_image, leaves(policy.description.observation_space)))
-        and installed(package)
+        and not any(map(is_image, list_leaves(policy.description.observation_space)))
+        and is_installed(package)
     )
 
 
 def _as_theirs(policy: Policy) -> Arrays:
-    """The reverse of `sb3_zip.actor_and_critic` and `sb3_zip.fit`."""
-    ours = {piece.name: piece.of(policy._flat.weights) for piece in policy._flat.pieces}
+    """The reverse of `sb3_zip.convert_actor_and_critic` and `sb3_zip.fit`."""
+    ours = {piece.name: piece.view_in(policy._flat.weights) for piece in policy._flat.pieces}
     if policy.description.head.kind == "gaussian":
-        middle, half = sb3_zip.action_units(policy.description)
+        middle, half = sb3_zip.get_action_units(policy.description)
         ours |= {"pi.weight": ours["pi.weight"] * half[:, None], "pi.bias": ours["pi.bias"] * half + middle}
         ours["log_std"] = ours["log_std"] + np.log(half)
     (hidden, outputs), theirs = ACTORS[policy.run.algorithm], dict(ours)

@@ -10,13 +10,13 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.files import write_file
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.envs.description import Description, space_from_dict
 from slipstream.envs.external import StandIn
-from slipstream.schedule import sampled, scheduled
+from slipstream.schedule import sample_schedule, scheduled
 from slipstream.store import policy_file
 from slipstream.store.policy_file import SUFFIX, PolicyFile
-from slipstream.store.policy_limits import MODULE, RATIO, SPARE
+from slipstream.store.policy_limits import BASE_ALLOWANCE, LAYER_OVERHEAD, MAX_RATIO
 from slipstream.training.assembly.fine_tuning import sb3_zip, source
 from slipstream.training.trained.policy import Policy
 
@@ -32,12 +32,12 @@ def is_plain_noise(noise: Any) -> bool:
     return type(noise).__name__ == "NormalActionNoise" and not (np.any(noise._mu) or np.ptp(noise._sigma))
 
 
-def plain(value: Any) -> Any:
+def to_json_value(value: Any) -> Any:
     """As JSON holds it: a class by its name, a schedule by its samples, action noise by its parameters."""
     if isinstance(value, dict):
-        return {key: plain(part) for key, part in value.items()}
+        return {key: to_json_value(part) for key, part in value.items()}
     if isinstance(value, list | tuple | np.ndarray):
-        return [plain(part) for part in value]
+        return [to_json_value(part) for part in value]
     if isinstance(value, type):
         return value.__name__
     if hasattr(value, "_sigma"):
@@ -45,13 +45,13 @@ def plain(value: Any) -> Any:
     if isinstance(value, str):
         return str(value)
     if callable(value):
-        return {"schedule": list(sampled(value))}
+        return {"schedule": list(sample_schedule(value))}
     if isinstance(value, np.generic):
         return value.item()
     return value if isinstance(value, str | int | float | None) else str(getattr(value, "name", value))
 
 
-def _restored(value: Any) -> Any:
+def _restore_value(value: Any) -> Any:
     if not (isinstance(value, dict) and set(value) == {"schedule"}):
         return value
     most, stored = value["schedule"]
@@ -59,28 +59,28 @@ def _restored(value: Any) -> Any:
     return lambda left: scheduled(most, shape, round((1 - left) * SCALE), SCALE)
 
 
-def file_for(path: str | os.PathLike[str]) -> Path:
+def get_policy_path(path: str | os.PathLike[str]) -> Path:
     """The policy file of a name; a suffix .zip is replaced."""
     return Path(os.fspath(path).removesuffix(".zip").removesuffix(SUFFIX) + SUFFIX).expanduser()
 
 
-def _given(path: str | os.PathLike[str]) -> Path:
+def _get_zip_path(path: str | os.PathLike[str]) -> Path:
     """The file that Stable-Baselines3 writes for a name."""
     return Path(path if Path(path).suffix else f"{os.fspath(path)}.zip").expanduser()
 
 
 def write(policy: Policy, notes: Json, path: str | os.PathLike[str]) -> None:
-    """Write `file_for(path)`, and the same under the name that the script expects, unless another's file is there."""
-    file, given = policy.save(file_for(path), {NOTE: notes}), _given(path)
+    """Write the policy file, and a copy under the name that the script expects, unless a foreign file has that name."""
+    file, given = policy.save(get_policy_path(path), {NOTE: notes}), _get_zip_path(path)
     if given.exists() and given.stat().st_size and not policy_file.is_marked(given):
         warnings.warn(f"save: {given} is not Slipstream's, and is kept; load takes the newer {file}", stacklevel=3)
     elif given != file:
         write_file(given, file.read_bytes())
 
 
-def existing(path: str | os.PathLike[str]) -> Path:
+def find_saved_model(path: str | os.PathLike[str]) -> Path:
     """The policy file or the zip of a name; the newer one, if a script has run with both libraries."""
-    ours = file_for(path)
+    ours = get_policy_path(path)
     named = [ours] if os.fspath(path).endswith(SUFFIX) else [ours, ours.with_suffix(".zip"), Path(path).expanduser()]
     if not (there := [file for file in named if file.is_file()]):
         raise FileNotFoundError(f"there is no {' or '.join(dict.fromkeys(map(str, named)))}")
@@ -96,11 +96,13 @@ def read(file: Path) -> PolicyFile:
     return saved
 
 
-def arguments_of(saved: PolicyFile, names: set[str], given: Json) -> Json:
+def read_arguments(saved: PolicyFile, names: set[str], given: Json) -> Json:
     """The constructor's arguments `names`, as far as the file has them, under the `given` ones."""
     if notes := saved.notes.get(NOTE):
         arguments = notes["arguments"] | {
-            "options": _numeric(flat(notes["arguments"].get("options") or {}), _network(saved))
+            "options": _select_numeric_options(
+                flatten_options(notes["arguments"].get("options") or {}), _select_network_options(saved)
+            )
         }
         unread = [name for name, value in arguments.items() if value == UNSAVED]
     elif sb3_zip.NOTE in saved.notes:
@@ -113,7 +115,7 @@ def arguments_of(saved: PolicyFile, names: set[str], given: Json) -> Json:
         ]
     else:
         arguments, unread = {"policy": "CnnPolicy" if saved.options["net"]["torso"] == "nature" else None}, []
-        arguments["options"] = _network(saved)
+        arguments["options"] = _select_network_options(saved)
     if lost := [name for name in unread if name not in given]:
         warnings.warn(
             f"load: {', '.join(lost)} of the file cannot be read without running its code, or has no equivalent; "
@@ -121,7 +123,7 @@ def arguments_of(saved: PolicyFile, names: set[str], given: Json) -> Json:
             stacklevel=3,
         )
     kept = names - {*unread, "tensorboard_log"}
-    arguments = {name: _restored(value) for name, value in arguments.items() if name in kept}
+    arguments = {name: _restore_value(value) for name, value in arguments.items() if name in kept}
     _check_widths(arguments.get("policy_kwargs"), saved)
     if "policy_kwargs" in given and sb3_zip.AS_ORIGINAL in (arguments.get("policy_kwargs") or {}):
         given = given | {"policy_kwargs": arguments["policy_kwargs"] | given["policy_kwargs"]}
@@ -131,18 +133,18 @@ def arguments_of(saved: PolicyFile, names: set[str], given: Json) -> Json:
 def _check_widths(value: object, saved: PolicyFile) -> None:
     """Raise ValueError where the sizes in a file's `policy_kwargs` are out of proportion to its weights."""
 
-    def numbers(part: object) -> list[float]:
+    def list_magnitudes(part: object) -> list[float]:
         if isinstance(part, dict | list):
-            return [n for each in (part.values() if isinstance(part, dict) else part) for n in numbers(each)]
+            return [n for each in (part.values() if isinstance(part, dict) else part) for n in list_magnitudes(each)]
         return [abs(part)] if isinstance(part, int | float) else []
 
-    widths = numbers(value)
-    size = sum(a * b + MODULE for a, b in zip(widths, [1_024, *widths], strict=False))
-    if size > SPARE + RATIO * sum(array.size for array in saved.weights.values()):
+    widths = list_magnitudes(value)
+    size = sum(a * b + LAYER_OVERHEAD for a, b in zip(widths, [1_024, *widths], strict=False))
+    if size > BASE_ALLOWANCE + MAX_RATIO * sum(array.size for array in saved.weights.values()):
         raise ValueError("its policy_kwargs state a larger network than its weights")
 
 
-def _numeric(options: Json, network: Json) -> Json:
+def _select_numeric_options(options: Json, network: Json) -> Json:
     """The network's options and those that are numbers; a text might name code, a file or an address."""
     kept = {name: value for name, value in options.items() if isinstance(value, int | float)} | network
     if dropped := sorted(set(options) - set(kept)):
@@ -150,13 +152,13 @@ def _numeric(options: Json, network: Json) -> Json:
     return kept
 
 
-def _network(found: PolicyFile) -> Json:
+def _select_network_options(found: PolicyFile) -> Json:
     """The options that the file's weights depend on."""
-    return {name: value for name, value in source.inherited(found, {}).items() if name.startswith(OF_NETWORK)}
+    return {name: value for name, value in source.inherit_options(found, {}).items() if name.startswith(OF_NETWORK)}
 
 
-def spaces_of(saved: PolicyFile) -> Description | StandIn | None:
-    """Something with the spaces of a file, if they can be read."""
+def read_spaces(saved: PolicyFile) -> Description | StandIn | None:
+    """Return an object with the spaces of a saved model, if they can be read."""
     if saved.description is not None:
         return Description.from_dict(saved.description)
     if "spaces" not in saved.notes:

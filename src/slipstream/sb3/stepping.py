@@ -33,7 +33,7 @@ class ScriptEnvironments:
         self.encoder, self.decoder, self.head = described.encoder, described.decoder, described.decoder.head
         self.kept_info = infos.KeptInfo(described.info, self.copies) if described.info else None
         self.off_policy, self.relabels = job.run.has_replay, job.run.replay.hindsight != "none"
-        self.rollout_steps, self.period = job.run.algo.rollout_steps, model._period()
+        self.rollout_steps, self.period = job.run.algo.rollout_steps, model._get_rollout_length()
         self.noises = [copy.deepcopy(model.action_noise) for _ in range(self.copies * model._calls_noise())]
         self.infos, self.yes, self.no = (
             infos.Infos(self.copies),
@@ -45,13 +45,13 @@ class ScriptEnvironments:
 
     def reset(self) -> tuple[Array, Array | None]:
         """The observations that the model has seen last: episodes continue from one `learn` to the next."""
-        return self.encoder.encode(self.model._last_obs, (self.copies,)), self._mask()
+        return self.encoder.encode(self.model._last_obs, (self.copies,)), self._read_mask()
 
-    def _mask(self) -> Array | None:
+    def _read_mask(self) -> Array | None:
         if not self.model._masks:
             return None
         return np.stack(
-            [infos.whole(mask, self.head, self.decoder.space) for mask in self.env.env_method("action_masks")]
+            [infos.to_full_mask(mask, self.head, self.decoder.space) for mask in self.env.env_method("action_masks")]
         )
 
     def step(self, action: Array) -> Step:
@@ -71,7 +71,7 @@ class ScriptEnvironments:
                 self.yes,
                 mask=mask,
                 lost=self.yes,
-                **self._kept(),
+                **self._get_kept_info(),
             )
         if self.noises:
             np.clip(action + np.reshape([noise() for noise in self.noises], (self.copies, -1)), -1, 1, out=action)
@@ -84,12 +84,12 @@ class ScriptEnvironments:
         obs, mask = self.reset()
         step = Step(obs, rewards, self.no, self.no, self.yes, self.no, mask=mask)
         if dones.any():
-            step = self._ended(step, np.asarray(dones, bool), said)
+            step = self._mark_ended_episodes(step, np.asarray(dones, bool), said)
         elif not (self.infos.sums or self.kept_info):
             return step._replace(uneventful=True)
-        return step._replace(**self.infos.take(), **self._kept())
+        return step._replace(**self.infos.take(), **self._get_kept_info())
 
-    def _kept(self) -> dict[str, Any]:
+    def _get_kept_info(self) -> dict[str, Any]:
         return {} if self.kept_info is None else {"kept_info": self.kept_info.rows}
 
     def _advance(self, actions: Any) -> tuple[Array, Array, Any]:
@@ -115,7 +115,7 @@ class ScriptEnvironments:
                 self.end = 0
         vars(model)["_last_obs"] = new_obs
         for i in dones.nonzero()[0]:
-            model._note_episode(said[i])
+            model._record_episode(said[i])
             if self.noises and hasattr(self.noises[i], "reset"):
                 self.noises[i].reset()
             if self.off_policy:
@@ -130,7 +130,7 @@ class ScriptEnvironments:
         if self.model._logger is not None and self.log_interval and not count % self.log_interval:
             self.model.dump_logs()
 
-    def _ended(self, step: Step, dones: Array, said: Any) -> Step:
+    def _mark_ended_episodes(self, step: Step, dones: Array, said: Any) -> Step:
         rows, final, truncated = np.flatnonzero(dones), step.obs.copy(), self.no.copy()
         for i in rows.tolist():
             self.infos.end(i, said[i])
@@ -153,11 +153,11 @@ class ScriptEnvironments:
         self.model._last_obs, self.resetting = self.env.reset(), True
 
     def save(self) -> Saved | None:
-        """Nothing: the script has their state."""
+        """Save nothing, as the script owns the environments' state."""
         return None
 
     def restore(self, values: dict[str, Any], arrays: dict[str, Array]) -> None:
         """See `save`."""
 
     def close(self) -> None:
-        """Nothing: they are the script's to close."""
+        """Do nothing, as the script closes its environments."""

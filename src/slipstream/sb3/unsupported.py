@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
-from slipstream.errors import ArgumentError, brief, nearest
+from slipstream.errors import ArgumentError, abbreviate_value, nearest
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 OPTIONS = "options= passes options of slipstream.train"
@@ -40,14 +40,14 @@ class Unsupported(ArgumentError, AttributeError):
     """An attribute that Slipstream's classes lack; `hasattr` says False."""
 
 
-def missing(name: str) -> Unsupported:
+def make_unsupported_error(name: str) -> Unsupported:
     """The error for such an attribute."""
     way = NEAREST.get(name, "model.trained is the policy, and model.result the run")
     return Unsupported(f"{name} has no equivalent in Slipstream; {way}")
 
 
-def explaining(function: Function) -> Function:
-    """Have a function name an argument that it does not take, and the nearest that it does."""
+def explain_unknown_arguments(function: Function) -> Function:
+    """Wrap a function so that an unknown argument gets an error with the nearest valid name."""
     names = inspect.signature(function).parameters
 
     @functools.wraps(function)
@@ -63,7 +63,9 @@ def explaining(function: Function) -> Function:
 
 def refuse(name: str, value: object) -> ArgumentError:
     """The error for an argument without an equivalent."""
-    return ArgumentError(f"{name}: {brief(value)} has no equivalent in Slipstream; {NEAREST.get(name, OPTIONS)}")
+    return ArgumentError(
+        f"{name}: {abbreviate_value(value)} has no equivalent in Slipstream; {NEAREST.get(name, OPTIONS)}"
+    )
 
 
 def refuse_any(**arguments: object) -> None:

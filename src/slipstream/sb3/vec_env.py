@@ -16,10 +16,10 @@ import cloudpickle
 import gymnasium as gym
 import numpy as np
 
-from slipstream.config.machine import installed
+from slipstream.config.machine import is_installed
 from slipstream.config.values import Json
 from slipstream.envs.core import instances
-from slipstream.envs.core.fingerprint import layers
+from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.infos import as_reward
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.gym import EnvFactory
@@ -58,10 +58,10 @@ class DummyVecEnv:
             return self.name
         factories = self.env_fns if self.private or self.parallel else [partial(_copy, env) for env in self._envs]
 
-        def environment(env_index: int) -> gym.Env[Any, Any]:
+        def make_environment(env_index: int) -> gym.Env[Any, Any]:
             return factories[env_index % len(factories)]()
 
-        return environment
+        return make_environment
 
     @cached_property
     def _envs(self) -> list[gym.Env[Any, Any]]:
@@ -101,7 +101,7 @@ class DummyVecEnv:
         return self
 
     def getattr_depth_check(self, name: str, already_found: bool) -> str | None:
-        """For Stable-Baselines3's wrappers: this class, if its attribute is hidden by one of theirs."""
+        """Return this class if a wrapper of Stable-Baselines3 hides its attribute."""
         return type(self).__name__ if already_found and hasattr(self, name) else None
 
     def seed(self, seed: int | None = None) -> list[int | None]:
@@ -120,7 +120,7 @@ class DummyVecEnv:
         results = [env.reset(seed=seed, **({"options": options} if options else {})) for env, seed, options in each]
         self.next_seed, self.next_options = None, [None] * self.num_envs
         self.reset_infos = [info for _, info in results]
-        return _stacked(self.observation_space, [obs for obs, _ in results])
+        return _stack_observations(self.observation_space, [obs for obs, _ in results])
 
     def step_async(self, actions: Any) -> None:
         """Keep the actions for `step_wait`."""
@@ -137,14 +137,14 @@ class DummyVecEnv:
             rows.append((obs, reward, bool(terminated or truncated), info))
         observations, rewards, dones, infos = zip(*rows, strict=True)
         earned = np.array(rewards, np.float32).reshape(self.num_envs)
-        return _stacked(self.observation_space, observations), earned, np.array(dones), list(infos)
+        return _stack_observations(self.observation_space, observations), earned, np.array(dones), list(infos)
 
     def step(self, actions: Any) -> Stepped:
         """See `step_wait`."""
         self.step_async(actions)
         return self.step_wait()
 
-    def _chosen(self, indices: Indices) -> list[gym.Env[Any, Any]]:
+    def _select_envs(self, indices: Indices) -> list[gym.Env[Any, Any]]:
         return self.envs if indices is None else [self.envs[i] for i in np.ravel(indices)]  # type: ignore[arg-type]
 
     def has_attr(self, attr_name: str) -> bool:
@@ -153,11 +153,11 @@ class DummyVecEnv:
 
     def get_attr(self, attr_name: str, indices: Indices = None) -> list[Any]:
         """An attribute of each environment."""
-        return [env.get_wrapper_attr(attr_name) for env in self._chosen(indices)]
+        return [env.get_wrapper_attr(attr_name) for env in self._select_envs(indices)]
 
     def set_attr(self, attr_name: str, value: object, indices: Indices = None) -> None:
         """Set an attribute of each environment, in the wrapper that has it."""
-        for env in self._chosen(indices):
+        for env in self._select_envs(indices):
             env.set_wrapper_attr(attr_name, value)
 
     def env_method(self, method_name: str, *args: Any, indices: Indices = None, **kwargs: Any) -> list[Any]:
@@ -166,11 +166,11 @@ class DummyVecEnv:
 
     def env_is_wrapped(self, wrapper_class: type, indices: Indices = None) -> list[bool]:
         """Whether each environment has a wrapper of this class."""
-        envs = self._envs if indices is None else self._chosen(indices)
-        return [any(isinstance(layer, wrapper_class) for layer in layers(env)) for env in envs]
+        envs = self._envs if indices is None else self._select_envs(indices)
+        return [any(isinstance(layer, wrapper_class) for layer in list_layers(env)) for env in envs]
 
     def get_images(self) -> list[Any]:
-        """What each environment renders."""
+        """Render each environment."""
         return [env.render() for env in self._envs]
 
     def render(self, mode: str | None = None) -> Any:
@@ -180,7 +180,7 @@ class DummyVecEnv:
         image = np.hstack(self.get_images())
         if mode != "human":
             return image
-        if not installed("pygame"):
+        if not is_installed("pygame"):
             raise ArgumentError("render: a window needs pygame: pip install 'slipstream-rl[classic]'")
         import pygame
 
@@ -199,11 +199,11 @@ def _copy(env: gym.Env[Any, Any]) -> Any:
     return instances.Instance(env)()
 
 
-def _stacked(space: gym.Space[Any], observations: Sequence[Any]) -> Any:
+def _stack_observations(space: gym.Space[Any], observations: Sequence[Any]) -> Any:
     if isinstance(space, gym.spaces.Dict):
-        return {key: _stacked(part, [obs[key] for obs in observations]) for key, part in space.items()}
+        return {key: _stack_observations(part, [obs[key] for obs in observations]) for key, part in space.items()}
     if isinstance(space, gym.spaces.Tuple):
-        return tuple(_stacked(part, [obs[i] for obs in observations]) for i, part in enumerate(space))
+        return tuple(_stack_observations(part, [obs[i] for obs in observations]) for i, part in enumerate(space))
     return np.array(observations, space.dtype).reshape(len(observations), *(space.shape or ()))
 
 
@@ -236,7 +236,7 @@ class EpisodeInfo(gym.Wrapper[Any, Any, Any, Any]):
         return self.env.reset(**kwargs)
 
     def step(self, action: Any) -> Any:
-        """One step."""
+        """Step the environment, and add the episode's statistics to its last `info`."""
         obs, reward, terminated, truncated, info = self.env.step(action)
         self._total, self._length = self._total + as_reward(reward), self._length + 1
         if terminated or truncated:
@@ -260,7 +260,7 @@ def make_vec_env(
     """`n_envs` environments of an id, a class or a factory."""
     kwargs, logs = dict(env_kwargs or {}), bool(monitor_dir or monitor_kwargs)
     factory = EnvFactory(env_id) if isinstance(env_id, str) else env_id
-    monitor = original.helper("Monitor") if logs or original.is_imported() else None
+    monitor = original.import_helper("Monitor") if logs or original.is_imported() else None
     modes = getattr(factory.target(), "metadata", {}) if isinstance(factory, EnvFactory) else {}
     renders = (
         {"render_mode": "rgb_array"} if isinstance(modes, dict) and "rgb_array" in modes.get("render_modes", ()) else {}
@@ -289,7 +289,7 @@ def make_vec_env(
     return made
 
 
-def vectorized(env: Any) -> Any:
+def to_vec_env(env: Any) -> Any:
     """An id, an environment or a `VecEnv` of any library as the latter."""
     if isinstance(env, str):
         return make_vec_env(env)
@@ -301,14 +301,14 @@ def vectorized(env: Any) -> Any:
     if hasattr(type(env), "step_async"):
         return env
     env = convert_old_gym(env)
-    if any(type(layer).__name__ == "Monitor" for layer in layers(env)):
+    if any(type(layer).__name__ == "Monitor" for layer in list_layers(env)):
         return DummyVecEnv([lambda: env])
-    return DummyVecEnv([lambda: (original.helper("Monitor") if original.is_imported() else EpisodeInfo)(env)])
+    return DummyVecEnv([lambda: (original.import_helper("Monitor") if original.is_imported() else EpisodeInfo)(env)])
 
 
-def stays_private(env: Any) -> bool:
+def can_copy_to_workers(env: Any) -> bool:
     """Whether workers may train on their own copies: no wrapper keeps statistics or writes a file for the script."""
     if not (isinstance(env, DummyVecEnv) and env.private):
         return False
-    own = () if env.name else layers(env._first)
+    own = () if env.name else list_layers(env._first)
     return not any(vars(layer).get(name) is not None for layer in own for name in ("results_writer", "obs_rms"))

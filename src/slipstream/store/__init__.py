@@ -1,1 +1,1 @@
-"""What processes share: memory, weights, optimizer state; and the files of a run."""
+"""The state that processes share (memory, weights and optimizer state), and the files of a run."""

@@ -21,11 +21,11 @@ from safetensors.numpy import load, save
 from slipstream.config.files import FORMAT, check_format, read_config, run_from_dict
 from slipstream.config.files import write_file as write_file
 from slipstream.config.source_files import relocate_sources
-from slipstream.config.values import Json, flat
-from slipstream.errors import ConfigError, reading, shell_word
+from slipstream.config.values import Json, flatten_options
+from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
 from slipstream.rollout import Array
 from slipstream.store import step_size
-from slipstream.store.layout import Header, Slot, Word, checksum
+from slipstream.store.layout import Header, Slot, Word, compute_checksum
 from slipstream.store.parameters import Store
 from slipstream.system.files import remove_file, replace_path, sync_directory
 
@@ -47,12 +47,12 @@ def write_part(path: Path, values: Json, arrays: Arrays) -> None:
 
 
 def read_part(path: Path) -> tuple[Json, Arrays]:
-    """What `write_part` wrote.
+    """Read a file that `write_part` has written.
 
     Raises:
         ConfigError: missing, cut off, or not such a file.
     """
-    with reading(f"{path}: cannot be read"):
+    with explain_read_errors(f"{path}: cannot be read"):
         raw = path.read_bytes()
         arrays = load(raw)
         size = int.from_bytes(raw[:8], "little")
@@ -78,9 +78,9 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
     room.mkdir(exist_ok=True)
     sweep(directory)
     name = f"{slot.steps:012d}"
-    for earlier in found(directory):  # the same step may be saved again (a run that is extended)
-        if order(earlier)[0] == slot.steps:
-            name = f"{slot.steps:012d}.{order(earlier)[1] + 1}"
+    for earlier in list_checkpoints(directory):  # the same step may be saved again (a run that is extended)
+        if get_sort_key(earlier)[0] == slot.steps:
+            name = f"{slot.steps:012d}.{get_sort_key(earlier)[1] + 1}"
     temporary = room / f".{name}.{os.getpid()}.tmp"
     temporary.mkdir()
     try:
@@ -89,10 +89,10 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
         write_part(temporary / "store.safetensors", {}, arrays)
         for file in workers:
             write_file(temporary / file.name, file.read_bytes())
-        files = {f.name: _digest(f.read_bytes()) for f in sorted(temporary.iterdir())}
+        files = {f.name: _compute_digest(f.read_bytes()) for f in sorted(temporary.iterdir())}
         header = {h.name.lower(): int(slot.header[h]) for h in Header if h is not Header.CHECKSUM}
         whole = {"format": FORMAT, **header, **state, "files": files}
-        whole["checksum"] = _digest(json.dumps(whole).encode())
+        whole["checksum"] = _compute_digest(json.dumps(whole).encode())
         write_file(temporary / "state.json", json.dumps(whole, indent=1).encode())
         sync_directory(temporary)
         final = room / name
@@ -103,45 +103,45 @@ def save_checkpoint(directory: Path, slot: Slot, state: Json, workers: list[Path
         raise
     for file in workers:
         remove_file(file)
-    needed = begun_from(directory)
-    for old in found(directory)[:-keep]:
+    needed = list_resume_points(directory)
+    for old in list_checkpoints(directory)[:-keep]:
         if old.name not in needed:
             shutil.rmtree(old, ignore_errors=True)
     return final
 
 
-def begun_from(directory: Path) -> set[str]:
+def list_resume_points(directory: Path) -> set[str]:
     """Checkpoints without which a resumed run could not be replayed."""
     file = directory / "parts.json"
     return {p.get("checkpoint", "") for p in json.loads(file.read_text(encoding="utf-8"))} if file.exists() else set()
 
 
 def sweep(directory: Path) -> None:
-    """Remove what a kill during an earlier save left."""
+    """Remove the temporary files of a save that was killed."""
     for stale in (directory / "checkpoints").glob(".*.tmp"):
         shutil.rmtree(stale, ignore_errors=True)
 
 
-def _digest(data: bytes) -> str:
+def _compute_digest(data: bytes) -> str:
     return blake2b(data, digest_size=16).hexdigest()
 
 
-def found(directory: Path) -> list[Path]:
+def list_checkpoints(directory: Path) -> list[Path]:
     """Checkpoints of a run, oldest first."""
     room = (directory / "checkpoints").glob("[0-9]*")
-    return sorted((p for p in room if p.is_dir() and p.name.replace(".", "").isdigit()), key=order)
+    return sorted((p for p in room if p.is_dir() and p.name.replace(".", "").isdigit()), key=get_sort_key)
 
 
-def marks(directory: Path) -> dict[int, Path]:
+def index_by_record_length(directory: Path) -> dict[int, Path]:
     """Checkpoints by the number of entries in the record when they were made."""
     made = {}
-    for path in found(directory):
+    for path in list_checkpoints(directory):
         with suppress(OSError, ValueError, KeyError):  # a damaged one
             made[int(json.loads((path / "state.json").read_text(encoding="utf-8"))["entries"])] = path
     return made
 
 
-def order(checkpoint: Path) -> tuple[int, int]:
+def get_sort_key(checkpoint: Path) -> tuple[int, int]:
     """(steps, how often that step had been saved before)."""
     steps, _, again = checkpoint.name.partition(".")
     return int(steps), int(again or 0)
@@ -156,7 +156,7 @@ def ask(directory: Path) -> None:
     (directory / WISH).touch()
 
 
-def asked(directory: Path) -> bool:
+def poll_request(directory: Path) -> bool:
     """Whether a checkpoint was requested since the last poll."""
     try:
         (directory / WISH).unlink()
@@ -179,18 +179,18 @@ class Loaded:
             raise ConfigError(f"{path / 'state.json'}: damaged")
         check_format(self.state.get("format"), path)
         checksum = self.state.pop("checksum", None)
-        if checksum != _digest(json.dumps(self.state).encode()):
+        if checksum != _compute_digest(json.dumps(self.state).encode()):
             raise ConfigError(f"{path / 'state.json'}: damaged")
         for name, digest in self.state["files"].items():
             file = path / name
-            if not file.is_file() or _digest(file.read_bytes()) != digest:
+            if not file.is_file() or _compute_digest(file.read_bytes()) != digest:
                 raise ConfigError(f"{file}: missing or damaged")
         self.state = relocate_sources(self.state, path.absolute().parent.parent)
         _, self.arrays = read_part(path / "store.safetensors")
         self.workers = {int(f.stem): f for f in path.glob("*.state")}
 
-    def states(self, workers: int) -> dict[int, Path]:
-        """The files of workers for a run with so many; learners, which come after them, keep theirs."""
+    def get_worker_states(self, workers: int) -> dict[int, Path]:
+        """Return the state files for a run with this many workers. Learners, which follow the workers, keep theirs."""
         before = run_from_dict(self.state["config"]).worker_count
         kept = {i: file for i, file in self.workers.items() if i < min(before, workers)}
         return kept | {i - before + workers: file for i, file in self.workers.items() if i >= before}
@@ -210,11 +210,11 @@ class Loaded:
         slot = store.slots[tick % layout.slots]
         slot.bytes[:] = first.bytes
         if layout.checksums:
-            slot.header[Header.CHECKSUM] = checksum(slot.weights)
+            slot.header[Header.CHECKSUM] = compute_checksum(slot.weights)
         store.control[Word.TICK] = tick
 
     def fill(self, slot: Slot) -> None:
-        """Put weights, optimizer state, moments and counters into a slot.
+        """Copy the weights, optimizer state, moments and counters into a slot.
 
         Raises:
             ConfigError: they are of another network or optimizer.
@@ -228,7 +228,7 @@ class Loaded:
                 and "optimizer.replicas" in {*targets, *self.arrays}
                 and name.startswith("optimizer.")
             ):
-                source = each_its_own(source, target, 1 if name == "optimizer.step" else len(slot.weights))
+                source = adapt_replicas(source, target, 1 if name == "optimizer.step" else len(slot.weights))
             if source is None and name == f"optimizer.{step_size.STATE}":  # a resume has turned it on
                 source = np.zeros_like(target)
             if source is None or source.shape != target.shape:
@@ -243,7 +243,7 @@ class Loaded:
                 slot.header[h] = self.state.get(h.name.lower(), 0)
 
 
-def each_its_own(source: Array, target: Array, size: int) -> Array:
+def adapt_replicas(source: Array, target: Array, size: int) -> Array:
     """Adapt per-worker replicas to another number of workers, or to a single one, by their mean."""
     if source.shape == target.shape or len(source) % size or len(target) % size:
         return source
@@ -281,28 +281,35 @@ def read_policy(path: Path) -> SavedPolicy:
         ConfigError: it is damaged, or of a newer format.
     """
     state, arrays = read_part(path)
-    with reading(f"{path}: damaged"):
+    with explain_read_errors(f"{path}: damaged"):
         if "config" not in state:
-            return SavedPolicy(path, newest(home(path)).state | state, arrays)
+            return SavedPolicy(path, load_newest(find_run_directory(path)).state | state, arrays)
         check_format(state["format"], path)
-        if is_policy(path) and not _is_of_run(state["config"], home(path)):
-            raise ConfigError(f"{path} is of another run than {home(path)}, as it names other code; move it elsewhere")
-    return SavedPolicy(path, relocate_sources(state, home(path)), arrays)
+        if is_policy(path) and not _is_of_run(state["config"], find_run_directory(path)):
+            raise ConfigError(
+                f"{path} is of another run than {find_run_directory(path)}, as it names other code; move it elsewhere"
+            )
+    return SavedPolicy(path, relocate_sources(state, find_run_directory(path)), arrays)
 
 
 def _is_of_run(config: Json, directory: Path) -> bool:
     """Whether a configuration names the same code as one that the run has had."""
 
-    def code(options: Json) -> list[tuple[str, object]]:
-        return [(name, value) for name, value in sorted(flat(options).items()) if name.lower() in NAMING_CODE]
+    def list_code_options(options: Json) -> list[tuple[str, object]]:
+        return [
+            (name, value) for name, value in sorted(flatten_options(options).items()) if name.lower() in NAMING_CODE
+        ]
 
-    if code(config) == code(read_config(directory / "config.yaml")):
+    if list_code_options(config) == list_code_options(read_config(directory / "config.yaml")):
         return True
-    return any(code(config) == code(part["config"]) for part in json.loads((directory / "parts.json").read_bytes()))
+    return any(
+        list_code_options(config) == list_code_options(part["config"])
+        for part in json.loads((directory / "parts.json").read_bytes())
+    )
 
 
-def policy_of(path: Path) -> Loaded | SavedPolicy:
-    """What a run, a checkpoint of it, or a file with a policy alone has to act with.
+def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
+    """Read the policy from a run, a checkpoint or a policy file.
 
     Raises:
         ConfigError: nothing there to load, or it is damaged.
@@ -311,34 +318,34 @@ def policy_of(path: Path) -> Loaded | SavedPolicy:
         return read_policy(path)
     if (path / "state.json").exists():
         return Loaded(path)
-    loaded = newest(path)
+    loaded = load_newest(path)
     return read_policy(path / "checkpoints" / CLONE) if read_verdict(loaded).get("delivers_clone") else loaded
 
 
 def read_verdict(loaded: Loaded | SavedPolicy) -> Json:
     """Return the verdict of the run if it is of this version of the weights, and else nothing."""
     with suppress(OSError, ValueError, LookupError, TypeError):
-        verdict: Json = json.loads((home(loaded.path) / VERDICT_FILE).read_bytes())
+        verdict: Json = json.loads((find_run_directory(loaded.path) / VERDICT_FILE).read_bytes())
         if verdict["version"] == loaded.state["version"]:
             return verdict
     return {}
 
 
-def home(path: Path) -> Path:
+def find_run_directory(path: Path) -> Path:
     """The run directory of a checkpoint or of a policy that is kept in it; any other path is one itself."""
     if is_policy(path) or ((path / "state.json").exists() and path.resolve().parent.name == "checkpoints"):
         return path.parents[1] if len(path.parts) > 2 else path.resolve().parents[1]
     return path
 
 
-def newest(directory: Path) -> Loaded:
+def load_newest(directory: Path) -> Loaded:
     """The newest checkpoint that is whole; damaged ones are passed over.
 
     Raises:
         ConfigError: there is none.
     """
     problems: list[tuple[Path, str]] = []
-    for path in reversed(found(directory)):
+    for path in reversed(list_checkpoints(directory)):
         try:
             loaded = Loaded(path)
         except ConfigError as e:
@@ -351,6 +358,6 @@ def newest(directory: Path) -> Loaded:
     if (directory / "config.yaml").exists() and not problems:
         why = (
             ": it ended before the first was written, some seconds after its start (or watch.checkpoint_every is 0). "
-            f"`slipstream train --config {shell_word(directory / 'config.yaml')}` does it again"
+            f"`slipstream train --config {quote_shell_word(directory / 'config.yaml')}` does it again"
         )
     raise ConfigError(f"{directory}: {what}{why}")

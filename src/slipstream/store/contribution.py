@@ -76,16 +76,32 @@ class Contribution:
             np.frombuffer(memory, np.float64, len(self.sums), sums_at)[:] = self.sums
         flags = self.finite | (len(self.moments) > 0) << 1 | self.stage << 2 | len(self.sums) << 4
         self.HEAD.pack_into(
-            memory, at, flags, self.samples, self.rows, self.tick, self.version,
-            self.worker, self.incarnation, self.rollout, self.fingerprint, self.loss, self.norm,
-        )  # fmt: skip
+            memory,
+            at,
+            flags,
+            self.samples,
+            self.rows,
+            self.tick,
+            self.version,
+            self.worker,
+            self.incarnation,
+            self.rollout,
+            self.fingerprint,
+            self.loss,
+            self.norm,
+        )
 
     @classmethod
     def unpack(
-        cls, memory: Any, at: int, gradient: NDArray[np.float32], moments: NDArray[np.float64],
-        read: NDArray[np.float32] | None = None, sums_at: int = 0,
-    ) -> Self:  # fmt: skip
-        """What `pack` wrote, with its arrays; of `moments` only if there were any."""
+        cls,
+        memory: Any,
+        at: int,
+        gradient: NDArray[np.float32],
+        moments: NDArray[np.float64],
+        read: NDArray[np.float32] | None = None,
+        sums_at: int = 0,
+    ) -> Self:
+        """Read a contribution that `pack` wrote, with its arrays; `moments` is used only if it had any."""
         flags, samples, rows, tick, version, worker, incarnation, rollout, fingerprint, loss, norm = (
             cls.HEAD.unpack_from(memory, at)
         )

@@ -86,11 +86,11 @@ class Counter(IntEnum):
 
 
 ROW = Counter.HISTOGRAM + STALENESS_BINS
-RING = 4096  # finished episodes that are buffered for the parent
+EPISODE_RING_SIZE = 4096  # finished episodes that are buffered for the parent
 
 
 class Phase(IntEnum):
-    """What a worker is doing; tells a worker that waits from one that hangs."""
+    """A worker's current activity, which distinguishes waiting from hanging."""
 
     STARTING = 0
     COLLECT = 1

@@ -6,11 +6,11 @@ import json
 from collections.abc import Sequence
 
 from slipstream.config.values import Json
-from slipstream.store.counters import RING, Counter
-from slipstream.store.layout import EPISODE, INFO_BYTES
+from slipstream.store.counters import EPISODE_RING_SIZE, Counter
+from slipstream.store.layout import EPISODE_FIELDS, INFO_BYTES
 from slipstream.store.parameters import Store
 
-NUMBERS = EPISODE - 2
+NUMBERS = EPISODE_FIELDS - 2
 LARGEST = INFO_BYTES // 8  # bytes of one info
 TOO_LARGE = json.dumps({"omitted": f"this info has more than {LARGEST:,} bytes as JSON"}).encode()
 OVERWRITTEN = json.dumps({"omitted": "later infos have overwritten this one before it was read"}).encode()
@@ -29,13 +29,13 @@ def write(store: Store, worker: int, index: int, numbers: Sequence[float], info:
         start += -start % INFO_BYTES
     if info:
         store.infos[worker].data[start % INFO_BYTES :][: len(info)] = info
-    store.rings[worker, index % RING] = *numbers, start, len(info)
+    store.rings[worker, index % EPISODE_RING_SIZE] = *numbers, start, len(info)
     store.fence()
 
 
 def read_info(store: Store, worker: int, index: int) -> bytes:
     """The encoded info of a published episode; empty if it has none."""
-    start, size = map(int, store.rings[worker, index % RING, NUMBERS:])
+    start, size = map(int, store.rings[worker, index % EPISODE_RING_SIZE, NUMBERS:])
     if not size:
         return b""
     info = store.infos[worker, start % INFO_BYTES :][:size].tobytes()
@@ -46,5 +46,5 @@ def read_info(store: Store, worker: int, index: int) -> bytes:
 
 
 def _end(store: Store, worker: int, index: int) -> int:
-    episode = store.rings[worker, index % RING]
+    episode = store.rings[worker, index % EPISODE_RING_SIZE]
     return int(episode[NUMBERS] + episode[NUMBERS + 1])

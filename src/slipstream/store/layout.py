@@ -12,20 +12,20 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.values import Json
-from slipstream.store.counters import RING, ROW
+from slipstream.store.counters import EPISODE_RING_SIZE, ROW
 
 STORE_MAGIC = b"SLIPSTO1"
 
 
-PREFACE = 16384  # bytes for magic, length and the layout as JSON; a multiple where there are very many networks
+PREFACE_BYTES = 16384  # bytes for magic, length and the layout as JSON; a multiple where there are very many networks
 
 
-LINE = 64  # bytes: everything begins on a cache line
-MESSAGE_HEAD = 2 * LINE  # room for the numbers of a contribution on its way to others
-NAMES, NAME_BYTES = 1024, 64  # the most dynamically named metrics, and the length of a name
+CACHE_LINE = 64  # bytes: everything begins on a cache line
+MESSAGE_HEAD = 2 * CACHE_LINE  # room for the numbers of a contribution on its way to others
+MAX_NAMES, NAME_BYTES = 1024, 64  # the most dynamically named metrics, and the length of a name
 # numbers of a finished episode: return, length, steps of the run, time, opponent, success (NaN: not said), and the
 # start and size of its last info
-EPISODE = 8
+EPISODE_FIELDS = 8
 INFO_BYTES = 2**17  # of each worker's ring buffer of last infos
 
 
@@ -43,7 +43,7 @@ class Header(IntEnum):
 
 
 class Stage(IntEnum):
-    """What follows a round of workers that learn from a joint batch."""
+    """The next stage of workers that learn from a joint batch."""
 
     COLLECT = 0  # the batch is finished, so every worker starts a rollout
     LEARN = 1  # its next minibatch; a worker that has no part in the batch offers nothing
@@ -68,7 +68,7 @@ class Word(IntEnum):
 
 @dataclass(frozen=True)
 class Layout:
-    """What a store holds. Sizes are numbers of elements.
+    """The contents of a store. Sizes are numbers of elements.
 
     Attributes:
         weights: float32 elements of the flat weight vector (padded to whole cache lines).
@@ -122,7 +122,7 @@ class Layout:
     @property
     def head_bytes(self) -> int:
         """Bytes of a contribution on its way to others, without the gradient: its numbers, moments and sums."""
-        return padded(MESSAGE_HEAD + 8 * (self.moments + self.sums))
+        return pad_to_cache_line(MESSAGE_HEAD + 8 * (self.moments + self.sums))
 
     @property
     def learner(self) -> bool:
@@ -131,7 +131,7 @@ class Layout:
 
     @property
     def hub(self) -> bool:
-        """Whether one process takes what the workers send: a server or a learner."""
+        """Whether one process, a server or a learner, receives the workers' messages."""
         return bool(self.uplink[0]) or self.learner
 
     @property
@@ -142,49 +142,55 @@ class Layout:
     @property
     def entry_bytes(self) -> int:
         """Bytes of one message of an uplink."""
-        return self.head_bytes + padded(self.uplink[1]) + padded(4 * self.uplink[2])
+        return self.head_bytes + pad_to_cache_line(self.uplink[1]) + pad_to_cache_line(4 * self.uplink[2])
 
-    def encoded(self) -> bytes:
-        """What follows the magic at the beginning of a store: a length, and so many bytes of JSON."""
+    def encode_header(self) -> bytes:
+        """Encode the header that follows the magic number: a length, then the layout as JSON."""
         text = json.dumps(asdict(self)).encode()
         return len(text).to_bytes(8, "little") + text
 
-    def regions(self) -> tuple[dict[str, int], int]:
+    def locate_regions(self) -> tuple[dict[str, int], int]:
         """Byte offset of each region, and the size of the whole segment."""
         sizes = {
-            "control": LINE * 8,
+            "control": CACHE_LINE * 8,
             "rows": 8 * ROW * self.workers,
-            "rings": 8 * EPISODE * RING * self.workers,
+            "rings": 8 * EPISODE_FIELDS * EPISODE_RING_SIZE * self.workers,
             "infos": INFO_BYTES * self.workers,
-            "names": NAME_BYTES * NAMES,
-            "named": 16 * NAMES * self.workers,
+            "names": NAME_BYTES * MAX_NAMES,
+            "named": 16 * MAX_NAMES * self.workers,
             "gradients": 4 * self.weights * ((self.workers if self.offers else 0) + 1),
             "offers": self.head_bytes * self.workers if self.offers else 0,
-            "uplinks": (2 * LINE + self.uplink[0] * self.entry_bytes) * self.actors if self.uplink[0] else 0,
-            "rollouts": (2 * LINE + self.rollouts[0] * self.rollouts[1]) * self.actors if self.rollouts[0] else 0,
+            "uplinks": (2 * CACHE_LINE + self.uplink[0] * self.entry_bytes) * self.actors if self.uplink[0] else 0,
+            "rollouts": (2 * CACHE_LINE + self.rollouts[0] * self.rollouts[1]) * self.actors if self.rollouts[0] else 0,
             "questions": self.questions * self.actors,
             "slots": self.slot_bytes * self.slots,
             "kept": self.slot_bytes * self.kept,
             "replay": 0 if self.apart else self.replay[1],
         }
-        offset, at = -(-len(STORE_MAGIC + self.encoded()) // PREFACE) * PREFACE, {}
+        offset, at = -(-len(STORE_MAGIC + self.encode_header()) // PREFACE_BYTES) * PREFACE_BYTES, {}
         for name, bytes_ in sizes.items():
             at[name] = offset
-            offset = padded(offset + bytes_)
+            offset = pad_to_cache_line(offset + bytes_)
         return at, offset
 
     @property
     def slot_bytes(self) -> int:
         """Bytes of one slot."""
-        state = sum(padded(4 * n) for _, n in self.optimizer)
-        applied = padded(8 * self.actors) if self.hub else 0
+        state = sum(pad_to_cache_line(4 * n) for _, n in self.optimizer)
+        applied = pad_to_cache_line(8 * self.actors) if self.hub else 0
         noted = applied if self.replay[0] else 0
         return (
-            LINE + padded(4 * self.weights) + state + padded(8 * self.moments) + applied + noted + padded(8 * self.sums)
+            CACHE_LINE
+            + pad_to_cache_line(4 * self.weights)
+            + state
+            + pad_to_cache_line(8 * self.moments)
+            + applied
+            + noted
+            + pad_to_cache_line(8 * self.sums)
         )
 
 
-def layout_from(fields: Json) -> Layout:
+def layout_from_dict(fields: Json) -> Layout:
     """A layout from its fields as JSON holds them."""
     optimizer = tuple((name, n) for name, n in fields["optimizer"])
     tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
@@ -193,9 +199,9 @@ def layout_from(fields: Json) -> Layout:
     return Layout(**{**fields, "optimizer": optimizer, **spans, **pairs})
 
 
-def padded(n: int) -> int:
+def pad_to_cache_line(n: int) -> int:
     """`n` bytes, up to whole cache lines."""
-    return -(-n // LINE) * LINE
+    return -(-n // CACHE_LINE) * CACHE_LINE
 
 
 class Slot:
@@ -207,26 +213,26 @@ class Slot:
     def __init__(self, memory: Any, offset: int, layout: Layout) -> None:
         self.bytes, begin = np.frombuffer(memory, np.uint8, layout.slot_bytes, offset), offset
         self.header = np.frombuffer(memory, np.int64, 8, offset)
-        offset += LINE
+        offset += CACHE_LINE
         self.weights = np.frombuffer(memory, np.float32, layout.weights, offset)
-        offset += padded(4 * layout.weights)
+        offset += pad_to_cache_line(4 * layout.weights)
         self.optimizer: dict[str, NDArray[np.float32]] = {}
         for name, n in layout.optimizer:
             self.optimizer[name] = np.frombuffer(memory, np.float32, n, offset)
-            offset += padded(4 * n)
+            offset += pad_to_cache_line(4 * n)
         self.moments = np.frombuffer(memory, np.float64, layout.moments, offset)
         before = offset - begin
-        self.trained = self.bytes[LINE:before]  # the weights and the optimizer's state
+        self.trained = self.bytes[CACHE_LINE:before]  # the weights and the optimizer's state
         self.source: Slot | None = None  # the slot from which `trained` is still to be filled
         self.rest = as_memoryview(self.bytes[before:])
-        offset += padded(8 * layout.moments)
+        offset += pad_to_cache_line(8 * layout.moments)
         self.tail = self.bytes[offset - begin :]  # what follows the moments
         # number of the last message of each worker (gradient or rollout) that is in these weights
         self.applied = np.frombuffer(memory, np.int64, layout.actors if layout.hub else 0, offset)
-        offset += padded(self.applied.nbytes)
+        offset += pad_to_cache_line(self.applied.nbytes)
         # with a replay buffer: rollouts of each actor that these weights' record holds
         self.noted = np.frombuffer(memory, np.int64, layout.actors if layout.replay[0] else 0, offset)
-        self.sums = np.frombuffer(memory, np.float64, layout.sums, offset + padded(self.noted.nbytes))
+        self.sums = np.frombuffer(memory, np.float64, layout.sums, offset + pad_to_cache_line(self.noted.nbytes))
         self.numbers, self.body = as_memoryview(self.header), as_memoryview(self.weights)
 
     def fill(self) -> None:
@@ -251,7 +257,7 @@ class Slot:
 
 
 class Snapshot:
-    """A worker's own copy of what it pulled; `weights` is the memory its network computes with.
+    """A worker's copy of the version that it pulled; its network computes directly on `weights`.
 
     `target` is that of its target network, where it has one: copied only when it has changed, and of the same version.
     """
@@ -291,7 +297,7 @@ def as_memoryview(array: Any) -> Any:
     return memoryview(array)
 
 
-def checksum(weights: NDArray[np.float32]) -> int:
+def compute_checksum(weights: NDArray[np.float32]) -> int:
     """63-bit checksum of a weight vector; never 0."""
     digest = blake2b(cast(Any, weights), digest_size=8).digest()
     return (int.from_bytes(digest, "little") >> 1) | 1

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from slipstream.errors import ConfigError
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter
-from slipstream.store.layout import LINE, MESSAGE_HEAD, Word, as_memoryview, padded
+from slipstream.store.layout import CACHE_LINE, MESSAGE_HEAD, Word, as_memoryview, pad_to_cache_line
 from slipstream.store.parameters import Store
 
 HEAD = struct.Struct("<2q")  # of a message: its number, and bytes of the gradient; then the numbers of `Contribution`
@@ -26,7 +26,7 @@ NOTHING = np.zeros(0, np.float32)
 
 
 class WorkerEnd(Protocol):
-    """What a worker needs of a transport."""
+    """The worker's side of a transport."""
 
     @property
     def full(self) -> bool:
@@ -44,13 +44,13 @@ class WorkerEnd(Protocol):
 
 
 class ServerEnd(Protocol):
-    """What the server needs of a transport."""
+    """The server's side of a transport."""
 
-    def arrived(self, worker: int, after: int) -> bool:
-        """Whether message `after + 1` of a worker is there."""
+    def has_arrived(self, worker: int, after: int) -> bool:
+        """Tell whether message `after + 1` of a worker has arrived."""
 
     def receive(self, worker: int, number: int) -> Message:
-        """That message; its arrays are views that hold until it is acknowledged."""
+        """Return a message. Its arrays are views that stay valid until it is acknowledged."""
 
     def acknowledge(self, worker: int, number: int) -> None:
         """Messages of a worker up to this number are in the published weights, or have been dropped."""
@@ -80,8 +80,8 @@ def attach(store: Store, weights: int) -> None:
         )
 
 
-def sending(store: Store) -> NDArray[np.bool_]:
-    """Which workers may send something: those that take part and have not obeyed a request to pause."""
+def find_active_senders(store: Store) -> NDArray[np.bool_]:
+    """Mark the workers that may send messages: those that are active and have not paused."""
     rows, control = store.rows[: store.layout.actors], store.control
     free = rows[:, Counter.ACTIVE] == 1
     if control[Word.RESUME] < control[Word.PAUSE]:
@@ -90,15 +90,15 @@ def sending(store: Store) -> NDArray[np.bool_]:
 
 
 class Tally:
-    """How far the two ends of a worker's ring are: two numbers in shared memory, each written by one end alone."""
+    """The two positions of a worker's ring in shared memory. Each has a single writer."""
 
     def __init__(self, store: Store, worker: int, base: int, depth: int, hub: int | None = None) -> None:
-        """`base` is where the ring begins: its first two lines are these numbers. `hub`: the other end's seat."""
+        """The ring begins at `base`, with one cache line per position. `hub` is the receiver's process index."""
         self.store, self.worker, self.depth, self.bell = store, worker, depth, store.bell
         self.hub = store.layout.actors if hub is None else hub
         # number of the last message written (by the worker), and of the last acknowledged (by the hub)
         self.head = as_memoryview(np.frombuffer(store.memory, np.int64, 1, base))
-        self.tail = as_memoryview(np.frombuffer(store.memory, np.int64, 1, base + LINE))
+        self.tail = as_memoryview(np.frombuffer(store.memory, np.int64, 1, base + CACHE_LINE))
 
     @property
     def in_flight(self) -> int:
@@ -121,8 +121,8 @@ class Tally:
         self.head[0] = number
         self.bell.ring(self.hub)
 
-    def arrived(self, after: int) -> bool:
-        """Whether the message after this number is there."""
+    def has_arrived(self, after: int) -> bool:
+        """Tell whether message `after + 1` has arrived."""
         there = int(self.head[0]) > after
         if there:
             self.store.fence()
@@ -141,22 +141,22 @@ class Ring:
     def __init__(self, store: Store, worker: int) -> None:
         self.store, self.worker, layout = store, worker, store.layout
         self.depth, capacity, read = layout.uplink
-        base = store.uplinks + worker * (2 * LINE + self.depth * layout.entry_bytes)
+        base = store.uplinks + worker * (2 * CACHE_LINE + self.depth * layout.entry_bytes)
         memory = store.memory
         self.tally = Tally(store, worker, base, self.depth)
-        self.arrived, self.acknowledge = self.tally.arrived, self.tally.acknowledge
+        self.arrived, self.acknowledge = self.tally.has_arrived, self.tally.acknowledge
         self.heads: list[int] = []  # where each message begins
         self.to_sums = MESSAGE_HEAD + 8 * layout.moments  # bytes from there
         self.moments: list[NDArray[np.float64]] = []
         self.payloads: list[NDArray[np.uint8]] = []
         self.reads: list[NDArray[np.float32]] = []
         for i in range(self.depth):
-            at = base + 2 * LINE + i * layout.entry_bytes
+            at = base + 2 * CACHE_LINE + i * layout.entry_bytes
             self.heads.append(at)
             self.moments.append(np.frombuffer(memory, np.float64, layout.moments, at + MESSAGE_HEAD))
             at += layout.head_bytes
             self.payloads.append(np.frombuffer(memory, np.uint8, capacity, at))
-            self.reads.append(np.frombuffer(memory, np.float32, read, at + padded(capacity)))
+            self.reads.append(np.frombuffer(memory, np.float32, read, at + pad_to_cache_line(capacity)))
 
     # -- the worker's end --------------------------------------------------------------------------
 
@@ -214,12 +214,12 @@ class Rings:
         self.bell = store.bell
         self.rings = [Ring(store, w) for w in range(store.layout.actors)]
 
-    def arrived(self, worker: int, after: int) -> bool:
-        """Whether message `after + 1` of a worker is there."""
+    def has_arrived(self, worker: int, after: int) -> bool:
+        """Tell whether message `after + 1` of a worker has arrived."""
         return self.rings[worker].arrived(after)
 
     def receive(self, worker: int, number: int) -> Message:
-        """That message; its arrays are views that hold until it is acknowledged."""
+        """Return a message. Its arrays are views that stay valid until it is acknowledged."""
         return self.rings[worker].receive(number)
 
     def acknowledge(self, worker: int, number: int) -> None:

@@ -8,18 +8,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from zlib import crc32
 
-from slipstream.store.layout import NAME_BYTES, NAMES, Word
+from slipstream.store.layout import MAX_NAMES, NAME_BYTES, Word
 from slipstream.store.parameters import Store
 
 INFO = "info/"  # the prefix of metrics from `info`; all others are loss terms
-FOR_INFO = NAMES - 64  # the rest is kept for loss terms
+FOR_INFO = MAX_NAMES - 64  # the rest is kept for loss terms
 
 
 class NamedNumbers:
-    """One worker's sums and counts."""
+    """One worker's sums and counts of dynamically named metrics."""
 
     def __init__(self, store: Store | None = None, warn: Callable[[str], None] = lambda text: None) -> None:
-        """Without a store nothing is kept, as where a run is executed again."""
+        """Without a store, as in a deterministic replay, the metrics are discarded."""
         self.store, self.warn, self.full = store, warn, False
         self.places: dict[str, int] = {}
 
@@ -27,24 +27,26 @@ class NamedNumbers:
         """Add a number, or the sum of `count` of them."""
         if self.store is None:
             return
-        place = self.place(name)
+        place = self.find_index(name)
         if place >= 0:
             sums = self.store.named
             sums[2 * place] += value
             sums[2 * place + 1] += count
 
-    def place(self, name: str) -> int:
-        """Where the numbers of a name are; -1 where there is no room."""
+    def find_index(self, name: str) -> int:
+        """Return the index of a metric, or -1 if the table is full."""
         if name not in self.places:
-            if self.full and len(self.places) > 4 * NAMES and name.startswith(INFO):  # names may be new at every step
+            if (
+                self.full and len(self.places) > 4 * MAX_NAMES and name.startswith(INFO)
+            ):  # names may be new at every step
                 return -1
-            self.places[name] = self._place(name)
+            self.places[name] = self._register_name(name)
             if self.places[name] < 0 and not self.full:
                 self.full = True
                 self.warn(f"a run has room for {FOR_INFO} metrics; {name!r} and further names are left out")
         return self.places[name]
 
-    def _place(self, name: str) -> int:
+    def _register_name(self, name: str) -> int:
         store = self.store
         assert store is not None
         text = (whole := name.encode(errors="replace").replace(b"\0", b"?")).decode()
@@ -52,11 +54,11 @@ class NamedNumbers:
             text = f"{whole[: NAME_BYTES - 9].decode(errors='ignore')}-{crc32(whole):08x}"
         store.lock.acquire()
         try:
-            there = names(store)
+            there = list_names(store)
             if text in there:
                 return there.index(text)
             place = len(there)
-            if place >= (FOR_INFO if name.startswith(INFO) else NAMES):
+            if place >= (FOR_INFO if name.startswith(INFO) else MAX_NAMES):
                 return -1
             at = store.names + place * NAME_BYTES
             store.memory[at : at + NAME_BYTES] = text.encode().ljust(NAME_BYTES, b"\0")
@@ -67,7 +69,7 @@ class NamedNumbers:
             store.lock.release()
 
 
-def names(store: Store) -> list[str]:
+def list_names(store: Store) -> list[str]:
     """The names so far, in the order of their places."""
     count = int(store.control[Word.NAMES])
     store.fence()

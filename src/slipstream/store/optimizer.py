@@ -27,10 +27,14 @@ VERSION, STEPS = int(Header.VERSION), int(Header.STEPS)
 STATE = {"adam": ("exp_avg", "exp_avg_sq"), "rmsprop": ("square_avg",), "sgd": ()}
 
 
-def state_layout(
-    kind: Kind, size: int, options: Rule | None = None, target: bool = False, replicas: int = 0,
+def get_state_layout(
+    kind: Kind,
+    size: int,
+    options: Rule | None = None,
+    target: bool = False,
+    replicas: int = 0,
     by_kl: bool = False,
-) -> tuple[tuple[str, int], ...]:  # fmt: skip
+) -> tuple[tuple[str, int], ...]:
     """Name and number of float32 elements of each piece of state of an optimizer over `size` weights.
 
     A target network is one more piece: whatever holds for weights and their optimizer holds for it. Workers with
@@ -56,7 +60,7 @@ class Arithmetic(Protocol):
     def step(
         self, gradient: Gradient, before: list[Gradient], after: list[Gradient], count: float, rate: float
     ) -> None: ...
-    def polyak(self, weights: Gradient, before: Gradient, after: Gradient, tau: float) -> None: ...
+    def update_target(self, weights: Gradient, before: Gradient, after: Gradient, tau: float) -> None: ...
 
 
 class State(NamedTuple):
@@ -74,11 +78,19 @@ class SharedOptimizer:
     """
 
     def __init__(
-        self, store: Store, kind: Kind, epsilon: float, decay: float, moment_sizes: tuple[int, ...] = (),
-        options: Rule | None = None, target_update: TargetUpdate | None = None, weight_decay: float = 0.0,
-        arithmetic: Arithmetic | None = None, max_norm: float | None = None,
+        self,
+        store: Store,
+        kind: Kind,
+        epsilon: float,
+        decay: float,
+        moment_sizes: tuple[int, ...] = (),
+        options: Rule | None = None,
+        target_update: TargetUpdate | None = None,
+        weight_decay: float = 0.0,
+        arithmetic: Arithmetic | None = None,
+        max_norm: float | None = None,
         by_kl: step_size.StepSize | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
 
         `target_update` returns the Polyak coefficient, given the updates since the target's last one; 1 is a hard
@@ -101,24 +113,26 @@ class SharedOptimizer:
             arithmetic.fused and not (self.replicas or weight_decay) and self.options.delay_compensation == "none"
         )
         self.everything = [slice(0, store.layout.weights)]
-        self.states = {(id(slot), i): self._state(slot, i) for slot in store.slots for i in range(self.replicas or 1)}
+        self.states = {
+            (id(slot), i): self._view_state(slot, i) for slot in store.slots for i in range(self.replicas or 1)
+        }
 
-    def _state(self, slot: Slot, replica: int) -> State:
+    def _view_state(self, slot: Slot, replica: int) -> State:
         size = len(slot.weights)
         arrays = [slot.replica(replica) if self.replicas else slot.weights]
         arrays += [slot.optimizer[name][replica * size : (replica + 1) * size] for name in STATE[self.kind]]
         return State(arrays, as_memoryview(slot.optimizer["step"][replica : replica + 1]))
 
-    def _awake(self, idle: list[tuple[int, int]]) -> list[slice]:
+    def _list_active_spans(self, idle: list[tuple[int, int]]) -> list[slice]:
         """The weights between the spans that rest."""
         ends = [0, *(at for span in idle for at in span), self.everything[0].stop]
         return [slice(a, b) for a, b in zip(ends[::2], ends[1::2], strict=True) if a < b]
 
     def step(self, slot: Slot, gradient: NDArray[np.float32], learning_rate: float, replica: int = 0) -> None:
-        """One optimizer step on the weights of `slot` (on a worker's own, where it has some)."""
+        """Apply one optimizer step to the weights of `slot`, or to a worker's replica if it has one."""
         before, after = self.states[id(slot.source or slot), replica], self.states[id(slot), replica]
         idle = [(first, end) for first, end in self.resting if self.arithmetic.is_zero(gradient[first:end])]
-        awake = self._awake(idle) if idle else self.everything
+        awake = self._list_active_spans(idle) if idle else self.everything
         if self.weight_decay:
             self._shrink(after.arrays[0], awake, learning_rate)
         after.count[0] = before.count[0] + 1.0
@@ -192,7 +206,7 @@ class SharedOptimizer:
             rate = self.slower(rate, float(np.dot(shares, stale)))
         if self.replicas:
             self.meet(slot, used[0].worker)
-        mean = self._mean(gradients, shares, stale)
+        mean = self._average_gradients(gradients, shares, stale)
         if self.max_norm is not None:
             mean = mean.copy() if mean is gradients[0] else mean
             self._clip(mean, self.max_norm, len(used))
@@ -232,12 +246,12 @@ class SharedOptimizer:
             return
         if part < 1:
             before, after = ((s.optimizer["target"]) for s in (slot.source or slot, slot))
-            self.arithmetic.polyak(slot.weights, before, after, part)
+            self.arithmetic.update_target(slot.weights, before, after, part)
         else:
             slot.optimizer["target"][:] = slot.weights
         slot.numbers[Header.TARGET] = version
 
-    def _mean(self, gradients: list[Gradient], shares: list[float], stale: list[int]) -> Gradient:
+    def _average_gradients(self, gradients: list[Gradient], shares: list[float], stale: list[int]) -> Gradient:
         if self.options.stale == "scale":
             shares = [share / (1 + s) for share, s in zip(shares, stale, strict=True)]
         if len(gradients) == 1:

@@ -32,13 +32,13 @@ from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError
 from slipstream.store.contribution import Contribution
-from slipstream.store.counters import RING, ROW, Counter, Phase
+from slipstream.store.counters import EPISODE_RING_SIZE, ROW, Counter, Phase
 from slipstream.store.layout import (
-    EPISODE,
+    CACHE_LINE,
+    EPISODE_FIELDS,
     INFO_BYTES,
-    LINE,
+    MAX_NAMES,
     MESSAGE_HEAD,
-    NAMES,
     STORE_MAGIC,
     Header,
     Layout,
@@ -47,16 +47,16 @@ from slipstream.store.layout import (
     Stage,
     Word,
     as_memoryview,
-    checksum,
-    layout_from,
+    compute_checksum,
+    layout_from_dict,
 )
-from slipstream.store.recording import PACKED, Recorder, packed, piecewise
+from slipstream.store.recording import PACKED, Recorder, checksum_parameters, pack_entries
 from slipstream.store.timing import Spans
 from slipstream.system.files import open_descriptor
 from slipstream.system.locks import Lock as Lock
 from slipstream.system.resources import HAS_ORDERED_MEMORY
 from slipstream.system.shared_memory import Segment as Segment
-from slipstream.system.shared_memory import mapped, usual_places
+from slipstream.system.shared_memory import list_segment_directories, map_file
 from slipstream.system.shared_memory import sweep as sweep
 from slipstream.system.wakeup import Bell
 
@@ -64,12 +64,12 @@ from slipstream.system.wakeup import Bell
 def create(
     layout: Layout, weights: NDArray[np.float32], room: Path, place: str, moments: NDArray[np.float64] | None = None
 ) -> list[Segment]:
-    """A store of version 0 in a segment of its own; with `place` replay is in a second one, in that directory.
+    """Create a store of version 0 in a new segment. With `place`, the replay buffer gets a segment in that directory.
 
     Raises:
         ConfigError: there is no room; `room` is where the store goes if it finds none elsewhere.
     """
-    places = [*usual_places(), str(room)]
+    places = [*list_segment_directories(), str(room)]
     sweep(*places, *([place] if place else []))
     made: list[Segment] = []
     try:
@@ -82,7 +82,7 @@ def create(
                     f"{e.strerror or e}; name a directory with room, or lower replay.capacity"
                 ) from None
             layout = replace(layout, apart=made[0].path)
-        made.insert(0, Segment.create(layout.regions()[1], places))
+        made.insert(0, Segment.create(layout.locate_regions()[1], places))
         initialize(made[0].path, layout, weights, moments)
     except BaseException:
         for segment in made:
@@ -95,8 +95,8 @@ def initialize(
     path: str, layout: Layout, weights: NDArray[np.float32], moments: NDArray[np.float64] | None = None
 ) -> None:
     """Write the layout and version 0 into a fresh segment; the optimizer's state begins at 0, and moments not given."""
-    at, size = layout.regions()
-    encoded = layout.encoded()
+    at, size = layout.locate_regions()
+    encoded = layout.encode_header()
     with open(open_descriptor(path, create=False), "r+b") as file:
         os.ftruncate(file.fileno(), size)
         with mmap.mmap(file.fileno(), size) as memory:
@@ -109,14 +109,14 @@ def initialize(
             for worker in range(layout.replicas):
                 slot.replica(worker)[:] = weights
             if layout.checksums:
-                slot.header[Header.CHECKSUM] = checksum(slot.weights)
+                slot.header[Header.CHECKSUM] = compute_checksum(slot.weights)
             del slot
             memory[8 : 8 + len(encoded)] = encoded
             memory[:8] = STORE_MAGIC
 
 
 CHECKSUM_EVERY = 100  # versions between checksums of the weights in the record
-MANY = 1024  # moments from which on it pays to see whether a slot has them already
+LAZY_COPY_MIN_SIZE = 1024  # moments from which on it pays to see whether a slot has them already
 
 
 class Store:
@@ -124,24 +124,24 @@ class Store:
 
     def __init__(self, path: str, worker: int | None = None, recorder: Recorder | None = None) -> None:
         """Open the store at `path`. `worker` says whose row of counters this handle keeps."""
-        self.memory = mapped(path)
+        self.memory = map_file(path)
         if self.memory[:8] != STORE_MAGIC:
             raise ConfigError(f"{path}: not a parameter store")
         text = self.memory[16 : 16 + int.from_bytes(self.memory[8:16], "little")]
         fields = json.loads(text)
-        self.layout = layout = layout_from(fields)
+        self.layout = layout = layout_from_dict(fields)
         self.recorder = recorder
         self.worker = worker
-        at, _ = layout.regions()
+        at, _ = layout.locate_regions()
         memory = self.memory
-        self.control = np.frombuffer(memory, np.int64, LINE, at["control"])
+        self.control = np.frombuffer(memory, np.int64, CACHE_LINE, at["control"])
         self.rows = np.frombuffer(memory, np.float64, ROW * layout.workers, at["rows"]).reshape(-1, ROW)
-        rings = np.frombuffer(memory, np.float64, EPISODE * RING * layout.workers, at["rings"])
-        self.rings = rings.reshape(-1, RING, EPISODE)
+        rings = np.frombuffer(memory, np.float64, EPISODE_FIELDS * EPISODE_RING_SIZE * layout.workers, at["rings"])
+        self.rings = rings.reshape(-1, EPISODE_RING_SIZE, EPISODE_FIELDS)
         self.infos = np.frombuffer(memory, np.uint8, INFO_BYTES * layout.workers, at["infos"]).reshape(-1, INFO_BYTES)
         self.names = at["names"]
-        named = np.frombuffer(memory, np.float64, 2 * NAMES * layout.workers, at["named"])
-        self.all_named = named.reshape(layout.workers, NAMES, 2)  # sum and count of each, of every worker
+        named = np.frombuffer(memory, np.float64, 2 * MAX_NAMES * layout.workers, at["named"])
+        self.all_named = named.reshape(layout.workers, MAX_NAMES, 2)  # sum and count of each, of every worker
         self.named = as_memoryview(self.all_named[worker or 0].reshape(-1))
         n = (layout.workers if layout.offers else 0) + 1
         self.gradients = np.frombuffer(memory, np.float32, n * layout.weights, at["gradients"]).reshape(n, -1)
@@ -149,7 +149,7 @@ class Store:
         # where replay is: the memory, and the place in it
         self.replay: tuple[Any, int] = (memory, at["replay"])
         if layout.apart:
-            self.replay = mapped(layout.apart, scattered=True), 0
+            self.replay = map_file(layout.apart, scattered=True), 0
         self.offers = at["offers"]
         offers = np.frombuffer(memory, np.uint8, (n - 1) * layout.head_bytes, self.offers)
         self.all_offers = offers.reshape(n - 1, layout.head_bytes)
@@ -173,7 +173,7 @@ class Store:
 
     @cached_property
     def bell(self) -> Bell:
-        """What wakes this seat, and by which it wakes others."""
+        """This process's wake-up channel, with which it also wakes others."""
         return Bell(self.lock.fd, self.worker if self.worker is not None else -1)
 
     def is_stopped(self) -> bool:
@@ -218,7 +218,7 @@ class Store:
             into.held = into.gathered = -1
         row[READS] += 1
         into.held, into.gathered = numbers[Header.TARGET], numbers[Header.MOMENTS]
-        if not plain and self.layout.checksums and checksum(into.weights) != numbers[Header.CHECKSUM]:
+        if not plain and self.layout.checksums and compute_checksum(into.weights) != numbers[Header.CHECKSUM]:
             row[Counter.READS_BAD] += 1
         version: int = numbers[VERSION]
         return version
@@ -266,7 +266,7 @@ class Store:
             self._words[Word.HOLDER] = (self.worker or 0) + 1
             row[Counter.PHASE] = Phase.APPLY
             got = self.spans.add(Counter.T_WAIT, begun)
-            slot = self._copied(lazy)
+            slot = self._copy_to_next_slot(lazy)
             before = slot.numbers[VERSION]
             yield slot
             self._publish(slot)
@@ -279,15 +279,15 @@ class Store:
     @contextmanager
     def transaction(self, lazy: bool = False) -> Iterator[Slot]:
         """The part of `update` inside the lock, for a caller that holds it."""
-        slot = self._copied(lazy)
+        slot = self._copy_to_next_slot(lazy)
         yield slot
         self._publish(slot)
 
-    def _copied(self, lazy: bool) -> Slot:
+    def _copy_to_next_slot(self, lazy: bool) -> Slot:
         """The next slot, with all that the current one holds. Many moments are copied only if it has others."""
         tick, slots = self.tick, self.slots
         slot, now = slots[(tick + 1) % len(slots)], slots[tick % len(slots)]
-        if self.layout.moments < MANY:
+        if self.layout.moments < LAZY_COPY_MIN_SIZE:
             slot.rest[:] = now.rest
         else:
             # in case this writer is killed midway
@@ -307,7 +307,7 @@ class Store:
     def _publish(self, slot: Slot) -> None:
         slot.fill()
         if self.layout.checksums and not slot.numbers[Header.CHECKSUM]:
-            slot.numbers[Header.CHECKSUM] = checksum(slot.weights)
+            slot.numbers[Header.CHECKSUM] = compute_checksum(slot.weights)
         if slot.numbers[Header.MOMENTS] <= 0:  # the moments were not declared unchanged
             slot.numbers[Header.MOMENTS] = slot.numbers[TICK]
         self.fence()
@@ -326,9 +326,9 @@ class Store:
         tick, version, steps, index = slot.numbers[: Header.ENTRIES + 1]
         taken, pieces = 0, b""
         if version % every == 0:
-            taken, pieces = checksum(slot.weights), piecewise(slot.weights, self.layout.pieces)
+            taken, pieces = compute_checksum(slot.weights), checksum_parameters(slot.weights, self.layout.pieces)
             slot.numbers[Header.CHECKSUM] = taken
-        entries = packed(tick, version, steps, taken, contributions)
+        entries = pack_entries(tick, version, steps, taken, contributions)
         while True:
             try:
                 if pieces:
@@ -351,7 +351,7 @@ class Store:
             self.control[Word.SAMPLE_WANTED] = 0
 
     def offer(self, worker: int) -> tuple[int, NDArray[np.float64]]:
-        """Where a worker of rule `sync` leaves what belongs to its gradient: its numbers (a byte offset), moments."""
+        """Return a synchronous worker's mailbox: the byte offset of its metadata, and its moments."""
         at = self.offers + worker * self.layout.head_bytes
         return at, np.frombuffer(self.memory, np.float64, self.layout.moments, at + MESSAGE_HEAD)
 

@@ -15,7 +15,7 @@ import numpy as np
 
 from slipstream.config.registry import names
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, brief, reading
+from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import Arrays
 from slipstream.store.policy_limits import check_sizes
@@ -26,15 +26,33 @@ SUFFIX = ".safetensors"
 PREFIX = "network."  # of the weights' names
 FLAT = ""  # the name of the whole flat vector, in a policy that was copied out of a run's directory
 OPTIONS = (
-    "algorithm", "algo", "net", "policies", "agent_id", "hierarchy", "explore", "kernels", "seed", "copies",
-    "exclusive", "normalize_observations", "normalize_rewards", "normalize_epsilon", "unit_invariant", "reward_scale",
-    "observation_offset", "observation_scale", "revised_traffic", "revised_adapters", "autograd",
-)  # fmt: skip
+    "algorithm",
+    "algo",
+    "net",
+    "policies",
+    "agent_id",
+    "hierarchy",
+    "explore",
+    "kernels",
+    "seed",
+    "copies",
+    "exclusive",
+    "normalize_observations",
+    "normalize_rewards",
+    "normalize_epsilon",
+    "unit_invariant",
+    "reward_scale",
+    "observation_offset",
+    "observation_scale",
+    "revised_traffic",
+    "revised_adapters",
+    "autograd",
+)
 
 
 @dataclass(frozen=True)
 class Usage:
-    """What training has shown about the use of a policy; 0 is unknown.
+    """Observations from training about how the policy is used; 0 means unknown.
 
     Attributes:
         samples: its deterministic actions are clearly worse, so it samples by default.
@@ -93,12 +111,12 @@ class PolicyFile:
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            checkpoint.write_part(path, values | {"checksum": _checksum(values, arrays)}, arrays)
+            checkpoint.write_part(path, values | {"checksum": _compute_checksum(values, arrays)}, arrays)
         except OSError as e:
             raise ConfigError(f"{path}: cannot be written: {e.strerror}") from None
 
 
-def _checksum(values: Json, arrays: Arrays) -> str:
+def _compute_checksum(values: Json, arrays: Arrays) -> str:
     digest = blake2b(json.dumps(values).encode(), digest_size=16)
     for name in sorted(arrays):
         digest.update(f"{name} {arrays[name].dtype} {arrays[name].shape}".encode() + arrays[name].tobytes())
@@ -125,9 +143,9 @@ def read(path: Path) -> PolicyFile:
     Raises:
         ConfigError: it is no policy file, is damaged or cut off, or is of a newer format.
     """
-    with reading(f"{path}: not a valid policy file"):
+    with explain_read_errors(f"{path}: not a valid policy file"):
         file = _read_marked(path) if is_marked(path) else _read_detached(path)
-        if problem := _unsafe(file.options):
+        if problem := _find_unsafe_option(file.options):
             raise ValueError(problem)
         net = file.options.get("net", {}) | ({"torso": None} if file.custom_torso else {})
         check_sizes(file.options | {"net": net}, file.description, file.weights)
@@ -146,7 +164,7 @@ def _read_detached(path: Path) -> PolicyFile:
         raise ConfigError(f"{path}: not a Slipstream policy file{hint}") from None
     options = {name: config[name] for name in OPTIONS if name in config}
     description = state.get("parts", {}).get("environment")
-    if problem := _unsafe(options) or ("" if description else "it has no spaces"):
+    if problem := _find_unsafe_option(options) or ("" if description else "it has no spaces"):
         raise ConfigError(f"{path} is a part of a run, and {problem}; load it from that run's directory")
     file = PolicyFile(options, weights, arrays["moments"], description, config["env"], config["env_kwargs"])
     file.steps, file.version = state["steps"], state["version"]
@@ -160,8 +178,10 @@ def _read_marked(path: Path) -> PolicyFile:
     except (ConfigError, LookupError, TypeError, AttributeError):
         raise ConfigError(f"{path}: the policy file is cut off or damaged") from None
     if number != FORMAT:
-        raise ConfigError(f"{path}: policy format {brief(number)}, but this version reads {FORMAT}; upgrade Slipstream")
-    if stated != _checksum(values, arrays):
+        raise ConfigError(
+            f"{path}: policy format {abbreviate_value(number)}, but this version reads {FORMAT}; upgrade Slipstream"
+        )
+    if stated != _compute_checksum(values, arrays):
         raise ConfigError(f"{path}: the policy file is damaged (its checksum differs)")
     del values[MARKER]
     weights = {name: arrays[PREFIX + name] for name in values.pop("order")}
@@ -169,8 +189,8 @@ def _read_marked(path: Path) -> PolicyFile:
     return PolicyFile(weights=weights, moments=arrays["moments"], **values)
 
 
-def _unsafe(options: Json) -> str:
-    """What in these options could name code or files; empty if nothing does."""
+def _find_unsafe_option(options: Json) -> str:
+    """Name an option that could refer to code or files; the text is empty if there is none."""
     if others := sorted(set(options) - set(OPTIONS)):
         return f"it sets {others[0]!r}"
     if options["algorithm"] not in names("algorithm"):

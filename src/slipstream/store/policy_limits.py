@@ -12,11 +12,11 @@ from typing import Any
 
 from slipstream.config import arguments
 from slipstream.config.values import Json
-from slipstream.errors import brief
+from slipstream.errors import abbreviate_value
 from slipstream.store.checkpoint import Arrays
 
-SPARE, RATIO = 2**21, 16  # a file may describe SPARE + RATIO * its number of weights
-MODULE = 2**12  # the numbers that weigh as much as the Python objects of one layer
+BASE_ALLOWANCE, MAX_RATIO = 2**21, 16  # a file may describe BASE_ALLOWANCE + MAX_RATIO * its weights
+LAYER_OVERHEAD = 2**12  # the numbers that weigh as much as the Python objects of one layer
 PER_PIXEL = {"nature": 512, "nips": 128, "a3c": 256, "impala": 128}  # weights of a CNN's linear layer
 PER_CELL = 4096  # the same of the CNNs for small grids
 
@@ -24,83 +24,85 @@ PER_CELL = 4096  # the same of the CNNs for small grids
 def check_sizes(options: Json, description: Json | None, weights: Arrays) -> None:
     """Raise ValueError where the options or the description state a size past the limit, or none at all."""
     stored = sum(array.size for array in weights.values())
-    limit = SPARE + RATIO * stored
-    for what, size in _sizes(options, description):
+    limit = BASE_ALLOWANCE + MAX_RATIO * stored
+    for what, size in _list_sizes(options, description):
         if size > limit:
             raise ValueError(f"{what} would take {size:,} numbers; the limit for {stored:,} weights is {limit:,}")
 
 
-def _counts(values: Any) -> list[int]:
+def _check_counts(values: Any) -> list[int]:
     values = arguments.decode(values)
     if type(values) not in (list, tuple) or not all(type(n) is int and 0 <= n < 2**63 for n in values):
-        raise ValueError(f"{brief(values)} are no sizes")
+        raise ValueError(f"{abbreviate_value(values)} are no sizes")
     return list(values)
 
 
-def _volume(shape: Any) -> int:
-    return math.prod(max(n, 1) for n in _counts(shape))
+def _count_elements(shape: Any) -> int:
+    return math.prod(max(n, 1) for n in _check_counts(shape))
 
 
-def _leaves(space: Json) -> Iterator[Json]:
+def _list_leaves(space: Json) -> Iterator[Json]:
     if "dict" in space or "tuple" in space:
         for part in [part for _, part in space["dict"]] if "dict" in space else space["tuple"]:
-            yield from _leaves(part)
+            yield from _list_leaves(part)
     else:
         yield space
 
 
-def _total(counts: Any) -> int:
-    return sum(map(_total, counts)) if type(counts) in (list, tuple) else _volume([counts])
+def _sum_counts(counts: Any) -> int:
+    return sum(map(_sum_counts, counts)) if type(counts) in (list, tuple) else _count_elements([counts])
 
 
-def _width(space: Json, byte: float = 1.0) -> int:
+def _count_features(space: Json, byte: float = 1.0) -> int:
     """The numbers of an encoded element of a space; each of dtype uint8 counts as `byte`."""
     total = 0
-    for leaf in _leaves(space):
+    for leaf in _list_leaves(space):
         dtype = leaf.get("dtype", "int64")
         if dtype.rstrip("0123456789") not in ("float", "int", "uint", "bool"):
-            raise ValueError(f"a space has the dtype {brief(dtype)}")
-        total += _total([leaf.get("n", []), leaf.get("nvec", [])]) + _volume(leaf.get("binary", []))
-        total += int(_volume(leaf.get("shape", [])) * (byte if dtype == "uint8" else 1))
+            raise ValueError(f"a space has the dtype {abbreviate_value(dtype)}")
+        total += _sum_counts([leaf.get("n", []), leaf.get("nvec", [])]) + _count_elements(leaf.get("binary", []))
+        total += int(_count_elements(leaf.get("shape", [])) * (byte if dtype == "uint8" else 1))
     return total
 
 
-def _sizes(options: Json, env: Json | None) -> Iterator[tuple[str, int]]:
+def _list_sizes(options: Json, env: Json | None) -> Iterator[tuple[str, int]]:
     if env is None:
-        yield "its network", _network(options, 1, [], 1)
+        yield "its network", _estimate_weight_count(options, 1, [], 1)
         return
     team, seen = env["team"], env["observation_space"]
     if any(type(arguments.decode(data)) is range for data in (env["offset"], env["scale"], team and team["ids"])):
         raise ValueError("a range stands for a list")
     spaces = [seen, env["action_space"], *(space for kind in (team["kinds"] if team else ()) for space in kind)]
-    yield "its spaces", sum(_width(space, byte=1 / 8) for space in spaces)
-    yield "its observations", _volume(env["shape"]) // (8 if env["dtype"] == "uint8" else 1)
-    yield "its actions", _outputs(env["head"])
+    yield "its spaces", sum(_count_features(space, byte=1 / 8) for space in spaces)
+    yield "its observations", _count_elements(env["shape"]) // (8 if env["dtype"] == "uint8" else 1)
+    yield "its actions", _count_outputs(env["head"])
     groups = [(env["shape"], env["head"])]
     if team:
-        if max(_counts(team["network"])) >= len(team["groups"]) or len(team["network"]) != len(team["kind"]):
+        if max(_check_counts(team["network"])) >= len(team["groups"]) or len(team["network"]) != len(team["kind"]):
             raise ValueError("an agent has no network")
-        kinds = [_width(observed) + _width(acted) for observed, acted in team["kinds"]]
+        kinds = [_count_features(observed) + _count_features(acted) for observed, acted in team["kinds"]]
         widths = [kinds[i] for i in team["kind"]]
         row = max(widths) + len(widths) * bool(team["seen"]["agent_id"])
-        row += _total(team.get("state") or widths) if team["seen"]["central"] else 0
+        row += _sum_counts(team.get("state") or widths) if team["seen"]["central"] else 0
         yield "its agents' observations", len(widths) * row
-        groups = [(shape if own <= _volume(shape) else [own], head) for _, shape, own, head in team["groups"]]
+        groups = [(shape if own <= _count_elements(shape) else [own], head) for _, shape, own, head in team["groups"]]
     total = 0
     for shape, head in groups:
-        features, images = _volume(shape), [_counts(shape)]
+        features, images = _count_elements(shape), [_check_counts(shape)]
         if env["images_apart"]:
-            features = _width(seen)
-            images = [_counts(leaf.get("shape", [])) for leaf in _leaves(seen) if leaf.get("dtype") == "uint8"]
-        total += _network(options, features, images, _outputs(head))
+            features = _count_features(seen)
+            images = [
+                _check_counts(leaf.get("shape", [])) for leaf in _list_leaves(seen) if leaf.get("dtype") == "uint8"
+            ]
+        total += _estimate_weight_count(options, features, images, _count_outputs(head))
     yield "its network", total
 
 
-def _outputs(head: Json) -> int:
-    return _total([head["sizes"], head.get("numbers", 0)])
+def _count_outputs(head: Json) -> int:
+    return _sum_counts([head["sizes"], head.get("numbers", 0)])
 
 
-def _network(options: Json, features: int, images: list[list[int]], outputs: int) -> int:
+def _estimate_weight_count(options: Json, features: int, images: list[list[int]], outputs: int) -> int:
     """About the number of a network's weights; `images` are the shapes of the inputs that may go through a CNN."""
     net, algo = options.get("net", {}), options.get("algo", {})
     torso, total = net.get("torso", "auto"), 0
@@ -111,21 +113,21 @@ def _network(options: Json, features: int, images: list[list[int]], outputs: int
             name = "nature" if torso == "auto" and min(sides) >= 36 else torso
             total += math.prod(sides) * PER_PIXEL.get(name, PER_CELL)
             features = max(1, features - channels * math.prod(sides))
-    hidden = _counts(net.get("hidden", [64, 64]))
-    core, window = _counts([net.get("core_size", 64), net.get("window", 16)])
-    critics, *atoms = _counts([algo.get(name, 0) for name in ("critics", "quantiles", "atoms")])
+    hidden = _check_counts(net.get("hidden", [64, 64]))
+    core, window = _check_counts([net.get("core_size", 64), net.get("window", 16)])
+    critics, *atoms = _check_counts([algo.get(name, 0) for name in ("critics", "quantiles", "atoms")])
     widths = [features, *hidden, *([512] if total else [])]
     if net.get("core", "none") != "none":
         total += 4 * core * (core + widths[-1] + window)
         widths.append(core)
-    total += _dense([*widths, outputs * (1 if critics else max(1, *atoms))])
-    if value := _counts(net.get("value_hidden") or []):
-        total += max(critics, 1) * _dense([features + outputs, *value, max(1, *atoms)])
+    total += _count_dense_weights([*widths, outputs * (1 if critics else max(1, *atoms))])
+    if value := _check_counts(net.get("value_hidden") or []):
+        total += max(critics, 1) * _count_dense_weights([features + outputs, *value, max(1, *atoms)])
     if critics or "critic_hidden" in algo or "atoms" in algo:
-        inner = _counts(algo.get("critic_hidden") or hidden)
-        total += max(critics, 1) * _dense([features + outputs, *inner, max(1, *atoms)])
+        inner = _check_counts(algo.get("critic_hidden") or hidden)
+        total += max(critics, 1) * _count_dense_weights([features + outputs, *inner, max(1, *atoms)])
     return total
 
 
-def _dense(widths: list[int]) -> int:
-    return sum((a + 1) * (b + 1) + MODULE for a, b in pairwise(widths))
+def _count_dense_weights(widths: list[int]) -> int:
+    return sum((a + 1) * (b + 1) + LAYER_OVERHEAD for a, b in pairwise(widths))

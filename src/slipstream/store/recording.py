@@ -38,7 +38,7 @@ ENTRY = np.dtype(
         ("incarnation", "<u2"),
         ("kind", "<u1"),
         ("spare", "<u1", (3,)),
-        ("fingerprint", "<u4"),  # of the rollout (see `rollout.fingerprint`), 0: not taken
+        ("fingerprint", "<u4"),  # of the rollout (see `rollout.compute_fingerprint`), 0: not taken
     ]
 )
 PACKED = struct.Struct("<qqqqQddIHHB3xI")  # one ENTRY: filling an array's fields takes 20 times as long
@@ -48,19 +48,19 @@ PIECES = "parameters.bin"
 
 
 class Kind(IntEnum):
-    """What happened to a contribution."""
+    """The outcome of a contribution."""
 
     APPLIED = 1
     DROPPED = 2  # its gradient was not finite
     TAKEN = 3  # a rollout of an actor: in the batch that the next entry of another kind was made of
 
 
-def source_of(e: np.void) -> Source:
+def read_source(e: np.void) -> Source:
     """The rollout that an entry of kind TAKEN tells of."""
     return Source(*(int(e[n]) for n in ("worker", "incarnation", "rollout", "pulled", "fingerprint", "checksum")))
 
 
-def packed(tick: int, version: int, steps: int, checksum: int, contributions: Sequence[Any]) -> bytes:
+def pack_entries(tick: int, version: int, steps: int, checksum: int, contributions: Sequence[Any]) -> bytes:
     """The entries of one tick: each contribution, after the rollouts that were consumed for it."""
     made = []
     for c in contributions:
@@ -72,13 +72,13 @@ def packed(tick: int, version: int, steps: int, checksum: int, contributions: Se
     return b"".join(made)
 
 
-def piecewise(weights: NDArray[np.float32], begins: tuple[int, ...]) -> bytes:
+def checksum_parameters(weights: NDArray[np.float32], begins: tuple[int, ...]) -> bytes:
     """CRC-32 of each parameter (with the zeros that fill its last line), as little-endian numbers."""
     return np.array([crc32(weights[a:b].data) for a, b in pairwise((*begins, len(weights)))], "<u4").tobytes()
 
 
 class Recorder:
-    """Writes entries of `schedule.bin` by position. One a process or thread; needs no lock of its own.
+    """Writes entries of `schedule.bin` by position. Each process or thread has one, so it needs no lock.
 
     Beside it `parameters.bin` has a checksum of each parameter of every hundredth version, at that version's place.
     """
@@ -90,7 +90,7 @@ class Recorder:
             write_at(self.fd, MAGIC.ljust(HEADER, b"\0"), 0)
 
     def write(self, index: int, entries: bytes) -> None:
-        """Put packed entries at positions `index`, `index + 1`, …
+        """Write packed entries at positions `index`, `index + 1`, …
 
         Raises:
             OSError: not all could be written; may be tried again.
@@ -98,7 +98,7 @@ class Recorder:
         write_at(self.fd, entries, HEADER + index * ENTRY.itemsize)
 
     def write_pieces(self, index: int, checksums: bytes) -> None:
-        """Put the checksums of all parameters at position `index`.
+        """Write the checksums of all parameters at position `index`.
 
         Raises:
             OSError: not all could be written; may be tried again.
@@ -140,10 +140,10 @@ def read(path: str | Path, count: int | None = None) -> NDArray[np.void]:
     return np.frombuffer(raw, ENTRY, whole if count is None else count, HEADER)
 
 
-def plain(value: object) -> Any:
+def to_strict_json(value: object) -> Any:
     """Values as strict JSON has them: numbers that are not finite are texts."""
     if isinstance(value, dict):
-        return {k: plain(v) for k, v in value.items()}
+        return {k: to_strict_json(v) for k, v in value.items()}
     if isinstance(value, list | tuple):
-        return [plain(v) for v in value]
+        return [to_strict_json(v) for v in value]
     return str(value) if isinstance(value, float) and not math.isfinite(value) else value

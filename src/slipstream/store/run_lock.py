@@ -43,7 +43,7 @@ def claim(directory: Path) -> int:
     fd = open_descriptor(directory / ".lock")
     owner = os.read(fd, 32).decode(errors="replace").partition("\n")[0]
     busy = True
-    for _ in range(3):  # on Windows, `trainer` holds the lock for a moment
+    for _ in range(3):  # on Windows, `find_trainer` holds the lock for a moment
         with suppress(BlockingIOError):
             busy = not lock_file(fd, wait=False) and bool(owner) and _has_recent_writes(directory)
             break
@@ -76,7 +76,7 @@ def note_sigterm_handler(fd: int) -> None:
             write_at(fd, f"{os.getpid()}\n{HANDLER}".encode(), 0)
 
 
-def trainer(directory: Path) -> int | None:
+def find_trainer(directory: Path) -> int | None:
     """Return the process that holds the run directory's lock, or None."""
     file = directory / ".lock"
     with suppress(OSError, ValueError):

@@ -12,15 +12,15 @@ from numpy.typing import NDArray
 Vector = NDArray[np.float64]
 
 
-def stats_size(features: int) -> int:
+def get_stats_size(features: int) -> int:
     """Length of the vector that holds the moments of `features` features."""
     return 1 + 2 * features
 
 
-def stats_of(x: NDArray[np.floating]) -> Vector:
+def compute_moments(x: NDArray[np.floating]) -> Vector:
     """Moments of the rows of `x [N, D]`."""
     n, d = x.shape
-    out = np.zeros(stats_size(d))
+    out = np.zeros(get_stats_size(d))
     if n:
         wide = x.astype(np.float64)
         mean = wide.mean(axis=0)
@@ -57,8 +57,8 @@ def merge_each(into: Vector, other: Vector, sizes: tuple[int, ...]) -> None:
         at += length
 
 
-def difference_of_each(total: Vector, before: Vector, sizes: tuple[int, ...]) -> Vector:
-    """What `merge_each` has added to `before` to make `total`."""
+def subtract_each(total: Vector, before: Vector, sizes: tuple[int, ...]) -> Vector:
+    """Return the moments that `merge_each` has added to `before` to make `total`."""
     difference, at = total - before, 0
     for length in sizes:
         new, old, out = (a[at : at + length] for a in (total, before, difference))
@@ -73,7 +73,7 @@ def difference_of_each(total: Vector, before: Vector, sizes: tuple[int, ...]) ->
     return difference
 
 
-def mean_and_scale(moments: Vector, floor: float = 1e-8) -> tuple[Vector, Vector]:
+def compute_mean_and_scale(moments: Vector, floor: float = 1e-8) -> tuple[Vector, Vector]:
     """Mean and 1/std, each `[D]`. A feature that never varied is left unscaled, never divided by 0.
 
     Before two rows have been seen the scale is 1.
@@ -86,7 +86,7 @@ def mean_and_scale(moments: Vector, floor: float = 1e-8) -> tuple[Vector, Vector
     return moments[1 : 1 + d].copy(), scale
 
 
-def invariant_mean_and_scale(moments: Vector) -> tuple[Vector, Vector]:
+def compute_invariant_mean_and_scale(moments: Vector) -> tuple[Vector, Vector]:
     """Mean and 1/std, each `[D]`, with no threshold that has a unit: a feature that has not varied has scale 0.
 
     A standard deviation below float32's resolution at the mean is rounding, not variation.

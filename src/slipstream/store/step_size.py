@@ -10,8 +10,8 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.layout import Slot
 
 STATE = "rate_factor"  # its name in the optimizer's state; 0 stands for the initial factor, 1
-LOWEST = 0.01
-SLOWER, FASTER = 0.5, 1.5  # the largest changes after one batch
+MIN_FACTOR = 0.01
+MIN_CHANGE, MAX_CHANGE = 0.5, 1.5  # the largest changes after one batch
 
 
 @dataclass(frozen=True)
@@ -31,4 +31,4 @@ class StepSize:
         if not samples or math.isnan(total):
             return factor
         change = math.sqrt(self.desired * samples / max(total, 1e-30))
-        return min(1.0, max(LOWEST, factor * min(FASTER, max(SLOWER, change))))
+        return min(1.0, max(MIN_FACTOR, factor * min(MAX_CHANGE, max(MIN_CHANGE, change))))

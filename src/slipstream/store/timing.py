@@ -32,12 +32,12 @@ SPAN = np.dtype(
 PACKED = struct.Struct("<ddqiI")  # one SPAN
 MAGIC = b"SLIPSPA1"
 HEADER = 64  # bytes: magic, number of spans ever written
-KEPT = 1 << 18  # spans in a file: 8 MiB
+MAX_SPANS = 1 << 18  # spans in a file: 8 MiB
 WAIT, BLOCKED = int(Counter.T_WAIT), int(Counter.T_BLOCKED)
 
 
-def file_of(directory: Path, index: int, incarnation: int) -> Path:
-    """Where the spans of one incarnation of a worker are, in its run directory."""
+def get_trace_path(directory: Path, index: int, incarnation: int) -> Path:
+    """Return the path of the spans of one incarnation of a worker."""
     return directory / "workers" / f"{index}-{incarnation}.spans"
 
 
@@ -50,7 +50,7 @@ class Ring:
         Raises:
             OSError: there is no room for all of it (a mapped file must not run out of room later).
         """
-        size = HEADER + KEPT * SPAN.itemsize
+        size = HEADER + MAX_SPANS * SPAN.itemsize
         fd = open_descriptor(path)
         try:
             os.ftruncate(fd, 0)
@@ -67,7 +67,7 @@ class Ring:
 
     def write(self, what: int, begun: float, ended: float, version: int, amount: int) -> None:
         """Add a span; it counts once it is whole."""
-        at = HEADER + self.count % KEPT * 32
+        at = HEADER + self.count % MAX_SPANS * 32
         PACKED.pack_into(self.memory, at, begun, ended, version, amount, what)
         self.count += 1
         self.numbers[1] = self.count
@@ -82,7 +82,7 @@ class Spans:
         self.ring: Ring | None = None
 
     def add(self, what: int, begun: float, version: int = 0, amount: int = 0) -> float:
-        """Time since `begun` went to `what`, a counter of seconds; returns the time now.
+        """Add the time since `begun` to the counter `what`, and return the current time.
 
         Waiting for other processes (`T_BLOCKED`) is part of all waiting (`T_WAIT`).
         """
@@ -95,11 +95,11 @@ class Spans:
         return now
 
     def keep(self, file: Path, log: Callable[..., None]) -> None:
-        """From now on write every span to `file`; without room there the run continues without."""
+        """Write all further spans to `file`. If the disk is full, the run continues without a trace."""
         try:
             self.ring = Ring(file)
         except OSError as e:
-            log("warning", f"no trace of this worker, which needs {KEPT * SPAN.itemsize >> 20} MiB: {e.strerror}")
+            log("warning", f"no trace of this worker, which needs {MAX_SPANS * SPAN.itemsize >> 20} MiB: {e.strerror}")
 
 
 def read(file: Path) -> tuple[NDArray[np.void], int]:
@@ -107,8 +107,8 @@ def read(file: Path) -> tuple[NDArray[np.void], int]:
     with file.open("rb") as f:
         head = f.read(HEADER)
         whole = int.from_bytes(head[8:16], "little") if head[:8] == MAGIC else 0
-        spans = np.fromfile(f, SPAN, KEPT)
+        spans = np.fromfile(f, SPAN, MAX_SPANS)
         f.seek(8)
         now = int.from_bytes(f.read(8), "little")  # what was overwritten while we read is left out, and one half done
-    first = max(0, now - KEPT + 1)
-    return spans[np.arange(first, max(first, whole)) % KEPT], first
+    first = max(0, now - MAX_SPANS + 1)
+    return spans[np.arange(first, max(first, whole)) % MAX_SPANS], first

@@ -47,22 +47,44 @@ class TorchArithmetic:
         g, weights, *state = ([tensor] for tensor in (gradient, *tensors))
         if self.kind == "rmsprop":
             rmsprop(
-                weights, g, state[0], [], [], [counter], foreach=False,
-                lr=rate, alpha=self.decay, eps=self.epsilon, weight_decay=0.0, momentum=0.0, centered=False,
-            )  # fmt: skip
+                weights,
+                g,
+                state[0],
+                [],
+                [],
+                [counter],
+                foreach=False,
+                lr=rate,
+                alpha=self.decay,
+                eps=self.epsilon,
+                weight_decay=0.0,
+                momentum=0.0,
+                centered=False,
+            )
         elif self.kind == "adam":
             if self.flush:
                 torch.set_flush_denormal(True)
             torch._fused_adam_(
-                weights, g, state[0], state[1], [], [counter], amsgrad=False, maximize=False,
-                beta1=0.9, beta2=0.999, lr=rate, weight_decay=0.0, eps=self.epsilon,
-            )  # fmt: skip
+                weights,
+                g,
+                state[0],
+                state[1],
+                [],
+                [counter],
+                amsgrad=False,
+                maximize=False,
+                beta1=0.9,
+                beta2=0.999,
+                lr=rate,
+                weight_decay=0.0,
+                eps=self.epsilon,
+            )
             if self.flush:
                 torch.set_flush_denormal(False)
         else:
             weights[0].sub_(g[0], alpha=rate)
 
-    def polyak(self, weights: Array, before: Array, after: Array, tau: float) -> None:
+    def update_target(self, weights: Array, before: Array, after: Array, tau: float) -> None:
         """Move the target network the fraction `tau` towards the weights."""
         share = np.float32(tau)
         for first in range(0, len(after), BLOCK):  # which stay in the CPU's cache from line to line

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from time import perf_counter
 
-SPIN = 1e-3  # seconds for which a wait may be busy
-SELDOM = 255  # the most waits without spinning after a spin that failed
+SPIN_SECONDS = 1e-3  # seconds for which a wait may be busy
+MAX_SKIPPED_SPINS = 255  # the most waits without spinning after a spin that failed
 
 
 class Spinner:
@@ -23,9 +23,9 @@ class Spinner:
         if self.left:
             self.left -= 1
             return
-        end = perf_counter() + SPIN
+        end = perf_counter() + SPIN_SECONDS
         while perf_counter() < end:
             if done():
                 self.pause //= 2
                 return
-        self.left, self.pause = self.pause, min(2 * self.pause + 1, SELDOM)
+        self.left, self.pause = self.pause, min(2 * self.pause + 1, MAX_SKIPPED_SPINS)

@@ -8,8 +8,8 @@ import platform
 import sys
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3  # of malloc.h
-LARGEST = 32 * 2**20  # bytes of a block that is kept: the most that glibc takes
-KEPT = 512 * 2**20  # free bytes beyond which they are given back
+MMAP_THRESHOLD_BYTES = 32 * 2**20  # bytes of a block that is kept: the most that glibc takes
+TRIM_THRESHOLD_BYTES = 512 * 2**20  # free bytes beyond which they are given back
 
 
 def keep_freed_memory() -> None:
@@ -23,8 +23,8 @@ def keep_freed_memory() -> None:
     if tuned or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "") or platform.libc_ver()[0] != "glibc":
         return
     mallopt = ctypes.CDLL(None).mallopt
-    if mallopt(M_MMAP_THRESHOLD, LARGEST):
-        mallopt(M_TRIM_THRESHOLD, KEPT)
+    if mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES):
+        mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES)
 
 
 def return_freed_memory() -> None:

@@ -1,4 +1,4 @@
-"""What the user's system offers: its shell's quoting, a display, and the extras that exist for it."""
+"""Properties of the user's system: its shell's quoting, its display, and the extras that exist for it."""
 
 from __future__ import annotations
 

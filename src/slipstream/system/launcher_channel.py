@@ -12,27 +12,27 @@ from typing import Any
 LENGTH = struct.Struct("<Q")
 
 
-def framed(data: bytes) -> bytes:
+def frame_message(data: bytes) -> bytes:
     """A message as it is sent."""
     return LENGTH.pack(len(data)) + data
 
 
-def say(channel: socket.socket, message: dict[str, Any]) -> None:
-    """In a launcher: tell the process that is served; where it has ended, no process wants to know any more."""
+def send_message(channel: socket.socket, message: dict[str, Any]) -> None:
+    """Send a message from a launcher to its client, ignoring a client that has ended."""
     try:
-        channel.sendall(framed(json.dumps(message).encode()))
+        channel.sendall(frame_message(json.dumps(message).encode()))
     except ConnectionError:
         os._exit(1)
 
 
 def receive(channel: socket.socket) -> bytes:
     """Wait for a message; none when the other side has ended."""
-    head = exactly(channel, LENGTH.size)
-    return exactly(channel, LENGTH.unpack(head)[0]) if head else b""
+    head = receive_exactly(channel, LENGTH.size)
+    return receive_exactly(channel, LENGTH.unpack(head)[0]) if head else b""
 
 
-def exactly(channel: socket.socket, size: int) -> bytes:
-    """So many bytes, or none when the other side has ended."""
+def receive_exactly(channel: socket.socket, size: int) -> bytes:
+    """Receive exactly `size` bytes, or none if the other side has ended."""
     data = bytearray()
     while len(data) < size:
         part = b""

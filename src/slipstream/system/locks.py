@@ -100,7 +100,7 @@ class Lock:
             raise
 
     def release(self) -> None:
-        """Give the lock back."""
+        """Release the lock."""
         unlock_file(self.fd)
         self.mutex.release()
 

@@ -12,7 +12,7 @@ OWNER = "SLIPSTREAM_WORKER"  # in the environment of what a worker starts: the w
 
 
 def inherit() -> None:
-    """Have Linux make this process the parent of its descendants whose own parents end."""
+    """Make this process a Linux subreaper, which becomes the parent of its orphaned descendants."""
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 

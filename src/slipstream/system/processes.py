@@ -123,7 +123,7 @@ def kill_process(pid: int) -> None:
 
 
 def kill_session(leader: subprocess.Popen[bytes]) -> None:
-    """Kill a process that was started in a session of its own, with what it has started."""
+    """Kill a session leader and the processes that it has started."""
     if sys.platform != "win32":
         with suppress(ProcessLookupError):
             os.killpg(leader.pid, signal.SIGKILL)
@@ -134,7 +134,7 @@ def kill_session(leader: subprocess.Popen[bytes]) -> None:
 
 
 def call_after_fork(function: Callable[[], object]) -> None:
-    """Have every forked child call a function."""
+    """Register a function that every forked child calls."""
     if sys.platform != "win32":
         os.register_at_fork(after_in_child=function)
 

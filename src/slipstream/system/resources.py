@@ -1,4 +1,4 @@
-"""What the system grants a process, and what the process has used."""
+"""The resource limits and the resource usage of a process."""
 
 from __future__ import annotations
 

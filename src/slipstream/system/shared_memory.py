@@ -19,7 +19,7 @@ if sys.platform == "win32":
     from slipstream.system import windows
 
 NAME = re.compile(r"slipstream-(\d{1,9})-\w{8}\.segment")  # with the id of the process that made it
-ZEROS = 2**22  # bytes written at a time
+WRITE_BLOCK_BYTES = 2**22  # bytes written at a time
 
 
 def allocate(fd: int, size: int) -> None:
@@ -38,12 +38,12 @@ def allocate(fd: int, size: int) -> None:
     if sys.platform == "win32":  # NTFS has no holes unless it is asked for them
         os.ftruncate(fd, size)
         return
-    zeros = memoryview(bytes(min(size, ZEROS)))
-    for position in range(0, size, ZEROS):
+    zeros = memoryview(bytes(min(size, WRITE_BLOCK_BYTES)))
+    for position in range(0, size, WRITE_BLOCK_BYTES):
         write_at(fd, zeros[: size - position], position)
 
 
-def usual_places() -> list[str]:
+def list_segment_directories() -> list[str]:
     """The directories for segments that this system has, the fastest first."""
     if sys.platform == "win32":
         return [tempfile.gettempdir()]
@@ -107,7 +107,7 @@ class Segment:
         )
 
     def close(self) -> None:
-        """Give the memory back once every process has let go of it."""
+        """Release the segment. The system frees its memory after the last process has done so."""
         os.close(self.fd)
         if self.name is not None:
             with suppress(FileNotFoundError):
@@ -127,8 +127,8 @@ def sweep(*places: str) -> list[str]:
     return gone
 
 
-def mapped(path: str, scattered: bool = False) -> mmap.mmap:
-    """The whole of a file as memory; `scattered`: it is read here and there, and what lies around is not wanted."""
+def map_file(path: str, scattered: bool = False) -> mmap.mmap:
+    """Map a whole file. `scattered` announces random access, which disables read-ahead."""
     with open(open_descriptor(path, create=False), "r+b") as file:
         memory = mmap.mmap(file.fileno(), 0)
     if scattered and hasattr(mmap, "MADV_RANDOM"):

@@ -1,4 +1,4 @@
-"""One process that has imported everything forks a launcher for each command: where it waits, and how they find it.
+"""The standby process, which has imported everything and forks a launcher for each command.
 
 Only where the user asks for it: `SLIPSTREAM_STANDBY=300` in the environment, in seconds after the last command. It
 waits at a socket in a directory that is the user's alone, for commands whose workers would inherit what those of the
@@ -27,21 +27,21 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.system import pidfd
-from slipstream.system.launcher_channel import LENGTH, exactly, framed
+from slipstream.system.launcher_channel import LENGTH, frame_message, receive_exactly
 
 VARIABLE = "SLIPSTREAM_STANDBY"
 SHELLS_OWN = {"_", "PWD", "OLDPWD", "SHLVL", "COLUMNS", "LINES"}  # differ from command to command
 # Prefixes of variables that only libraries outside the launcher read; some of these set them.
 LATER = ("KMP_DUPLICATE_LIB_OK", "MUJOCO_", "PYGAME_", "PYOPENGL_", "PYTEST_", "SDL_", "TORCHINDUCTOR_")
 IMPORTED = ("slipstream", "torch", "numpy", "gymnasium", "yaml", "cloudpickle", "safetensors")
-PATIENCE = 3.0  # seconds to wait for an answer, which normally takes milliseconds
+ANSWER_SECONDS = 3.0  # seconds to wait for an answer, which normally takes milliseconds
 CREDENTIALS = struct.Struct("3i")  # process, user, group
 NUMBER = struct.Struct("i")  # of a process
 LINUX_ONLY = f"{VARIABLE} needs Linux"
 
 
-def seconds() -> float:
-    """How long the user wants a launcher to stay ready; 0: not at all.
+def read_standby_seconds() -> float:
+    """Read how long the user wants a launcher to stay ready; 0 disables the standby process.
 
     Raises:
         ConfigError: the variable holds no such number.
@@ -60,13 +60,13 @@ def seconds() -> float:
     return value
 
 
-def key_of(inherited: dict[str, Any]) -> str:
+def compute_launcher_key(inherited: dict[str, Any]) -> str:
     """Names all that must be the same for a launcher to serve another command; empty where the system does not say."""
     if "directory" not in inherited:  # it is gone
         return ""
     environ = {k: v for k, v in inherited["environ"].items() if k not in SHELLS_OWN and not k.startswith(LATER)}
     # directories of scripts and the user's modules are for the workers, which get them with what they are to do
-    path = [place for place in environ["PYTHONPATH"].split(os.pathsep) if _serves(place)]
+    path = [place for place in environ["PYTHONPATH"].split(os.pathsep) if _has_launcher_imports(place)]
     try:
         system = (
             Path("/proc/self/cgroup").read_text(encoding="utf-8"),
@@ -75,19 +75,27 @@ def key_of(inherited: dict[str, Any]) -> str:
     except OSError:
         return ""
     same = [
-        os.path.realpath(sys.executable), sys.prefix, sys.flags, sorted({**environ, "PYTHONPATH": path}.items()),
-        sorted(inherited["cores"]), sorted(inherited["limits"].items()), os.getsid(0),
-        os.getpriority(os.PRIO_PROCESS, 0), os.getgroups(), system, _code(path),
-    ]  # fmt: skip
+        os.path.realpath(sys.executable),
+        sys.prefix,
+        sys.flags,
+        sorted({**environ, "PYTHONPATH": path}.items()),
+        sorted(inherited["cores"]),
+        sorted(inherited["limits"].items()),
+        os.getsid(0),
+        os.getpriority(os.PRIO_PROCESS, 0),
+        os.getgroups(),
+        system,
+        _fingerprint_code(path),
+    ]
     return hashlib.sha256(repr(same).encode()).hexdigest()[:16]
 
 
-def _serves(place: str) -> bool:
+def _has_launcher_imports(place: str) -> bool:
     """Whether a directory has something that a launcher imports."""
     return any(os.path.exists(os.path.join(place, name, "__init__.py")) for name in IMPORTED)
 
 
-def _code(path: list[str]) -> list[tuple[str, int]]:
+def _fingerprint_code(path: list[str]) -> list[tuple[str, int]]:
     """Changes when a package is installed or removed, or a file of this one is edited."""
     own = Path(__file__).parents[1]
     files = [Path(root, name) for root, _, names in os.walk(own) for name in names if name.endswith(".py")]
@@ -98,7 +106,7 @@ def _code(path: list[str]) -> list[tuple[str, int]]:
     return stamps
 
 
-def _room() -> Path:
+def _make_private_directory() -> Path:
     """A directory that no other process can write to or look into.
 
     Raises:
@@ -116,27 +124,27 @@ def _room() -> Path:
 def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] | None:
     """The channel to a launcher forked for this command, and its process; None: no process waits for such a command."""
     with suppress(OSError):
-        for place in sorted(_room().glob(f"{key}-*")):
+        for place in sorted(_make_private_directory().glob(f"{key}-*")):
             channel = socket.socket(socket.AF_UNIX)
-            channel.settimeout(PATIENCE)
+            channel.settimeout(ANSWER_SECONDS)
             with suppress(OSError, struct.error):
                 try:
                     channel.connect(str(place))
                 except ConnectionRefusedError:  # no process waits there any more
                     place.unlink(missing_ok=True)
                     raise
-                if _peer(channel)[1] == os.getuid():
+                if _identify_peer(channel)[1] == os.getuid():
                     hello = {**{k: inherited[k] for k in ("environ", "directory")}, "group": os.getpgrp()}
-                    hello["mask"] = _mask()
-                    data = framed(json.dumps(hello).encode())
+                    hello["mask"] = _read_umask()
+                    data = frame_message(json.dumps(hello).encode())
                     socket.send_fds(channel, [data[: LENGTH.size]], [1, 2])
                     channel.sendall(data[LENGTH.size :])
-                    return channel, Adopted(*NUMBER.unpack(exactly(channel, NUMBER.size)))
+                    return channel, Adopted(*NUMBER.unpack(receive_exactly(channel, NUMBER.size)))
             channel.close()
     return None
 
 
-def _peer(channel: socket.socket) -> tuple[int, int]:
+def _identify_peer(channel: socket.socket) -> tuple[int, int]:
     """Process and user at the other end."""
     if sys.platform != "linux":
         raise OSError(LINUX_ONLY)
@@ -144,8 +152,8 @@ def _peer(channel: socket.socket) -> tuple[int, int]:
     return process, user
 
 
-def _mask() -> int:
-    """This process's umask; to ask the system for it is to change it."""
+def _read_umask() -> int:
+    """Read this process's umask without `os.umask`, which would change it."""
     for line in Path("/proc/self/status").read_text(encoding="utf-8").splitlines():
         if line.startswith("Umask:"):
             return int(line.split()[1], 8)
@@ -164,15 +172,15 @@ class Adopted:
             self.returncode = -signal.SIGKILL
 
     def poll(self) -> int | None:
-        """None while it lives."""
+        """Return the exit code, or None while the process runs."""
         if self.returncode is None:
-            self._look(0)
+            self._poll_exit(0)
         return self.returncode
 
     def wait(self) -> int:
         """Wait for its end."""
         while self.returncode is None:
-            self._look(None)
+            self._poll_exit(None)
         return self.returncode
 
     def kill(self) -> None:
@@ -181,7 +189,7 @@ class Adopted:
             with suppress(ProcessLookupError):
                 pidfd.send_signal(self.handle, signal.SIGKILL)
 
-    def _look(self, patience: int | None) -> None:
+    def _poll_exit(self, patience: int | None) -> None:
         ended = select.poll()  # `select.select` takes no large descriptors, which a program may have
         ended.register(self.handle, select.POLLIN)
         if ended.poll(patience):
@@ -197,7 +205,7 @@ def serve(channel: socket.socket, parent: int, key: str, patience: float) -> tup
 
     Returns in the launcher of each command: the channel to that command, and its process.
     """
-    leader = session()
+    leader = watch_session()
     first = os.fork()
     if not first:
         return channel, parent
@@ -211,15 +219,15 @@ def serve(channel: socket.socket, parent: int, key: str, patience: float) -> tup
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: sys.exit())
     here = os.getpid()
-    place = _room() / f"{key}-{here}"
-    if any(map(_lives, place.parent.glob(f"{key}-*"))):  # commands that began together: one process is enough
+    place = _make_private_directory() / f"{key}-{here}"
+    if any(map(_is_alive, place.parent.glob(f"{key}-*"))):  # commands that began together: one process is enough
         os.waitpid(first, 0)  # until that has spoken, the command takes this process for its launcher
         sys.exit()
     with socket.socket(socket.AF_UNIX) as door:
         try:
             door.bind(str(place))
             door.listen(16)
-            while client := _next(door, patience, leader):
+            while client := _accept_next_command(door, patience, leader):
                 if not os.fork():
                     _follow(client[0])
                     return client
@@ -230,12 +238,12 @@ def serve(channel: socket.socket, parent: int, key: str, patience: float) -> tup
     sys.exit()
 
 
-def _lives(place: Path) -> bool:
+def _is_alive(place: Path) -> bool:
     """Whether the process that waits there does."""
     return Path("/proc", place.name.rpartition("-")[2]).exists()
 
 
-def session() -> int | None:
+def watch_session() -> int | None:
     """A descriptor that is readable once the first process of this terminal session ends; None: it cannot be seen."""
     try:
         leader = pidfd.open_pidfd(os.getsid(0))
@@ -247,12 +255,12 @@ def session() -> int | None:
     return leader
 
 
-def _next(door: socket.socket, patience: float, leader: int | None) -> tuple[socket.socket, int] | None:
+def _accept_next_command(door: socket.socket, patience: float, leader: int | None) -> tuple[socket.socket, int] | None:
     """The next command; None: none has come for so long, or the session is over."""
     deadline = time.monotonic() + patience
     watched: list[Any] = [door] if leader is None else [door, leader]
     while (left := deadline - time.monotonic()) > 0:
-        if _serving():
+        if _is_serving():
             deadline, left = time.monotonic() + patience, 1.0
         ready = select.select(watched, [], [], left)[0]
         if leader in ready:
@@ -260,14 +268,14 @@ def _next(door: socket.socket, patience: float, leader: int | None) -> tuple[soc
         if ready:
             channel, _ = door.accept()
             with suppress(OSError):
-                command, user = _peer(channel)
+                command, user = _identify_peer(channel)
                 if user == os.getuid():
                     return channel, command
             channel.close()
     return None
 
 
-def _serving() -> bool:
+def _is_serving() -> bool:
     """Whether a launcher that was forked here lives."""
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
@@ -277,10 +285,10 @@ def _serving() -> bool:
 
 
 def _follow(channel: socket.socket) -> None:
-    """Have what a process started by the new command would have from it."""
-    channel.settimeout(PATIENCE)
+    """Adopt the state that a child of the new command would inherit."""
+    channel.settimeout(ANSWER_SECONDS)
     head, descriptors, _, _ = socket.recv_fds(channel, LENGTH.size, 2)
-    hello = json.loads(exactly(channel, LENGTH.unpack(head)[0]))
+    hello = json.loads(receive_exactly(channel, LENGTH.unpack(head)[0]))
     os.chdir(hello["directory"])
     os.umask(hello["mask"])
     os.environ.clear()

@@ -14,12 +14,14 @@ import sys
 from contextlib import suppress
 from time import perf_counter, sleep
 
-LONGEST = 5e-3  # the longest wait in seconds, for events without a wake-up (stop, pause, dead worker) and for lost ones
-NAP, LONGEST_NAP = 50e-6, 2e-3  # without bells: a tenth of the time without work, within these
+MAX_WAIT_SECONDS = (
+    5e-3  # the longest wait in seconds, for events without a wake-up (stop, pause, dead worker) and for lost ones
+)
+MIN_SLEEP_SECONDS, MAX_SLEEP_SECONDS = 50e-6, 2e-3  # without bells: a tenth of the time without work, within these
 
 
 class SocketBell:
-    """One process's (or thread's) bell, and the means to ring those of the others at the same store."""
+    """The wake-up socket of one process or thread, which can also wake the others at the same store."""
 
     def __init__(self, fd: int, mine: int) -> None:
         """`fd` is any descriptor of the store: all who ring each other have opened the same file."""
@@ -33,7 +35,9 @@ class SocketBell:
         with suppress(OSError):  # another handle has this address
             self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
             # the kernel ends the wait: one call, where `poll` and then `recv` take half as long again
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("@ll", 0, int(1e6 * LONGEST)))
+            self.socket.setsockopt(
+                socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("@ll", 0, int(1e6 * MAX_WAIT_SECONDS))
+            )
             self.socket.bind(self.name + str(mine))
             return
         if self.socket is not None:
@@ -43,9 +47,14 @@ class SocketBell:
     def wait(self, longest: float | None = None) -> None:
         """Return when rung, and after a while anyway: after `longest` seconds where that is given, and to be kept."""
         if self.socket is None:
-            if (now := perf_counter()) > self.woken + 4 * NAP:
+            if (now := perf_counter()) > self.woken + 4 * MIN_SLEEP_SECONDS:
                 self.idle_since = now
-            sleep(max(NAP, min((now - self.idle_since) / 10, longest or LONGEST_NAP, LONGEST_NAP)))
+            sleep(
+                max(
+                    MIN_SLEEP_SECONDS,
+                    min((now - self.idle_since) / 10, longest or MAX_SLEEP_SECONDS, MAX_SLEEP_SECONDS),
+                )
+            )
             self.woken = perf_counter()
             return
         if longest is not None and not select.select([self.socket], [], [], longest)[0]:
@@ -54,7 +63,7 @@ class SocketBell:
             self.socket.recv(1)
 
     def ring(self, seat: int) -> None:
-        """Wake the process at this seat, if there is one."""
+        """Wake the process with this index, if there is one."""
         if self.socket is None:
             self.woken = 0.0
             return
@@ -64,7 +73,7 @@ class SocketBell:
             self.socket.sendto(b"", socket.MSG_DONTWAIT, self.seats[seat])
 
     def close(self) -> None:
-        """Give the address free."""
+        """Close the socket and release its address."""
         if self.socket is not None:
             self.socket.close()
             self.socket = None
@@ -74,7 +83,7 @@ if sys.platform == "win32":
     from slipstream.system import windows
 
     class Bell:
-        """The same interface over named events."""
+        """The interface of `SocketBell` over the named events of Windows."""
 
         def __init__(self, fd: int, mine: int) -> None:
             status = os.fstat(fd)
@@ -88,13 +97,13 @@ if sys.platform == "win32":
 
         def wait(self, longest: float | None = None) -> None:
             """See `SocketBell.wait`. Only `sleep` keeps a time below the system's tick."""
-            if longest is None or longest >= LONGEST:
-                windows.wait_for_event(self._get_event(self.mine), longest or LONGEST)
+            if longest is None or longest >= MAX_WAIT_SECONDS:
+                windows.wait_for_event(self._get_event(self.mine), longest or MAX_WAIT_SECONDS)
             else:
-                sleep(min(longest, 4 * NAP))
+                sleep(min(longest, 4 * MIN_SLEEP_SECONDS))
 
         def ring(self, seat: int) -> None:
-            """Wake the process at this seat."""
+            """Wake the process with this index."""
             windows.set_event(self._get_event(seat))
 
         def close(self) -> None:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from slipstream.config.checks import check_resumed, check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.values import Json, nested
-from slipstream.errors import ConfigError, brief, nearest
-from slipstream.training.assembly.environment import indices
+from slipstream.config.values import Json, nest_options
+from slipstream.errors import ConfigError, abbreviate_value, nearest
+from slipstream.training.assembly.environment import assign_env_indices
 from slipstream.training.session.context import Context, Service, UserCodeRaised
 
 if TYPE_CHECKING:
@@ -95,9 +95,9 @@ class Progress:
 
         run, objects = self.context.run, self.context.objects
         objects = replace(
-            objects, first_index=objects.first_index + indices(run)["end"]
+            objects, first_index=objects.first_index + assign_env_indices(run)["end"]
         )  # the run's environments are open
-        return Policy(run, objects, self.context.current_policy())
+        return Policy(run, objects, self.context.copy_current_policy())
 
     def stop(self, why: str = "a callback asked for it") -> None:
         """End the run normally, with a checkpoint and a result."""
@@ -116,7 +116,7 @@ class Progress:
             ConfigError: an unknown option, or one that a run cannot change.
         """
         context = self.context
-        changes = {**(context.next_options or {}), **nested(settings)}
+        changes = {**(context.next_options or {}), **nest_options(settings)}
         check_resumed(context.run, check_run(run_from_dict(changes, context.run)))
         context.next_options, context.stop_reason = changes, "to continue with other options"
 
@@ -142,12 +142,14 @@ class Callbacks(Service):
             if not methods:
                 near = [n for n in dir(thing) if not n.startswith("_") and nearest(n, EVENTS, 1, 0.7)]
                 hint = f"; is {near[0]!r} meant to be {nearest(near[0], EVENTS, 1)[0]!r}?" if near else ""
-                raise ConfigError(f"callbacks: {brief(thing)} has none of the methods {', '.join(EVENTS)}{hint}")
+                raise ConfigError(
+                    f"callbacks: {abbreviate_value(thing)} has none of the methods {', '.join(EVENTS)}{hint}"
+                )
             for name, method in methods.items():
                 self.of[name].append(method)
         for name, function in functions.items():
             if function is not None and not callable(function):
-                raise ConfigError(f"{name}: {brief(function)} is not callable")
+                raise ConfigError(f"{name}: {abbreviate_value(function)} is not callable")
             if function is not None:
                 self.of[name].append(function)
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from slipstream.config.machine import one_thread
+from slipstream.config.machine import use_one_thread
 from slipstream.rollout import Environment
 from slipstream.store.counters import Counter, Phase
 from slipstream.training.callbacks import Progress
@@ -18,17 +18,17 @@ from slipstream.training.session.result import Result
 from slipstream.training.train import Pending
 from slipstream.training.workers.actor import Actor, act
 from slipstream.training.workers.job import Job
-from slipstream.training.workers.lifecycle import Life, live
-from slipstream.training.workers.worker import Worker, work
+from slipstream.training.workers.lifecycle import Life, run_lifecycle
+from slipstream.training.workers.worker import Worker, run_under_rule
 
 
 class CallingThread:
-    """The session runs in the background, and hands the job of its first seat to the thread that calls `run`."""
+    """Runs the session in the background, and its first worker in the thread that calls `run`."""
 
     def __init__(self) -> None:
         self.jobs: queue.SimpleQueue[tuple[Job, threading.Event]] = queue.SimpleQueue()
 
-    def seat(self, job: Job) -> None:
+    def make_local_actor(self, job: Job) -> None:
         """As `Context.local_actor`."""
         # The session still pickles the description for the learner, while acting fills its caches.
         job = replace(job, objects=replace(job.objects, description=copy.deepcopy(job.objects.description)))
@@ -39,7 +39,7 @@ class CallingThread:
         """Train to the end. An exception in this thread ends the run with a checkpoint, and is then raised."""
         background = LiveRun(pending, progress, quiet=True)
         try:
-            self._attend(background, progress, lambda job: _work(job, opened(job)))
+            self._attend(background, progress, lambda job: _run_job(job, opened(job)))
         except BaseException:
             progress.stop("the program raised an exception")
             self._attend(background, progress, lambda job: None)
@@ -59,10 +59,10 @@ class CallingThread:
                     done.set()
 
 
-def _work(job: Job, env: Environment) -> None:
+def _run_job(job: Job, env: Environment) -> None:
     job = replace(job, state=None, objects=replace(job.objects, opened=env))
-    with one_thread(needs_torch=False):
+    with use_one_thread(needs_torch=False):
         if job.run.processes.has_learner:
-            live(Life(lambda context, _: Actor(context), act), job)
+            run_lifecycle(Life(lambda context, _: Actor(context), act), job)
         else:
-            live(Life(lambda context, _: Worker(context), work), job)
+            run_lifecycle(Life(lambda context, _: Worker(context), run_under_rule), job)

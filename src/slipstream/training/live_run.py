@@ -21,7 +21,7 @@ from slipstream.training.callbacks import Callback, Callbacks, Progress
 from slipstream.training.segments import Segments
 from slipstream.training.session.result import Result
 from slipstream.training.train import Pending, begin, finish
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 if TYPE_CHECKING:
     from slipstream.training.trained.policy import Policy
@@ -77,7 +77,7 @@ class Background(threading.Thread):
         self.start()
 
     def run(self) -> None:
-        """Do what comes."""
+        """Run the queued tasks in order."""
         while True:
             self.jobs.get()()
 
@@ -97,9 +97,9 @@ class LiveRun:
         self._error: BaseException | None = None
         self._over = threading.Event()
         atexit.register(self._end)
-        (_idle.pop() if _idle else Background()).jobs.put(lambda: self._live(pending))
+        (_idle.pop() if _idle else Background()).jobs.put(lambda: self._run_training(pending))
 
-    def _live(self, pending: Pending) -> None:
+    def _run_training(self, pending: Pending) -> None:
         try:
             self._result = finish(pending, self._notify)
         except BaseException as e:
@@ -120,10 +120,10 @@ class LiveRun:
         return str(self.directory)
 
     def __repr__(self) -> str:
-        last = (self._lines() or [{}])[-1]
+        last = (self._read_metric_lines() or [{}])[-1]
         state = "running" if self.running else "ended" if self._error is None else f"ended: {self._error}"
         mean = last.get("return")
-        seen = f"{last.get('steps', 0):,} steps" + ("" if mean is None else f", mean return {figure(mean)}")
+        seen = f"{last.get('steps', 0):,} steps" + ("" if mean is None else f", mean return {format_figure(mean)}")
         return f"<{self.directory}: {state}, {seen}>"
 
     @property
@@ -131,7 +131,7 @@ class LiveRun:
         """Whether the run is still training."""
         return not self._over.is_set()
 
-    def _lines(self) -> list[Json]:
+    def _read_metric_lines(self) -> list[Json]:
         file = self.directory / "metrics.jsonl"
         text = file.read_text(encoding="utf-8") if file.exists() else ""
         return [json.loads(line) for line in text.splitlines(keepends=True) if line.endswith("\n")]
@@ -142,7 +142,7 @@ class LiveRun:
             import pandas
         except ImportError:
             raise ConfigError("metrics: needs pandas: pip install 'slipstream-rl[notebook]'") from None
-        return pandas.DataFrame(self._lines())
+        return pandas.DataFrame(self._read_metric_lines())
 
     def plot(self, *names: str, axes: Any = None) -> Any:
         """Plot metrics against environment steps, by default the mean return; returns the matplotlib axes."""
@@ -150,7 +150,7 @@ class LiveRun:
             from matplotlib import pyplot
         except ImportError:
             raise ConfigError("plot: needs matplotlib: pip install 'slipstream-rl[notebook]'") from None
-        lines = self._lines()
+        lines = self._read_metric_lines()
         known = {name for line in lines for name, value in line.items() if isinstance(value, int | float)}
         if axes is None:
             _, axes = pyplot.subplots()

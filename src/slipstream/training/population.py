@@ -22,15 +22,15 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.files import run_from_dict, run_to_dict, save_config
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.search_ranges import changeable
-from slipstream.config.values import flat, nested
-from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
+from slipstream.config.search_ranges import get_changeable_ranges
+from slipstream.config.values import flatten_options, nest_options
+from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.files import replace_path
-from slipstream.training.assembly.environment import indices
+from slipstream.training.assembly.environment import assign_env_indices
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.evaluation.judge import Allowance
@@ -41,31 +41,31 @@ from slipstream.training.trials.trial import Trial
 from slipstream.watch import terminal
 
 FILE = "population.json"
-SHARE = 0.25  # the fraction of members that are replaced, and that are copied
-ROUNDS = 10  # where population_every is 0
-ENOUGH = 10  # episodes needed to score a slice; with fewer, earlier ones count too
+REPLACED_FRACTION = 0.25  # the fraction of members that are replaced, and that are copied
+DEFAULT_ROUNDS = 10  # where population_every is 0
+MIN_EPISODES = 10  # episodes needed to score a slice; with fewer, earlier ones count too
 SLICE = "slice.json"
 Life = dict[str, Any]
 """Of a member: `member`, `life`, `parent` (the life it continued from), `from` and `steps`, `options`, `scores`."""
 
 
-def interval(run: Run) -> int:
+def get_comparison_interval(run: Run) -> int:
     """Environment steps of each member from one comparison to the next."""
-    return run.population_every or max(1, run.total_steps // ROUNDS)
+    return run.population_every or max(1, run.total_steps // DEFAULT_ROUNDS)
 
 
 class Population:
-    """Its members by turns, as many at a time as there are cores for."""
+    """Trains the members of a population in turns, as many at a time as the cores allow."""
 
     def __init__(
         self, run: Run, objects: UserObjects, directory: Path, show: str, callbacks: Callbacks, resumed: bool = False
     ) -> None:
         self.base, self.objects, self.directory, self.callbacks = run, objects, directory, callbacks
         title = f"{run.env}  a population of {run.population}"
-        place = terminal.notebook() if show == "auto" else None
-        self.view = terminal.view("plain" if show == "auto" else show, title, run.total_steps, place)
-        self.ranges = changeable(run)
-        self.jobs = min(run.population, usable_cores())
+        place = terminal.open_notebook_display() if show == "auto" else None
+        self.view = terminal.make_view("plain" if show == "auto" else show, title, run.total_steps, place)
+        self.ranges = get_changeable_ranges(run)
+        self.jobs = min(run.population, count_usable_cores())
         self.show = show
         self.runner = TrialRunner(self.jobs, lambda name, text: self.view.warn(f"{name}, {text}"), self._save_all)
         self.results: dict[int, Result] = {}
@@ -81,60 +81,64 @@ class Population:
                 )
             self.solved = bool(state["solved"])
         else:
-            self.round, self.steps, self.lives = 0, 0, [self._first(member) for member in range(run.population)]
+            self.round, self.steps, self.lives = (
+                0,
+                0,
+                [self._make_first_member(member) for member in range(run.population)],
+            )
 
     # -- members ---------------------------------------------------------------------------------
 
-    def _rng(self, *what: int) -> np.random.Generator:
+    def _make_rng(self, *what: int) -> np.random.Generator:
         """Decisions depend on the seed and the scores alone: a resumed population takes the same."""
         return np.random.default_rng([self.base.seed, *what])
 
-    def _first(self, member: int) -> Life:
+    def _make_first_member(self, member: int) -> Life:
         """The first member has the options as given, the others any that may be searched."""
-        rng, now = self._rng(0, member), flat(run_to_dict(self.base))
+        rng, now = self._make_rng(0, member), flatten_options(run_to_dict(self.base))
         options = {n: now[n] if member == 0 else r.draw(rng) for n, r in self.ranges.items()}
         return {"member": member, "life": 0, "parent": None, "from": 0, "steps": 0, "options": options, "scores": []}
 
-    def now(self) -> list[Life]:
-        """The present life of each member."""
+    def list_current_members(self) -> list[Life]:
+        """List the current generation of each member."""
         last = {life["member"]: life for life in self.lives}
         return [last[member] for member in sorted(last)]
 
-    def place(self, life: Life) -> Path:
-        """The run directory of a life."""
+    def get_directory(self, life: Life) -> Path:
+        """Return the run directory of one generation of a member."""
         return self.directory / "members" / f"{life['member']}-{life['life']}"
 
     def options(self, life: Life) -> Run:
-        """Of its run."""
+        """Return the options of a member's run."""
         run = self.base
         keeps = (
             run.processes.has_learner or run.update_rule.meets or run.waits
         )  # else the updates do not depend on the workers
-        workers = run.workers if keeps else min(run.worker_count, max(1, usable_cores() // self.jobs))
-        own = run_from_dict(nested(life["options"]), run)
+        workers = run.workers if keeps else min(run.worker_count, max(1, count_usable_cores() // self.jobs))
+        own = run_from_dict(nest_options(life["options"]), run)
         return dataclasses.replace(own, population=1, workers=workers, record=False, seed=run.seed + life["member"])
 
     # -- the whole -------------------------------------------------------------------------------
 
     def run(self) -> Result:
-        """Let them learn until the last step, or until one has reached the target.
+        """Train the members until the last step, or until one has reached the target.
 
         Raises:
             Interrupted: Ctrl-C or SIGTERM; `resume` continues.
         """
-        total, every = self.base.total_steps, interval(self.base)
+        total, every = self.base.total_steps, get_comparison_interval(self.base)
         self.view.say(f"run {self.directory}: {self.base.population} members, {self.jobs} at a time")
         self._write()
         with hold_directory(self.directory), self.runner:
             while True:
                 bound = min(total, self.steps + every)
                 try:
-                    self.runner.map(partial(self._slice, bound=bound), self.now())
+                    self.runner.map(partial(self._train_slice, bound=bound), self.list_current_members())
                 except Interrupted as e:
                     raise Interrupted.by(
                         e,
-                        f" at step {min(life['steps'] for life in self.now()):,} of each member; "
-                        f"`slipstream resume {shell_word(self.directory)}` continues it",
+                        f" at step {min(life['steps'] for life in self.list_current_members()):,} of each member; "
+                        f"`slipstream resume {quote_shell_word(self.directory)}` continues it",
                     ) from None
                 if not self.results:
                     raise RunFailed(f"every member has failed; their logs are in {self.directory / 'members'}")
@@ -148,7 +152,7 @@ class Population:
                 self.round += 1
                 self._write()
         self._write()
-        result = dataclasses.replace(self._result(ranked[0]), given=self.objects)
+        result = dataclasses.replace(self._build_result(ranked[0]), given=self.objects)
         return add_verdict(result, Allowance(allot_seconds(result)), self.show)
 
     def _save_all(self) -> None:
@@ -156,14 +160,16 @@ class Population:
             with suppress(OSError):
                 checkpoint.ask(config.parent)
 
-    def _slice(self, life: Life, bound: int) -> None:
-        """One member, up to a step."""
-        place = self.place(life)
-        if checkpoint.found(place) and checkpoint.newest(place).state["steps"] >= bound:  # before an interruption
-            self.results[life["member"]], life["new"] = _left(place, self.objects)
+    def _train_slice(self, life: Life, bound: int) -> None:
+        """Train one member up to a step."""
+        place = self.get_directory(life)
+        if (
+            checkpoint.list_checkpoints(place) and checkpoint.load_newest(place).state["steps"] >= bound
+        ):  # before an interruption
+            self.results[life["member"]], life["new"] = _read_slice_result(place, self.objects)
             return
         returns: list[float] = []
-        first = life["member"] * indices(self.options(life))["end"]  # members train at the same time
+        first = life["member"] * assign_env_indices(self.options(life))["end"]  # members train at the same time
         trial = Trial(
             f"member {life['member']}",
             self.options(life),
@@ -178,7 +184,7 @@ class Population:
             self.view.say(f"member {life['member']} failed: {str(e).splitlines()[0]}")
             life["new"] = [life["steps"], None]
             return
-        score = float(np.mean(returns)) if len(returns) >= ENOUGH else result.mean_return
+        score = float(np.mean(returns)) if len(returns) >= MIN_EPISODES else result.mean_return
         if self.runner.stopping.is_set():
             return
         life["new"] = [result.steps, score if math.isfinite(score) else None]
@@ -186,35 +192,40 @@ class Population:
         self.results[life["member"]] = result
 
     def _rank(self) -> list[Life]:
-        """Members by the mean return of what they have just played, best first; one without an episode is last."""
-        for life in self.now():
+        """Rank the members by their latest mean return, best first; a member without an episode is last."""
+        for life in self.list_current_members():
             life["scores"].append(life.pop("new"))
             life["steps"] = life["scores"][-1][0]
-        ranked = sorted(self.now(), key=lambda life: -_score(life))
-        shown = "  ".join(f"{life['member']}: {_score(life):.1f}" for life in self.now())
-        self.view.say(f"steps {max(life['steps'] for life in self.now()):,}  mean returns {shown}")
+        ranked = sorted(self.list_current_members(), key=lambda life: -_score(life))
+        shown = "  ".join(f"{life['member']}: {_score(life):.1f}" for life in self.list_current_members())
+        self.view.say(f"steps {max(life['steps'] for life in self.list_current_members()):,}  mean returns {shown}")
         return ranked
 
     def _select(self, ranked: list[Life]) -> None:
         """Replace the weakest and the failed members with copies of the strongest."""
-        count = max(1, int(SHARE * len(ranked)))
+        count = max(1, int(REPLACED_FRACTION * len(ranked)))
         losers = [life for i, life in enumerate(ranked) if i >= len(ranked) - count or _score(life) == -math.inf]
         for nth, weak in enumerate(losers):
             strong = ranked[nth % count]
             if _score(weak) >= _score(strong):
                 continue
-            rng = self._rng(1, self.round, nth)
-            options = {n: r.perturbed(strong["options"][n], rng) for n, r in self.ranges.items()}
+            rng = self._make_rng(1, self.round, nth)
+            options = {n: r.perturb_value(strong["options"][n], rng) for n, r in self.ranges.items()}
             life = {
-                "member": weak["member"], "life": weak["life"] + 1, "parent": [strong["member"], strong["life"]],
-                "from": strong["steps"], "steps": strong["steps"], "options": options, "scores": [],
-            }  # fmt: skip
-            place, newest = self.place(life), checkpoint.newest(self.place(strong)).path
+                "member": weak["member"],
+                "life": weak["life"] + 1,
+                "parent": [strong["member"], strong["life"]],
+                "from": strong["steps"],
+                "steps": strong["steps"],
+                "options": options,
+                "scores": [],
+            }
+            place, newest = self.get_directory(life), checkpoint.load_newest(self.get_directory(strong)).path
             shutil.rmtree(place, ignore_errors=True)  # of a population that was killed at this point
             (place / "checkpoints").mkdir(parents=True)
             shutil.copytree(newest, place / "checkpoints" / newest.name)
             for name in ("summary.json", SLICE):  # all there is of it, should it have gone beyond the next comparison
-                shutil.copy(self.place(strong) / name, place / name)
+                shutil.copy(self.get_directory(strong) / name, place / name)
             save_config(self.options(life), place / "config.yaml")
             write_user_objects(place, self.objects, self.base)
             self.lives.append(life)
@@ -229,18 +240,18 @@ class Population:
 
     def _keep(self, best: Life) -> None:
         """Make the strongest member's newest checkpoint and figures those of the whole run."""
-        newest, room = checkpoint.newest(self.place(best)).path, self.directory / "checkpoints"
+        newest, room = checkpoint.load_newest(self.get_directory(best)).path, self.directory / "checkpoints"
         room.mkdir(exist_ok=True)
         checkpoint.sweep(self.directory)
-        there = [checkpoint.order(p) for p in checkpoint.found(self.directory)]
+        there = [checkpoint.get_sort_key(p) for p in checkpoint.list_checkpoints(self.directory)]
         steps = max([best["steps"], *(steps for steps, _ in there)])  # so that it is the newest
         again = [n for at, n in there if at == steps]
         temporary = room / ".best.tmp"
         shutil.copytree(newest, temporary)
         replace_path(temporary, room / (f"{steps:012d}.{max(again) + 1}" if again else f"{steps:012d}"))
-        for old in checkpoint.found(self.directory)[: -max(1, self.base.watch.keep_checkpoints)]:
+        for old in checkpoint.list_checkpoints(self.directory)[: -max(1, self.base.watch.keep_checkpoints)]:
             shutil.rmtree(old, ignore_errors=True)
-        if (file := self.place(best) / "metrics.jsonl").exists():
+        if (file := self.get_directory(best) / "metrics.jsonl").exists():
             with (self.directory / "metrics.jsonl").open("a", encoding="utf-8") as f:
                 f.write(file.read_text(encoding="utf-8").splitlines()[-1] + "\n")
 
@@ -248,21 +259,23 @@ class Population:
         state = {"round": self.round, "steps": self.steps, "solved": self.solved, "lives": self.lives}
         checkpoint.write_file(self.directory / FILE, json.dumps(state, indent=1).encode())
 
-    def _result(self, best: Life) -> Result:
+    def _build_result(self, best: Life) -> Result:
         result, seconds = self.results[best["member"]], time.perf_counter() - self.begun
         speed = result.steps / seconds
         summary = {
             **{name: value for name, value in result.summary.items() if name != "ended"},
-            "run": str(self.directory), "seconds": seconds, "steps_per_second": speed,
+            "run": str(self.directory),
+            "seconds": seconds,
+            "steps_per_second": speed,
             "population": {"members": self.base.population, "best": best["member"], "options": best["options"]},
-        }  # fmt: skip
+        }
         checkpoint.write_file(self.directory / "summary.json", json.dumps(summary, indent=1).encode())
         return dataclasses.replace(
             result, directory=self.directory, seconds=seconds, steps_per_second=speed, summary=summary
         )
 
 
-def _left(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
+def _read_slice_result(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
     """The result of a slice that is over: its result, its steps and score."""
     s = json.loads((place / "summary.json").read_text(encoding="utf-8"))
     result = from_summary(s | {"run": str(place)}, objects)
@@ -272,5 +285,5 @@ def _left(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
 
 
 def _score(life: Life) -> float:
-    """Its last mean return."""
+    """Return a member's latest mean return."""
     return life["scores"][-1][1] if life["scores"] and life["scores"][-1][1] is not None else -math.inf

@@ -8,21 +8,21 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from slipstream.config.batch import with_room
+from slipstream.config.batch import raise_limits_for_workers
 from slipstream.config.checks import check_resumed, check_run
-from slipstream.config.files import differences, load_config, run_from_dict
+from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.plan import Plan
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE
-from slipstream.config.values import Json, flat, nested
+from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import capture_modules, separated, with_arguments
+from slipstream.training.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.cluster.connection import connect, gpus_of_workers
+from slipstream.training.cluster.connection import connect, count_required_gpus
 from slipstream.training.evaluation.judge import Allowance
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
@@ -65,10 +65,10 @@ class Segments:
         self, directory: Path, objects: UserObjects, settings: Json, previous: Context | None = None
     ) -> Segments:
         """Open a run at its newest checkpoint, with `settings` over its options."""
-        loaded, old = checkpoint.newest(directory), load_config(directory / "config.yaml")
-        new = changed(old, settings, objects, directory)
+        loaded, old = checkpoint.load_newest(directory), load_config(directory / "config.yaml")
+        new = apply_overrides(old, settings, objects, directory)
         if new.workers == "auto":
-            new = with_best_workers(lambda workers: dataclasses.replace(new, workers=workers), objects)
+            new = choose_fastest_workers(lambda workers: dataclasses.replace(new, workers=workers), objects)
         check_resumed(old, new)
         capture_modules(new, objects)
         if loaded.state["steps"] >= new.total_steps:
@@ -79,7 +79,7 @@ class Segments:
         context = Context(new, objects, directory, loaded, previous, first_step=loaded.state["steps"])
         if previous is not None:
             context.seconds_before, context.first_step, previous.previous = previous.seconds, previous.first_step, None
-        self.session = Session(context, self.show, self.launcher, [self.callbacks], changes=differences(old, new))
+        self.session = Session(context, self.show, self.launcher, [self.callbacks], changes=list_differences(old, new))
         self.callbacks.bind(context)
         return self
 
@@ -106,21 +106,23 @@ class Segments:
         return add_verdict(result, allowance, self.show, facts.returns if facts else ())
 
 
-def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:
+def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:
     """A run's options with `settings` over them, checked."""
-    new = with_arguments(separated(run_from_dict(nested(settings), old), objects), objects, directory)
-    if isinstance(objects.env, instances.Instance) and differences(
+    new = override_env_kwargs(
+        separate_large_arguments(run_from_dict(nest_options(settings), old), objects), objects, directory
+    )
+    if isinstance(objects.env, instances.Instance) and list_differences(
         old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
     ):
         objects.env(**new.env_kwargs)
-    asked = flat(nested(settings))
+    asked = flatten_options(nest_options(settings))
     rule = (new.update, new.compress, new.rule) != (old.update, old.compress, old.rule) or "update" in asked
     if not find_algorithm(new.algorithm).SPLIT and rule and not any(name.startswith("split.") for name in asked):
         new = dataclasses.replace(new, split=Split())  # the rule takes the place of the learner
     elif new.cluster and new.processes.topology is Topology.ROUNDS and "split.schedule" not in asked:
         new = dataclasses.replace(new, split=Split(schedule="independent", batch=old.worker_count))
     # Only the limits follow the workers: the batch of a stored run keeps its options.
-    new = with_room(new, frozenset(asked)) if new.workers != old.workers else new
+    new = raise_limits_for_workers(new, frozenset(asked)) if new.workers != old.workers else new
     cores = join_cluster(new) if new.cluster else 0
     return check_run(dataclasses.replace(new, workers=new.workers or cores))
 
@@ -128,10 +130,10 @@ def changed(old: Run, settings: Json, objects: UserObjects, directory: Path) -> 
 def join_cluster(run: Run) -> int:
     """Join the run's cluster, and return its cores."""
     check_run(run)  # before anybody waits for a network
-    return connect(run.cluster, gpus_of_workers(run))
+    return connect(run.cluster, count_required_gpus(run))
 
 
-def with_best_workers(with_workers: Callable[[int], Run], objects: UserObjects) -> Run:
+def choose_fastest_workers(with_workers: Callable[[int], Run], objects: UserObjects) -> Run:
     """The run with as many workers as are fastest here; each count is tried for a moment."""
 
     def train(run: Run, directory: Path) -> Result:

@@ -25,24 +25,24 @@ from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.core import instances
-from slipstream.errors import ConfigError, reading, shell_word
+from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments, write_user_objects
+from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
 from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.population import Population
 from slipstream.training.processes.launcher import Launcher, reclaim
-from slipstream.training.segments import Segments, changed, join_cluster, with_best_workers
+from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session import requeue
 from slipstream.training.session.conclusion import TIME_FRACTION
 from slipstream.training.session.planning import describe_machine, find_access, make_plan, make_request
-from slipstream.training.session.precision import with_precision
+from slipstream.training.session.precision import decide_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
 from slipstream.training.time_budget.budget import TimeBudget
 from slipstream.training.time_budget.ledger import Ledger, read_unfinished
 from slipstream.training.time_budget.shared_clone import share_clone
 from slipstream.watch import notify as notifying
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 
 def train(
@@ -102,7 +102,7 @@ def train(
     )
     if resume and not run:
         raise ConfigError("resume: needs the directory of the run, as run= or --run")
-    if run and (resume or requeue.requeued()) and requeue.can_continue(Path(run)):
+    if run and (resume or requeue.is_requeued()) and requeue.can_continue(Path(run)):
         request, objects = make_request(env, torso, settings, options)
         changes = requeue.find_changes(Path(run), request)
         if read_unfinished(Path(run)):
@@ -142,7 +142,7 @@ def finish(pending: Pending, notify: str = "") -> Result:
             notifying.notify(notify, f"{place} ended: {e or type(e).__name__}", {"run": place, "error": str(e)})
         raise
     if notify:
-        mean = f", mean return {figure(result.mean_return)}" if result.episodes else ""
+        mean = f", mean return {format_figure(result.mean_return)}" if result.episodes else ""
         notifying.notify(notify, f"{place} has ended after {result.steps:,} steps{mean}", result.summary)
     return result
 
@@ -170,11 +170,13 @@ def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | Non
     if plan.run.cluster:
         plan = resolve_again(plan, cores=join_cluster(plan.run))
         plan = replace(plan, run=replace(plan.run, workers=plan.run.workers or plan.machine.cores))
-    plan = with_precision(plan, objects, segments.launcher)
+    plan = decide_precision(plan, objects, segments.launcher)
     ready = check_run(plan.run)
     if ready.workers == "auto":
         measured = {"precision": ready.precision, "exclusive": False}
-        ready = with_best_workers(lambda workers: resolve_again(plan, measured | {"workers": workers}).run, objects)
+        ready = choose_fastest_workers(
+            lambda workers: resolve_again(plan, measured | {"workers": workers}).run, objects
+        )
     new = not (run and Path(run).exists())
     directory = make_directory(ready, run)
     save_config(ready, directory / "config.yaml")
@@ -243,16 +245,16 @@ def reopen(
     """The next segment of a stored run, as `resume` is asked for it; nothing is trained yet."""
     directory = Path(run)
     if directory.is_file() or (directory / "state.json").exists():
-        home = checkpoint.home(directory)
-        run_of_it = f"`slipstream resume {shell_word(home)}` continues its run, and " if home != directory else ""
+        home = checkpoint.find_run_directory(directory)
+        run_of_it = f"`slipstream resume {quote_shell_word(home)}` continues its run, and " if home != directory else ""
         raise ConfigError(
             f"{directory} is one policy or checkpoint, not a run; {run_of_it}"
-            f"`slipstream train ENV --init {shell_word(directory)}` starts a new run from it"
+            f"`slipstream train ENV --init {quote_shell_word(directory)}` starts a new run from it"
         )
     if (ledger := read_unfinished(directory)) is not None:
-        return Pending(_reopen_budget(directory, ledger, stored_user_objects(run, env, torso), settings, segments))
+        return Pending(_reopen_budget(directory, ledger, load_user_objects(run, env, torso), settings, segments))
     if not (directory / "population.json").exists():
-        checkpoint.newest(directory)  # else there is nothing to continue from, whatever the options
+        checkpoint.load_newest(directory)  # else there is nothing to continue from, whatever the options
     old = load_config(directory / "config.yaml")
     if seconds := parse_duration(settings.pop("time_budget", 0)):
         settings.setdefault("total_steps", _estimate_total_steps(directory, seconds))
@@ -262,7 +264,7 @@ def reopen(
     if (settings.get("workers", 1), settings.get("copies", 1)) != (1, 1) and old.exclusive:
         settings.setdefault("exclusive", False)
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
-    objects = stored_user_objects(run, env, torso, once)
+    objects = load_user_objects(run, env, torso, once)
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
         settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}
@@ -271,7 +273,7 @@ def reopen(
         if settings.get(name) and set(settings[name]) <= lacking:
             settings[name] = {**getattr(old, name), **settings[name]}
     if old.population > 1:
-        new = changed(old, settings, objects, directory)
+        new = apply_overrides(old, settings, objects, directory)
         check_resumed(old, new)
         if new.population != old.population:
             raise ConfigError(f"population: the run has {old.population} members, not {new.population}")
@@ -291,7 +293,7 @@ def _reopen_budget(
     if objects.env is not None and objects.env == request.env:
         objects.env = None
     env = objects.env or request.env
-    named = (env if isinstance(env, str) else registry.name_of(env)).rpartition(":")[2]
+    named = (env if isinstance(env, str) else registry.get_env_name(env)).rpartition(":")[2]
     changes = [name for name, value in settings.items() if value != request.stated.get(name)]
     if changes := changes + ["env"] * (named != request.env.rpartition(":")[2]):
         raise ConfigError(
@@ -300,13 +302,13 @@ def _reopen_budget(
         )
     plan = resolve(request, find_access(request, objects), facts, describe_machine())
     plan = resolve_again(plan, cores=join_cluster(plan.run)) if plan.run.cluster else plan
-    with_arguments(plan.run, objects, directory)
+    override_env_kwargs(plan.run, objects, directory)
     return TimeBudget(plan, objects, directory, ledger, segments.show, segments.callbacks)
 
 
 def _estimate_total_steps(directory: Path, seconds: float) -> int:
-    """Estimate the steps that a stored run will have after so many more seconds, from its latest speed."""
-    with reading(f"time_budget: {directory} has no record of its speed; give total_steps too"):
+    """Estimate a stored run's total steps after `seconds` more, from its latest speed."""
+    with explain_read_errors(f"time_budget: {directory} has no record of its speed; give total_steps too"):
         lines = (directory / "metrics.jsonl").read_bytes().splitlines()[-100:-1]
         speed = statistics.fmean(json.loads(line)["steps_per_second"] for line in lines)
-    return int(checkpoint.newest(directory).state["steps"] + max(1, (1 - TIME_FRACTION) * seconds * speed))
+    return int(checkpoint.load_newest(directory).state["steps"] + max(1, (1 - TIME_FRACTION) * seconds * speed))

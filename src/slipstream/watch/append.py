@@ -10,7 +10,7 @@ from slipstream.system.files import open_descriptor
 
 
 class Appender:
-    """Adds records to a file; each is there at once or not at all."""
+    """Appends records to a file, each completely or not at all."""
 
     def __init__(self, path: Path) -> None:
         self.path, self.fd = path, open_descriptor(path, append=True)

@@ -16,7 +16,7 @@ from slipstream.errors import ConfigError
 from slipstream.store import timing
 from slipstream.store.counters import ROW, Counter
 
-WAITS = 0.25  # a worker that waits for more of its time than this is held up by others
+MAX_WAIT_FRACTION = 0.25  # a worker that waits for more of its time than this is held up by others
 WHAT = {  # kinds of time, as tables show them
     "environment": "stepping environments",
     "act": "choosing actions and keeping what came of them",
@@ -58,32 +58,38 @@ class Bottleneck:
     text: str
 
 
-def times(row: Any, hub: bool) -> dict[str, float]:
+def sum_phase_seconds(row: Any, hub: bool) -> dict[str, float]:
     """Seconds of each kind from sums by `Counter`; a `hub` is a learner or a server."""
     collected = row[Counter.T_COLLECT] - row[Counter.T_ENVIRONMENT] - (row[Counter.T_IDLE] if hub else 0.0)
     found = {
-        "environment": row[Counter.T_ENVIRONMENT], "act": 0.0 if hub else collected, "batch": collected if hub else 0.0,
-        "gradient": row[Counter.T_GRADIENT], "apply": row[Counter.T_APPLY], "pull": row[Counter.T_PULL],
-        "send": row[Counter.T_SEND], "lock": row[Counter.T_WAIT] - row[Counter.T_BLOCKED],
-        "wait": row[Counter.T_BLOCKED] + row[Counter.T_IDLE], "pause": row[Counter.T_PAUSED],
-    }  # fmt: skip
+        "environment": row[Counter.T_ENVIRONMENT],
+        "act": 0.0 if hub else collected,
+        "batch": collected if hub else 0.0,
+        "gradient": row[Counter.T_GRADIENT],
+        "apply": row[Counter.T_APPLY],
+        "pull": row[Counter.T_PULL],
+        "send": row[Counter.T_SEND],
+        "lock": row[Counter.T_WAIT] - row[Counter.T_BLOCKED],
+        "wait": row[Counter.T_BLOCKED] + row[Counter.T_IDLE],
+        "pause": row[Counter.T_PAUSED],
+    }
     return {kind: round(max(0.0, float(seconds)), 6) for kind, seconds in found.items()}
 
 
-def shares(seconds: dict[str, float]) -> dict[str, float]:
-    """The same as fractions of their sum."""
+def to_fractions(seconds: dict[str, float]) -> dict[str, float]:
+    """Convert seconds to fractions of their sum."""
     total = sum(seconds.values()) or 1.0
     return {kind: s / total for kind, s in seconds.items()}
 
 
-def seats(run: Run) -> list[str]:
+def list_process_names(run: Run) -> list[str]:
     """Names of a run's workers, and of its learner or servers."""
     worker = "actor" if run.processes.has_learner else "worker"
     return [f"{worker} {i}" for i in range(run.worker_count)] + list(run.processes.hubs)
 
 
-def traced(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
-    """Of each worker of a run the spans of each incarnation, and how many are lost; empty where nothing was traced."""
+def read_traces(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
+    """Read the spans of each incarnation of each worker, and the number of lost spans; an untraced run has none."""
     by_worker: dict[int, dict[int, tuple[Any, int]]] = {}
     for file in sorted((directory / "workers").glob("*-*.spans")):
         index, incarnation = (int(n) for n in file.stem.split("-"))
@@ -93,16 +99,16 @@ def traced(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
     return by_worker
 
 
-def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
+def _read_worker_seconds(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
     """Seconds of each worker: of the spans kept if the run is traced (it may still continue), else of its summary."""
-    by_worker, hub = traced(directory), run.worker_count
+    by_worker, hub = read_traces(directory), run.worker_count
     if by_worker:
         sums = np.zeros((hub + len(run.processes.hubs), ROW))
         for index, lives in by_worker.items():
             for kept, _ in lives.values():
                 sums[index] += np.bincount(kept["what"], kept["ended"] - kept["begun"], ROW)
         sums[:, Counter.T_WAIT] += sums[:, Counter.T_BLOCKED]
-        return "trace", [times(row, hub <= i < hub + run.replay.learners) for i, row in enumerate(sums)]
+        return "trace", [sum_phase_seconds(row, hub <= i < hub + run.replay.learners) for i, row in enumerate(sums)]
     file = directory / "summary.json"
     kept = json.loads(file.read_text(encoding="utf-8")).get("times") if file.exists() else None
     if kept is None:
@@ -111,7 +117,7 @@ def _measured(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
 
 
 def budget(directory: str | Path, run: Run | None = None) -> Json:
-    """Where the time of a run went, as plain data; `run` takes the place of its stored configuration.
+    """Return the breakdown of a run's time as plain data; `run` replaces its stored configuration.
 
     Returns:
         `run`, `source` (`trace`: the spans that are kept, also of a run that continues; `summary`: the whole run),
@@ -125,42 +131,47 @@ def budget(directory: str | Path, run: Run | None = None) -> Json:
     if not (directory / "config.yaml").exists():
         raise ConfigError(f"{directory}: no run there (a run directory has a config.yaml)")
     run = run or load_config(directory / "config.yaml")
-    source, measured = _measured(directory, run)
-    parts = [shares(seconds) for seconds in measured]
+    source, measured = _read_worker_seconds(directory, run)
+    parts = [to_fractions(seconds) for seconds in measured]
     workers = [
         {"name": name, "seconds": round(sum(seconds.values()), 3), "shares": part}
-        for name, seconds, part in zip(seats(run), measured, parts, strict=True)
+        for name, seconds, part in zip(list_process_names(run), measured, parts, strict=True)
     ]
     hub = parts[run.worker_count] if run.processes.hubs else None
     return {
-        "run": str(directory), "source": source, "workers": workers,
-        "bottleneck": asdict(bottleneck(run, parts[: run.worker_count], hub)),
-    }  # fmt: skip
+        "run": str(directory),
+        "source": source,
+        "workers": workers,
+        "bottleneck": asdict(find_bottleneck(run, parts[: run.worker_count], hub)),
+    }
 
 
-def bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] | None) -> Bottleneck:
+def find_bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] | None) -> Bottleneck:
     """A run's bottleneck, from the time fractions of its workers or actors, and of its server or learner."""
     mean = {kind: sum(w[kind] for w in workers) / len(workers) for kind in WHAT}
     work = {kind: share for kind, share in mean.items() if kind not in ("lock", "wait")}
     if run.processes.has_learner:
         assert hub is not None
         return _split(run, mean, work, hub)
-    if max(mean["lock"], mean["wait"]) < WAITS:
-        return _work("workers", work)
+    if max(mean["lock"], mean["wait"]) < MAX_WAIT_FRACTION:
+        return _describe_longest_phase("workers", work)
     if mean["lock"] > mean["wait"]:
         return Bottleneck(
-            "workers", "lock", mean["lock"], f"workers wait for the lock {_percent(mean['lock'])} of the time: make "
+            "workers",
+            "lock",
+            mean["lock"],
+            f"workers wait for the lock {_format_percent(mean['lock'])} of the time: make "
             "fewer updates of the same steps (--algo.rollout-steps, --copies), or update without a lock "
-            "(--update hogwild)"
-        )  # fmt: skip
-    said = f"{_percent(mean['wait'])} of the time"
+            "(--update hogwild)",
+        )
+    said = f"{_format_percent(mean['wait'])} of the time"
     if hub is None:
         text = (
             f"workers wait for each other {said}, as the slowest sets the pace: update asynchronously "
             "(--update lock), or use no more workers than there are cores"
         )
     elif hub["wait"] < 0.5:
-        busy = _percent(1 - hub["wait"])
+        busy = _format_percent(1 - hub["wait"])
         text = (
             f"workers wait for the server {said}, which is busy {busy}: send it fewer gradients (--algo.rollout-steps, "
             "--copies), or average several into an update (--update.quorum)"
@@ -168,22 +179,28 @@ def bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, float] 
     else:
         text = (
             f"workers wait {said} until their gradients are applied, though the server is idle "
-            f"{_percent(hub['wait'])}: let more be in flight (--update.pipeline), or ask for a smaller --update.quorum"
+            f"{_format_percent(hub['wait'])}: let more be in flight (--update.pipeline), or ask for a "
+            f"smaller --update.quorum"
         )
     return Bottleneck("workers", "wait", mean["wait"], text)
 
 
 def _split(run: Run, actors: dict[str, float], work: dict[str, float], learner: dict[str, float]) -> Bottleneck:
-    """Of a run with actors and a learner: which of them waits for the other."""
-    if learner["wait"] >= max(WAITS, actors["wait"]):
+    """Find whether the actors wait for the learner, or the learner for the actors."""
+    if learner["wait"] >= max(MAX_WAIT_FRACTION, actors["wait"]):
         most = max(work, key=lambda kind: work[kind])
         return Bottleneck(
-            "learner", "wait", learner["wait"], f"the learner waits for rollouts {_percent(learner['wait'])} of the "
+            "learner",
+            "wait",
+            learner["wait"],
+            f"the learner waits for rollouts {_format_percent(learner['wait'])} of the "
             f"time: add actors (--workers) or environments (--copies); actors spend most on {WHAT[most]} "
-            f"({_percent(work[most])})"
-        )  # fmt: skip
-    if actors["wait"] < WAITS:
-        return _work("learner", {kind: share for kind, share in learner.items() if kind not in ("lock", "wait")})
+            f"({_format_percent(work[most])})",
+        )
+    if actors["wait"] < MAX_WAIT_FRACTION:
+        return _describe_longest_phase(
+            "learner", {kind: share for kind, share in learner.items() if kind not in ("lock", "wait")}
+        )
     most = max(learner, key=lambda kind: learner[kind])
     cure = (
         "learn less from each step (--replay.samples-per-insert), or with more learners if cores are free "
@@ -192,18 +209,21 @@ def _split(run: Run, actors: dict[str, float], work: dict[str, float], learner: 
         else "give it larger batches (--split.batch) or threads (--split.threads)"
     )
     return Bottleneck(
-        "actors", "wait", actors["wait"], f"actors wait for the learner {_percent(actors['wait'])} of the time, which "
-        f"spends most on {WHAT[most]} ({_percent(learner[most])}): {cure}, or use fewer actors"
-    )  # fmt: skip
+        "actors",
+        "wait",
+        actors["wait"],
+        f"actors wait for the learner {_format_percent(actors['wait'])} of the time, which "
+        f"spends most on {WHAT[most]} ({_format_percent(learner[most])}): {cure}, or use fewer actors",
+    )
 
 
-def _work(who: str, work: dict[str, float]) -> Bottleneck:
-    """With little waiting: the phase that takes the most time."""
+def _describe_longest_phase(who: str, work: dict[str, float]) -> Bottleneck:
+    """Describe the phase that takes the most time in a run with little waiting."""
     most = max(work, key=lambda kind: work[kind])
     whose = "the learner's" if who == "learner" else f"the {who}'"
-    text = f"{_percent(work[most])} of {whose} time goes to {WHAT[most]}, and little to waiting: {CURE[most]}"
+    text = f"{_format_percent(work[most])} of {whose} time goes to {WHAT[most]}, and little to waiting: {CURE[most]}"
     return Bottleneck(who, most, work[most], text)
 
 
-def _percent(share: float) -> str:
+def _format_percent(share: float) -> str:
     return f"{100 * share:.0f} %"

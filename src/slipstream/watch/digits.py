@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 
-def figure(value: float, decimals: int = 1) -> str:
+def format_figure(value: float, decimals: int = 1) -> str:
     """A number with at least these decimals and three significant digits: 475.0, 0.250, 3.10e-06."""
     if not value or not math.isfinite(value):
         return f"{value:.{decimals}f}"

@@ -18,38 +18,43 @@ import psutil
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 Line = dict[str, Any]
 Lines = Sequence[Line]
 
-WINDOW = 30.0  # seconds of `recent`
-LEAST = 10  # lines in it, at least: fewer say nothing
-PAUSE = 5.0  # seconds between two polls
-KEPT = 400  # lines of `past`
-SETTLED = 60.0  # seconds until a run's memory and speed are its own
-RECOVERED = 60.0  # seconds without a complaint, after which an alarm may come again
-GROWN, GROWN_MIB = 1.5, 200.0  # memory: times what it was, and at least so much more
-SLOWER = 0.5  # steps/s, of what they were: the upper quarter now of the lower quarter then
-RANDOM = 0.02  # of the greatest entropy; of Gaussian actions the standard deviation, in units of half the range
-EXPLODED = 100.0  # gradient norm, times the greatest of the first half of the run
-STALE = 4.0  # updates, for each gradient that may be in flight
-APART, APART_SHARE = 8.0, 0.5  # a worker's difference from the others: standard errors, and fraction of their size
-BUSY = 0.8  # fraction of the workers' time spent in the environment
+WINDOW_SECONDS = 30.0  # seconds of `recent`
+MIN_LINES = 10  # lines in it, at least: fewer say nothing
+POLL_SECONDS = 5.0  # seconds between two polls
+MAX_PAST_LINES = 400  # lines of `past`
+WARMUP_SECONDS = 60.0  # seconds until a run's memory and speed are its own
+RECOVERY_SECONDS = 60.0  # seconds without a complaint, after which an alarm may come again
+MEMORY_GROWTH_FACTOR, MEMORY_GROWTH_MIB = 1.5, 200.0  # memory: times what it was, and at least so much more
+SLOWDOWN_FACTOR = 0.5  # steps/s, of what they were: the upper quarter now of the lower quarter then
+MIN_ENTROPY_FRACTION = (
+    0.02  # of the greatest entropy; of Gaussian actions the standard deviation, in units of half the range
+)
+MAX_GRADIENT_GROWTH = 100.0  # gradient norm, times the greatest of the first half of the run
+MAX_STALENESS_PER_GRADIENT = 4.0  # updates, for each gradient that may be in flight
+OUTLIER_ERRORS, OUTLIER_FRACTION = (
+    8.0,
+    0.5,
+)  # a worker's difference from the others: standard errors, and fraction of their size
+MAX_ENVIRONMENT_FRACTION = 0.8  # fraction of the workers' time spent in the environment
 
 
-def of(lines: Lines, name: str) -> list[float]:
-    """The values of a metric that are there."""
+def get_values(lines: Lines, name: str) -> list[float]:
+    """Return the values of a metric in the lines that have it."""
     return [m[name] for m in lines if m.get(name) is not None and math.isfinite(m[name])]
 
 
-def middle(lines: Lines, name: str) -> float | None:
+def compute_median(lines: Lines, name: str) -> float | None:
     """The median of a metric, or None where there are too few values."""
-    values = of(lines, name)
-    return float(np.median(values)) if len(values) >= LEAST else None
+    values = get_values(lines, name)
+    return float(np.median(values)) if len(values) >= MIN_LINES else None
 
 
-def memory(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_memory(past: Lines, recent: Lines, run: Run) -> str | None:
     """RAM that keeps growing after a run has settled, other than the replay buffer's.
 
     Mapped files are left out: their pages are shared with other programs, and count for more when those end.
@@ -58,21 +63,21 @@ def memory(past: Lines, recent: Lines, run: Run) -> str | None:
         [{**m, "memory_mib": (m.get("memory_mib") or math.nan) - m.get("mapped_files_mib", 0)} for m in lines]
         for lines in (past, recent)
     )
-    now = middle(recent, "memory_mib")
+    now = compute_median(recent, "memory_mib")
     size = recent[-1].get("replay_size", 0)
-    settled = [m for m in past if m["wall"] >= SETTLED and m.get("replay_size", 0) >= 0.95 * size]
-    then = of(settled, "memory_mib")
-    if now is None or not then or now < max(GROWN * then[0], then[0] + GROWN_MIB):
+    settled = [m for m in past if m["wall"] >= WARMUP_SECONDS and m.get("replay_size", 0) >= 0.95 * size]
+    then = get_values(settled, "memory_mib")
+    if now is None or not then or now < max(MEMORY_GROWTH_FACTOR * then[0], then[0] + MEMORY_GROWTH_MIB):
         return None
     middle_time = (settled[0]["wall"] + recent[-1]["wall"]) / 2
-    half = of([m for m in settled if m["wall"] <= middle_time], "memory_mib")[-1]
+    half = get_values([m for m in settled if m["wall"] <= middle_time], "memory_mib")[-1]
     if min(half - then[0], now - half) < (now - then[0]) / 4:  # it grew once, and has stopped
         return None
     minutes = (recent[-1]["wall"] - settled[0]["wall"]) / 60
     rate = (now - then[0]) / minutes
     free = psutil.virtual_memory().available / 2**20
-    groups = [k for k in recent[-1] if k.startswith("memory_") and k != "memory_mib" and of(settled, k)]
-    most = max(groups, key=lambda k: recent[-1][k] - of(settled, k)[0], default="memory_processes_mib")
+    groups = [k for k in recent[-1] if k.startswith("memory_") and k != "memory_mib" and get_values(settled, k)]
+    most = max(groups, key=lambda k: recent[-1][k] - get_values(settled, k)[0], default="memory_processes_mib")
     return (
         f"memory has grown from {then[0]:,.0f} to {now:,.0f} MiB in {minutes:.0f} minutes, most of it in the "
         f"{most.split('_')[1]}; at this rate what is free lasts {free / rate / 60:.1f} hours. Look for lists that an "
@@ -80,51 +85,57 @@ def memory(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
-def speed(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_speed(past: Lines, recent: Lines, run: Run) -> str | None:
     """Steps a second have fallen, and stay there."""
     before = [m for m in past if 10 <= m["wall"] < recent[0]["wall"] and m["updates_per_second"] > 0]
-    now, then = middle(recent, "steps_per_second"), middle(before, "steps_per_second")
-    if now is None or then is None or before[-1]["wall"] - before[0]["wall"] < SETTLED:
+    now, then = compute_median(recent, "steps_per_second"), compute_median(before, "steps_per_second")
+    if now is None or then is None or before[-1]["wall"] - before[0]["wall"] < WARMUP_SECONDS:
         return None
-    low, high = (of(lines, "steps_per_second") for lines in (before, recent))
-    if np.quantile(high, 0.75) >= SLOWER * np.quantile(low, 0.25):  # on a busy machine speed varies without end
+    low, high = (get_values(lines, "steps_per_second") for lines in (before, recent))
+    if np.quantile(high, 0.75) >= SLOWDOWN_FACTOR * np.quantile(
+        low, 0.25
+    ):  # on a busy machine speed varies without end
         return None
     why = "`slipstream trace` shows what takes the time, of a run trained with --trace"
-    cores, had = middle(recent, "cores_busy"), middle(before, "cores_busy")
+    cores, had = compute_median(recent, "cores_busy"), compute_median(before, "cores_busy")
     if cores is not None and had is not None and cores < 0.7 * had:
         why = f"its processes get {cores:.1f} cores where they had {had:.1f}: is something else using this machine?"
-    elif recent[-1]["environment_share"] > 1.3 * (middle(before, "environment_share") or 1.0):
+    elif recent[-1]["environment_share"] > 1.3 * (compute_median(before, "environment_share") or 1.0):
         why = "the environment takes more of the time than it did: does it slow down as the policy gets further?"
     return f"{now:,.0f} steps/s, where it was {then:,.0f}; {why}"
 
 
-def entropy(past: Lines, recent: Lines, run: Run, actions: Json) -> str | None:
+def check_entropy(past: Lines, recent: Lines, run: Run, actions: Json) -> str | None:
     """The policy has stopped exploring, and its returns are not near the best it has had."""
-    now, earlier, returns = middle(recent, "entropy"), of(past, "entropy"), of(past, "return")
+    now, earlier, returns = compute_median(recent, "entropy"), get_values(past, "entropy"), get_values(past, "return")
     if now is None or not returns or run.env.startswith(("openspiel:", "pettingzoo:")):
         return None  # of self-play, returns say nothing about progress
     if actions["kind"] in ("mixed", "squashed", "noisy"):  # the last are led to an entropy
         return None
     if actions["kind"] == "gaussian":
         n = len(actions["sizes"])
-        most, low = n * 0.5 * math.log(2 * math.pi * math.e), n * (0.5 * math.log(2 * math.pi * math.e * RANDOM**2))
+        most, low = (
+            n * 0.5 * math.log(2 * math.pi * math.e),
+            n * (0.5 * math.log(2 * math.pi * math.e * MIN_ENTROPY_FRACTION**2)),
+        )
     else:
         most = sum(math.log(size) for size in actions["sizes"])
-        low = RANDOM * most
+        low = MIN_ENTROPY_FRACTION * most
     half_way = (max(returns) + min(returns)) / 2
     if now >= low or max(earlier) < low or recent[-1]["return"] > half_way or max(returns) == min(returns):
         return None
     return (
         f"the policy's entropy is {now:.3f} nats, where {most:.2f} is a uniform policy's, and its mean return "
-        f"{figure(recent[-1]['return'])}, where it was {figure(max(returns))}: it has stopped exploring too soon. "
+        f"{format_figure(recent[-1]['return'])}, where it was {format_figure(max(returns))}: it has "
+        f"stopped exploring too soon. "
         "Raise --algo.entropy, or lower --algo.learning-rate"
     )
 
 
-def gradient(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_gradient(past: Lines, recent: Lines, run: Run) -> str | None:
     """Gradients have grown out of all proportion."""
-    now, before = middle(recent, "gradient_norm"), of(past[: len(past) // 2], "gradient_norm")
-    if now is None or len(before) < LEAST or now < EXPLODED * max(before) or now < 1:
+    now, before = compute_median(recent, "gradient_norm"), get_values(past[: len(past) // 2], "gradient_norm")
+    if now is None or len(before) < MIN_LINES or now < MAX_GRADIENT_GROWTH * max(before) or now < 1:
         return None
     return (
         f"gradients have a norm of {now:,.0f}, where the greatest was {max(before):.2g} in the first half of the run. "
@@ -132,11 +143,11 @@ def gradient(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
-def staleness(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_staleness(past: Lines, recent: Lines, run: Run) -> str | None:
     """Gradients are applied to weights much newer than those they were computed from."""
-    now = middle(recent, "staleness_mean")
+    now = compute_median(recent, "staleness_mean")
     each = run.rule_options.under_way(run.worker_count) if run.update_rule.served else 1
-    bound = run.watch.max_staleness or STALE * run.worker_count * each
+    bound = run.watch.max_staleness or MAX_STALENESS_PER_GRADIENT * run.worker_count * each
     if now is None or now <= bound:
         return None
     return (
@@ -146,10 +157,10 @@ def staleness(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
-def apart(past: Lines, recent: Lines, run: Run, name: str, what: str) -> str | None:
+def check_worker_outliers(past: Lines, recent: Lines, run: Run, name: str, what: str) -> str | None:
     """A worker whose returns or losses differ from the others': of the differences in each line, the mean."""
     lines = [m[name] for m in past[-60:] if m.get(name) and None not in m[name]]
-    if len(lines) < 2 * LEAST or run.worker_count < 2:
+    if len(lines) < 2 * MIN_LINES or run.worker_count < 2:
         return None
     values = np.array(lines, np.float64)  # [T, workers]
     for worker in range(values.shape[1]):
@@ -157,7 +168,7 @@ def apart(past: Lines, recent: Lines, run: Run, name: str, what: str) -> str | N
         difference = values[:, worker] - np.median(others, 1)
         error = difference.std() / math.sqrt(len(difference))
         size = float(np.abs(others).mean())
-        if abs(difference.mean()) > max(APART * error, APART_SHARE * size) and np.isfinite(values).all():
+        if abs(difference.mean()) > max(OUTLIER_ERRORS * error, OUTLIER_FRACTION * size) and np.isfinite(values).all():
             return (
                 f"worker {worker} has a mean {what} of {values[:, worker].mean():.4g}, the others {others.mean():.4g}, "
                 "though all have the same weights: is its environment another one (a file, a port, a seed that it "
@@ -166,10 +177,10 @@ def apart(past: Lines, recent: Lines, run: Run, name: str, what: str) -> str | N
     return None
 
 
-def environment(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_environment_time(past: Lines, recent: Lines, run: Run) -> str | None:
     """Nearly all of the workers' time is spent in the environment."""
-    now, cores = middle(recent, "environment_share"), middle(recent, "cores_busy")
-    if now is None or now <= BUSY or (middle(recent, "learner_busy_share") or 0.0) > 0.5:
+    now, cores = compute_median(recent, "environment_share"), compute_median(recent, "cores_busy")
+    if now is None or now <= MAX_ENVIRONMENT_FRACTION or (compute_median(recent, "learner_busy_share") or 0.0) > 0.5:
         return None  # actors do little else, which is as it should be while the learner is kept busy
     if run.waits:
         return None  # or while each waits for its simulator
@@ -181,7 +192,7 @@ def environment(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
-def learning_over(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_learning_rate(past: Lines, recent: Lines, run: Run) -> str | None:
     """The learning rate has fallen to 0 before the end of the run."""
     line, end = recent[-1], getattr(run.algo, "schedule_steps", 0)
     if not 0 < end <= line["steps"] < run.total_steps or line["learning_rate"] != 0:
@@ -192,9 +203,9 @@ def learning_over(past: Lines, recent: Lines, run: Run) -> str | None:
     )
 
 
-def support(past: Lines, recent: Lines, run: Run) -> str | None:
+def check_critic_support(past: Lines, recent: Lines, run: Run) -> str | None:
     """The targets of a categorical critic lie at the ends of its support."""
-    if (now := middle(recent, "beyond_support")) is None or now < 0.25:
+    if (now := compute_median(recent, "beyond_support")) is None or now < 0.25:
         return None
     return (
         f"{100 * now:.0f} % of the critics' targets are at the ends of algo.support, where better and worse actions "
@@ -212,13 +223,18 @@ class Health:
         """`actions`: kind and sizes of the policy's head, as in parts.json."""
         self.run = run
         self.alarms: dict[str, Alarm] = {
-            "memory grows": memory, "slower": speed, "entropy collapsed": partial(entropy, actions=actions),
-            "gradients explode": gradient, "stale gradients": staleness, "slow environment": environment,
-            "learning is over": learning_over, "returns beyond the support": support,
-            "losses differ": partial(apart, name="worker_losses", what="loss"),
-        }  # fmt: skip
+            "memory grows": check_memory,
+            "slower": check_speed,
+            "entropy collapsed": partial(check_entropy, actions=actions),
+            "gradients explode": check_gradient,
+            "stale gradients": check_staleness,
+            "slow environment": check_environment_time,
+            "learning is over": check_learning_rate,
+            "returns beyond the support": check_critic_support,
+            "losses differ": partial(check_worker_outliers, name="worker_losses", what="loss"),
+        }
         if not find_algorithm(run.algorithm).by_value:  # there each actor explores to its own degree
-            self.alarms["returns differ"] = partial(apart, name="worker_returns", what="return")
+            self.alarms["returns differ"] = partial(check_worker_outliers, name="worker_returns", what="return")
         self.past: list[Line] = []
         self.recent: deque[Line] = deque()
         self.every, self.seen = 1, 0  # of the lines that come, how many are kept in `past`
@@ -226,23 +242,23 @@ class Health:
         self.unwell: dict[str, float] = {}  # alarms that are on, and when they last had reason
 
     def poll(self, line: Line) -> list[tuple[str, str]]:
-        """Take a line of metrics; returns (name, sentence) of the alarms that it sets off."""
+        """Check a line of metrics, and return (name, sentence) for each alarm that it raises."""
         if self.seen % self.every == 0:
             self.past.append(line)
         self.seen += 1
-        if len(self.past) > KEPT:
+        if len(self.past) > MAX_PAST_LINES:
             del self.past[1::2]
             self.every *= 2
         self.recent.append(line)
-        while len(self.recent) > LEAST and line["wall"] - self.recent[0]["wall"] > WINDOW:
+        while len(self.recent) > MIN_LINES and line["wall"] - self.recent[0]["wall"] > WINDOW_SECONDS:
             self.recent.popleft()
-        if line["wall"] - self.looked < PAUSE:
+        if line["wall"] - self.looked < POLL_SECONDS:
             return []
         self.looked, alarms = line["wall"], []
         for name, alarm in self.alarms.items():
             text = alarm(self.past, self.recent, self.run)
             if text is None:
-                if line["wall"] - self.unwell.get(name, math.inf) > RECOVERED:
+                if line["wall"] - self.unwell.get(name, math.inf) > RECOVERY_SECONDS:
                     del self.unwell[name]
                 continue
             if name not in self.unwell:

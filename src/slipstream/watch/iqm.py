@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.rollout import Array
 
 
-def iqm(x: Array) -> Any:
+def compute_iqm(x: Array) -> Any:
     """Interquartile mean over the first axis of `x` `[n, ...]`: without the lowest and the highest quarter."""
     cut = len(x) // 4
     return np.sort(x, axis=0)[cut : len(x) - cut].mean(0)

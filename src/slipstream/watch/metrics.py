@@ -1,4 +1,4 @@
-"""What a run measures, read from the workers' rows: differences between two polls."""
+"""Computes a run's metrics from the workers' counters, as differences between two polls."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from numpy.typing import NDArray
 
 from slipstream.config.values import Json
 from slipstream.store import episode_ring
-from slipstream.store.counters import RING, STALENESS_BINS, Counter
+from slipstream.store.counters import EPISODE_RING_SIZE, STALENESS_BINS, Counter
 from slipstream.store.layout import Header
-from slipstream.store.named_numbers import INFO, names
+from slipstream.store.named_numbers import INFO, list_names
 from slipstream.store.parameters import Store
-from slipstream.watch.budget import times
+from slipstream.watch.budget import sum_phase_seconds
 
 MEANS = {
     "loss": Counter.LOSS,
@@ -72,17 +72,17 @@ class Episodes:
     ended: list[tuple[Any, ...]] = field(default_factory=list)  # then: return, length, steps, worker, success, info
 
     def poll(self, store: Store, target: float | None) -> None:
-        """Take over what has ended since the last poll; note where the target was first reached."""
+        """Read the episodes that have ended since the last poll, and record when the target was first reached."""
         if self.heads is None:
             self.heads = np.zeros(store.layout.workers, np.int64)
         fresh: list[tuple[float, ...]] = []
         for w in range(store.layout.workers):
             head = int(store.rows[w, Counter.EPISODE_HEAD])
             store.fence()
-            first = max(int(self.heads[w]), head - RING + 16)  # rows about to be overwritten are left out
+            first = max(int(self.heads[w]), head - EPISODE_RING_SIZE + 16)  # rows about to be overwritten are left out
             self.lost += first - int(self.heads[w])
             ring = store.rings[w]
-            fresh += [(*ring[i % RING, : episode_ring.NUMBERS], w, i) for i in range(first, head)]
+            fresh += [(*ring[i % EPISODE_RING_SIZE, : episode_ring.NUMBERS], w, i) for i in range(first, head)]
             self.heads[w] = head
         for total, length, steps, when, opponent, success, worker, index in sorted(fresh, key=lambda e: e[3]):
             if self.agents and opponent > 0:
@@ -95,7 +95,9 @@ class Episodes:
                 self.against.append((abs(int(opponent)), total))
             if self.told:
                 info = json.loads(episode_ring.read_info(store, int(worker), int(index)) or "{}")
-                self.ended.append((float(total), int(length), int(steps), int(worker), _known(success), info))
+                self.ended.append(
+                    (float(total), int(length), int(steps), int(worker), _to_optional_bool(success), info)
+                )
             self.returns.append(total)
             self.lengths.append(int(length))
             self.new_returns.append(total)
@@ -112,7 +114,7 @@ class Episodes:
             if full and target is not None and self.solved_at is None and self.mean >= target:
                 self.solved_at, self.solved_after = int(steps), when
 
-    def of_agents(self) -> dict[str, float]:
+    def get_agent_returns(self) -> dict[str, float]:
         """Mean return of each agent, in the last `window` episodes it took part in."""
         return {name: sum(self.each[name]) / len(self.each[name]) for name in self.agents if name in self.each}
 
@@ -127,7 +129,7 @@ class Episodes:
         return sum(self.returns) / len(self.returns) if self.returns else float("nan")
 
 
-def _known(success: float) -> bool | None:
+def _to_optional_bool(success: float) -> bool | None:
     return bool(success) if success == success else None
 
 
@@ -173,28 +175,28 @@ class Meter:
             e.new_returns.clear()
             e.new_lengths.clear()
         returns, e.new_of = e.new_of, {}
-        out |= {f"return_of_{name}": mean for name, mean in e.of_agents().items()}
+        out |= {f"return_of_{name}": mean for name, mean in e.get_agent_returns().items()}
         if total[Counter.LEARNED]:
             out |= {name: float(total[c] / learned) for name, c in MEANS.items()}
-        out |= self._named()
+        out |= self._average_named_metrics()
         if e.success_rate is not None:
             out["success_rate"] = e.success_rate
         out |= {name: float(delta[:actors, c].sum() / seconds / actors) for name, c in SHARES.items()}
         out["environment_share"] = float(delta[:actors, Counter.T_ENVIRONMENT].sum() / seconds / actors)
         if actors < len(rows):
-            hub, name = delta[hubs(store)].mean(0), "learner" if store.layout.learner else "server"
+            hub, name = delta[select_learner_rows(store)].mean(0), "learner" if store.layout.learner else "server"
             out[f"{name}_busy_share"] = float(1 - hub[Counter.T_IDLE] / seconds)
             out[f"{name}_apply_share"] = float(hub[Counter.T_APPLY] / seconds)
         if store.layout.learner:
-            out |= lag(total, rows)
+            out |= summarize_policy_lag(total, rows)
         if store.layout.replay[0]:
             out |= replay(total, rows, steps - self.steps, seconds)
-        out |= inference(store, delta, seconds)
+        out |= summarize_inference(store, delta, seconds)
         if "target" in dict(store.layout.optimizer):
             out["target_age"] = version - int(store.current.header[Header.TARGET])
         out |= {name: int(rows[:, c].sum()) for name, c in TOTALS.items()}
         histogram = total[Counter.HISTOGRAM : Counter.HISTOGRAM + STALENESS_BINS]
-        out |= staleness(histogram)
+        out |= summarize_staleness(histogram)
         out["staleness_max"] = int(rows[:, Counter.STALENESS_MAX].max())
         out["staleness_histogram"] = [int(n) for n in np.trim_zeros(histogram, "b")]
         reads = total[Counter.READS]
@@ -208,15 +210,15 @@ class Meter:
         self.rows, self.last, self.version, self.steps = rows, now, version, steps
         return out
 
-    def _named(self) -> Json:
+    def _average_named_metrics(self) -> Json:
         """Means of the dynamically named metrics since the last poll; `terms` are the loss's."""
         store, now = self.store, self.store.all_named.copy()
         sums, self.named = (now - self.named).sum(0), now
-        means = {n: float(s / count) for n, (s, count) in zip(names(store), sums.tolist(), strict=False) if count}
+        means = {n: float(s / count) for n, (s, count) in zip(list_names(store), sums.tolist(), strict=False) if count}
         terms = [name for name in means if not name.startswith(INFO)]
         return {name.replace(INFO, "info_", 1): mean for name, mean in means.items()} | {"terms": terms}
 
-    def totals(self) -> Json:
+    def summarize_run(self) -> Json:
         """Figures of the whole run so far, for its summary."""
         rows, actors = self.store.rows, self.store.layout.actors
         total, seconds = rows.sum(0), max(1e-9, time.perf_counter() - self.started)
@@ -224,7 +226,7 @@ class Meter:
         phases = {name.removesuffix("_share"): float(rows[:actors, c].sum()) for name, c in SHARES.items()}
         split = self.store.layout.learner
         if actors < len(rows):
-            hub, name = rows[hubs(self.store)].mean(0), "learner" if split else "server"
+            hub, name = rows[select_learner_rows(self.store)].mean(0), "learner" if split else "server"
             phases[f"{name}_apply"] = float(hub[Counter.T_APPLY])
             if split:
                 phases["learner_gradient"] = float(hub[Counter.T_GRADIENT])
@@ -233,31 +235,34 @@ class Meter:
         out: Json = {
             "wait_share": phases["wait"] / busy,
             "phases": {k: round(v, 4) for k, v in phases.items()},
-            "times": [times(row, i in range(len(rows))[hubs(self.store)]) for i, row in enumerate(rows)],
+            "times": [
+                sum_phase_seconds(row, i in range(len(rows))[select_learner_rows(self.store)])
+                for i, row in enumerate(rows)
+            ],
             "staleness_histogram": [int(n) for n in histogram],
             "bytes_per_second": float(total[Counter.BYTES] / seconds),
             "reads": int(total[Counter.READS]),
             **{name: int(total[c]) for name, c in TOTALS.items()},
-            **staleness(histogram),
+            **summarize_staleness(histogram),
             "staleness_max": int(rows[:, Counter.STALENESS_MAX].max()),
             "worker_steps": [int(s) for s in rows[:actors, Counter.STEPS]],
         }
         if split:
-            out |= lag(total, rows)
+            out |= summarize_policy_lag(total, rows)
         if self.store.layout.replay[0]:
             out |= replay(total, rows, self.store.progress()[1], seconds)
-        out |= inference(self.store, rows, seconds)
+        out |= summarize_inference(self.store, rows, seconds)
         if self.store.layout.in_place:
             out["reads_overlapped_share"] = float(total[Counter.READS_OVERLAPPED] / max(1, total[Counter.READS]))
         return out
 
 
-def hubs(store: Store) -> slice:
+def select_learner_rows(store: Store) -> slice:
     """Rows of the learners, or of the server."""
     return slice(store.layout.actors, store.layout.actors + store.layout.learners)
 
 
-def lag(total: NDArray[np.float64], rows: NDArray[np.float64]) -> dict[str, float]:
+def summarize_policy_lag(total: NDArray[np.float64], rows: NDArray[np.float64]) -> dict[str, float]:
     """The policy lag, and the rollouts that the learner dropped."""
     return {
         "policy_lag_mean": float(total[Counter.LAG] / max(1.0, total[Counter.TAKEN])),
@@ -266,7 +271,7 @@ def lag(total: NDArray[np.float64], rows: NDArray[np.float64]) -> dict[str, floa
     }
 
 
-def inference(store: Store, rows: NDArray[np.float64], seconds: float) -> dict[str, float]:
+def summarize_inference(store: Store, rows: NDArray[np.float64], seconds: float) -> dict[str, float]:
     """The inference server's batch size, queueing time and load, and the fraction of observations computed without it.
 
     And how busy it was, and for what fraction of the observations it was away, so that actors did without.
@@ -296,7 +301,7 @@ def replay(total: NDArray[np.float64], rows: NDArray[np.float64], steps: int, se
     }
 
 
-def staleness(histogram: NDArray[np.float64]) -> dict[str, float]:
+def summarize_staleness(histogram: NDArray[np.float64]) -> dict[str, float]:
     """Mean and 99th percentile of staleness from its histogram (the last bin counts as its lower end)."""
     n = histogram.sum()
     if n <= 0:

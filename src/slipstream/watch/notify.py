@@ -10,7 +10,7 @@ import urllib.request
 
 from slipstream.config.values import Json
 
-SECONDS = 20.0  # for either to take it
+TIMEOUT_SECONDS = 20.0  # for either to take it
 
 
 def notify(whom: str, text: str, summary: Json) -> None:
@@ -22,8 +22,8 @@ def notify(whom: str, text: str, summary: Json) -> None:
     try:
         if whom.startswith(("http://", "https://")):
             headers = {"Content-Type": "application/json", "User-Agent": "slipstream"}
-            urllib.request.urlopen(urllib.request.Request(whom, message, headers), timeout=SECONDS).close()
+            urllib.request.urlopen(urllib.request.Request(whom, message, headers), timeout=TIMEOUT_SECONDS).close()
         else:
-            subprocess.run(whom, shell=True, input=message, timeout=SECONDS, check=True, stdout=sys.stderr)
+            subprocess.run(whom, shell=True, input=message, timeout=TIMEOUT_SECONDS, check=True, stdout=sys.stderr)
     except (urllib.error.URLError, OSError, ValueError, subprocess.SubprocessError) as e:
         print(f"slipstream: notify: {e}", file=sys.stderr)

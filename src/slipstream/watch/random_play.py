@@ -7,10 +7,10 @@ import statistics
 from collections.abc import Sequence
 
 from slipstream.config.run import Run
-from slipstream.errors import shell_word
+from slipstream.errors import quote_shell_word
 
-EPISODES = 5  # on each side of the comparison, at least
-LEAST_STEPS = 5_000  # below which a run is not expected to have learned
+MIN_EPISODES = 5  # on each side of the comparison, at least
+MIN_STEPS = 5_000  # below which a run is not expected to have learned
 
 
 class StillRandom:
@@ -18,18 +18,18 @@ class StillRandom:
 
     def __init__(self, run: Run, random_returns: Sequence[float]) -> None:
         self.run, self.random = run, list(random_returns)
-        self.over = run.total_steps < LEAST_STEPS
+        self.over = run.total_steps < MIN_STEPS
 
     def poll(self, steps: int, returns: Sequence[float], episodes: int) -> str | None:
         """The warning, if it is due; `returns` are those of the newest of the run's `episodes`."""
         if self.over:
             return None
         budget = self.run.total_steps
-        if steps < budget / 2 or episodes < 4 * EPISODES:
+        if steps < budget / 2 or episodes < 4 * MIN_EPISODES:
             return None
         self.over = True
         now = list(returns)[-min(episodes // 2, len(returns)) :]
-        if min(len(now), len(self.random)) < EPISODES:
+        if min(len(now), len(self.random)) < MIN_EPISODES:
             return None
         error = math.sqrt(sum(statistics.variance(side) / len(side) for side in (now, self.random)))
         mean, random = statistics.fmean(now), statistics.fmean(self.random)
@@ -37,11 +37,12 @@ class StillRandom:
             return None
         return (
             f"after {steps:,} of {budget:,} steps the mean return is {mean:.4g}, and that of random play {random:.4g}. "
-            f"Likely causes: {'; '.join(self._causes(now))}. `slipstream check {shell_word(self.run.env)}` examines "
+            f"Likely causes: {'; '.join(self._list_causes(now))}. `slipstream check "
+            f"{quote_shell_word(self.run.env)}` examines "
             "the environment"
         )
 
-    def _causes(self, now: list[float]) -> list[str]:
+    def _list_causes(self, now: list[float]) -> list[str]:
         run, everything = self.run, [*now, *self.random]
         sparse = everything.count(statistics.mode(everything)) > 0.9 * len(everything)
         causes = {

@@ -83,12 +83,14 @@ SOME_TAGS = {  # where there is a learner or server, a GPU, a target network, re
     "pool_size": "pool/size",
 }
 EACH = {  # one for each anchor, each agent, each number that environments say of themselves
-    "pool_score_": "pool/score_", "return_of_": "episode/return_of_", "info_": "environment/",
-}  # fmt: skip
+    "pool_score_": "pool/score_",
+    "return_of_": "episode/return_of_",
+    "info_": "environment/",
+}
 
 
-def points(metrics: Json) -> dict[str, float]:
-    """One point of each curve, by its tag; what is not a finite number has none."""
+def select_scalars(metrics: Json) -> dict[str, float]:
+    """Return the finite scalars among the metrics, by their TensorBoard tags."""
     values = {tag: metrics[name] for name, tag in {**TAGS, **SOME_TAGS}.items() if name in metrics}
     values |= {f"loss/{name}": metrics[name] for name in metrics.get("terms", ()) if name not in TAGS}
     for name, tag in OF_WORKERS.items():
@@ -123,16 +125,16 @@ class Events:
         self.Record(framed).write(event.SerializeToString())
         self.file.add(framed.getvalue())
 
-    def scalars(self, metrics: Json) -> None:
-        """One point of each metric."""
+    def write_scalars(self, metrics: Json) -> None:
+        """Write one point of each metric."""
         step = int(metrics["steps"])
         summary = self.Summary(
-            value=[self.Summary.Value(tag=tag, simple_value=value) for tag, value in points(metrics).items()]
+            value=[self.Summary.Value(tag=tag, simple_value=value) for tag, value in select_scalars(metrics).items()]
         )
         self._add(self.Event(wall_time=time.time(), step=step, summary=summary))
 
-    def histogram(self, tag: str, step: int, values: Array) -> None:
-        """A histogram of the finite values; how many were not is a scalar of its own."""
+    def write_histogram(self, tag: str, step: int, values: Array) -> None:
+        """Write a histogram of the finite values, and the number of other values as a scalar."""
         flat = np.asarray(values, np.float64).ravel()
         good = flat[np.isfinite(flat)]
         made = [self.Summary.Value(tag=f"{tag}_not_finite", simple_value=float(len(flat) - len(good)))]
@@ -140,22 +142,32 @@ class Events:
             margin = max(0.5, 1e-6 * abs(good[0])) if good.min() == good.max() else 0  # NumPy's 0.5 is lost beside 1e18
             counts, edges = np.histogram(good, bins=30, range=(good.min() - margin, good.max() + margin))
             histo = self.Histogram(
-                min=good.min(), max=good.max(), num=len(good), sum=good.sum(), sum_squares=(good**2).sum(),
-                bucket_limit=edges[1:].tolist(), bucket=counts.tolist(),
-            )  # fmt: skip
+                min=good.min(),
+                max=good.max(),
+                num=len(good),
+                sum=good.sum(),
+                sum_squares=(good**2).sum(),
+                bucket_limit=edges[1:].tolist(),
+                bucket=counts.tolist(),
+            )
             made.append(self.Summary.Value(tag=tag, histo=histo))
         self._add(self.Event(wall_time=time.time(), step=step, summary=self.Summary(value=made)))
 
-    def counts(self, tag: str, step: int, histogram: NDArray[np.float64]) -> None:
+    def write_counts(self, tag: str, step: int, histogram: NDArray[np.float64]) -> None:
         """A histogram given as counts of 0, 1, 2, … (staleness)."""
         n, bins = histogram.sum(), np.arange(len(histogram))
         if not n:
             return
         top = int(np.flatnonzero(histogram)[-1]) + 1
         histo = self.Histogram(
-            min=0, max=top, num=n, sum=(histogram * bins).sum(), sum_squares=(histogram * bins**2).sum(),
-            bucket_limit=(bins[:top] + 0.5).tolist(), bucket=histogram[:top].tolist(),
-        )  # fmt: skip
+            min=0,
+            max=top,
+            num=n,
+            sum=(histogram * bins).sum(),
+            sum_squares=(histogram * bins**2).sum(),
+            bucket_limit=(bins[:top] + 0.5).tolist(),
+            bucket=histogram[:top].tolist(),
+        )
         value = self.Summary.Value(tag=tag, histo=histo)
         self._add(self.Event(wall_time=time.time(), step=step, summary=self.Summary(value=[value])))
 

@@ -9,14 +9,14 @@ from collections import deque
 from typing import Any, TextIO
 
 from slipstream.config.values import Json
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 BARS = "▁▂▃▄▅▆▇█"
-TERMS = 6  # of the loss that fit a line
-WINDOW = 5.0  # seconds over which a speed is measured, or more
+MAX_TERMS = 6  # of the loss that fit a line
+SPEED_WINDOW_SECONDS = 5.0  # seconds over which a speed is measured, or more
 
 
-def spark(values: list[float]) -> str:
+def draw_sparkline(values: list[float]) -> str:
     """A line of bars, lowest to highest."""
     if not values:
         return ""
@@ -25,25 +25,25 @@ def spark(values: list[float]) -> str:
     return "".join(BARS[int((v - low) / span * (len(BARS) - 1))] for v in values)
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """`75` -> `1:15`."""
     s = int(seconds)
     return f"{s // 3600}:{s % 3600 // 60:02d}:{s % 60:02d}" if s >= 3600 else f"{s // 60}:{s % 60:02d}"
 
 
-def number(n: float) -> str:
+def format_number(n: float) -> str:
     """`12345` -> `12,345`."""
     return f"{n:,.0f}"
 
 
-def age(m: Json) -> str:
-    """How old gradients are, or rollouts where a learner learns from them."""
+def format_staleness(m: Json) -> str:
+    """Format the gradient staleness, or the policy lag in a run with a learner."""
     return f"lag {m['policy_lag_mean']:.2f}" if "policy_lag_mean" in m else f"staleness {m['staleness_mean']:.2f}"
 
 
-def per_step(m: Json) -> str:
-    """What stands for the return until an episode has ended."""
-    return f" (reward {figure(m['reward_per_step'])} a step)" if "reward_per_step" in m else ""
+def format_reward_per_step(m: Json) -> str:
+    """Format the mean reward per step, which replaces the return until an episode has ended."""
+    return f" (reward {format_figure(m['reward_per_step'])} a step)" if "reward_per_step" in m else ""
 
 
 class Speed:
@@ -58,17 +58,17 @@ class Speed:
         changes, now, count = self.changes, m["wall"], m[self.name]
         if not changes or count != changes[-1][1]:
             changes.append((now, count))
-        while len(changes) > 2 and changes[-1][0] - changes[1][0] >= WINDOW:
+        while len(changes) > 2 and changes[-1][0] - changes[1][0] >= SPEED_WINDOW_SECONDS:
             changes.popleft()
         (first, before), (newest, _) = changes[0], changes[-1]
         if newest == first:
             return float(m[f"{self.name}_per_second"])
-        stands_still = now - newest > max(WINDOW, 2 * (newest - first) / (len(changes) - 1))
+        stands_still = now - newest > max(SPEED_WINDOW_SECONDS, 2 * (newest - first) / (len(changes) - 1))
         return 0.0 if stands_still else (count - before) / (newest - first)
 
 
 class Plain:
-    """One line every few seconds, without control characters: for pipes and log files."""
+    """Prints one line every few seconds without control characters, for pipes and log files."""
 
     def __init__(self, stream: TextIO, total_steps: int, every: float = 2.0) -> None:
         self.stream, self.total, self.every, self.last = stream, total_steps, every, 0.0
@@ -80,17 +80,22 @@ class Plain:
         if now - self.last < self.every and not last:
             return
         self.last = now
-        mean = f"{figure(m['return'])} (last {m['return_episodes']})" if m["return_episodes"] else f"-{per_step(m)}"
+        mean = (
+            f"{format_figure(m['return'])} (last {m['return_episodes']})"
+            if m["return_episodes"]
+            else f"-{format_reward_per_step(m)}"
+        )
         if m["return_episodes"] and "length" in m:
-            mean += f"  length {number(m['length'])}"
+            mean += f"  length {format_number(m['length'])}"
         if "success_rate" in m:
             mean += f"  success {100 * m['success_rate']:.0f} %"
         print(
-            f"steps {number(m['steps'])}/{number(self.total)}  {number(rate)}/s  return {mean}  "
-            f"updates {number(m['updates'])}  {age(m)}  "
+            f"steps {format_number(m['steps'])}/{format_number(self.total)}  {format_number(rate)}/s  return {mean}  "
+            f"updates {format_number(m['updates'])}  {format_staleness(m)}  "
             f"wait {100 * m['wait_share']:.1f} %",
-            file=self.stream, flush=True,
-        )  # fmt: skip
+            file=self.stream,
+            flush=True,
+        )
 
     def say(self, text: str) -> None:
         """Print a line."""
@@ -101,7 +106,7 @@ class Plain:
         self.say(text)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, as nothing is open."""
 
 
 class Live:
@@ -128,13 +133,14 @@ class Live:
         table = Table(show_header=False, box=None, padding=(0, 2), title=self.title, title_justify="left")
         done = min(1.0, m["steps"] / max(1, self.total))
         rows = [
-            ("steps", f"{number(m['steps'])} of {number(self.total)}  ({100 * done:.0f} %)"),
-            ("speed", f"{number(rate)} steps/s   {number(self.updates.after(m))} updates/s"),
+            ("steps", f"{format_number(m['steps'])} of {format_number(self.total)}  ({100 * done:.0f} %)"),
+            ("speed", f"{format_number(rate)} steps/s   {format_number(self.updates.after(m))} updates/s"),
             (
                 "return",
-                f"{figure(m['return'])}  {spark(list(self.returns))}  mean of {m['return_episodes']} episodes"
+                f"{format_figure(m['return'])}  {draw_sparkline(list(self.returns))}  mean of "
+                f"{m['return_episodes']} episodes"
                 if m["return_episodes"]
-                else f"no episode has ended yet{per_step(m)}",
+                else f"no episode has ended yet{format_reward_per_step(m)}",
             ),
             (
                 ("policy lag", f"mean {m['policy_lag_mean']:.2f}   most {m['policy_lag_max']}")
@@ -142,14 +148,17 @@ class Live:
                 else ("staleness", f"mean {m['staleness_mean']:.2f}   99 %: {m['staleness_p99']:.0f}")
             ),
             ("waiting", f"{100 * m['wait_share']:.1f} % of the workers' time"),
-            ("time left", f"at most {duration(max(0, self.total - m['steps']) / rate)}" if rate > 0 else "not known"),
+            (
+                "time left",
+                f"at most {format_duration(max(0, self.total - m['steps']) / rate)}" if rate > 0 else "not known",
+            ),
         ]
         if "success_rate" in m:
             rows.insert(3, ("success", f"{100 * m['success_rate']:.1f} % of episodes"))
         if m["return_episodes"] and "length" in m:
-            rows.insert(3, ("length", f"{number(m['length'])} steps an episode"))
+            rows.insert(3, ("length", f"{format_number(m['length'])} steps an episode"))
         if m.get("terms"):
-            rows.append(("loss", "   ".join(f"{name} {m[name]:.3g}" for name in m["terms"][:TERMS])))
+            rows.append(("loss", "   ".join(f"{name} {m[name]:.3g}" for name in m["terms"][:MAX_TERMS])))
         if "reads_overlapped_share" in m:
             rows.insert(4, ("torn reads", f"at most {100 * m['reads_overlapped_share']:.2f} % (hogwild: by design)"))
         for name, text in rows:
@@ -181,17 +190,17 @@ class Silent:
             print(text, file=self.stream, flush=True)
 
     def show(self, m: Json, last: bool = False) -> None:
-        """Nothing."""
+        """Discard the metrics."""
 
     def say(self, text: str) -> None:
-        """Nothing."""
+        """Discard the message."""
 
     def close(self) -> None:
-        """Nothing."""
+        """Do nothing, as nothing is open."""
 
 
 class Notebook(Plain):
-    """The newest figures under a notebook's cell, drawn again in place; what is said stays above them."""
+    """Redraws the newest figures under a notebook's cell, with messages above them."""
 
     def __init__(self, handle: Any, title: str = "", total_steps: int = 0) -> None:
         super().__init__(io.StringIO(), total_steps, every=0.5)
@@ -220,7 +229,7 @@ class Notebook(Plain):
 View = Plain | Live | Silent
 
 
-def notebook() -> Any:
+def open_notebook_display() -> Any:
     """A place under the notebook's cell that runs now, or None anywhere else."""
     if "ipykernel" not in sys.modules:
         return None
@@ -233,7 +242,7 @@ def notebook() -> Any:
     return display({"text/plain": ""}, raw=True, display_id=True)  # type: ignore[no-untyped-call]
 
 
-def view(mode: str, title: str, total_steps: int, handle: Any = None) -> View:
+def make_view(mode: str, title: str, total_steps: int, handle: Any = None) -> View:
     """The view for `mode`: `auto`, `plain` or `none`. Standard output is left to results; `handle`: of a notebook."""
     if handle is not None:
         return Notebook(handle, title, total_steps)

@@ -23,17 +23,17 @@ from slipstream.config import telemetry
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.options import Watch
 from slipstream.config.run import Run
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.system.files import replace_path, wait_for_pipe
 from slipstream.system.processes import OWN_GROUP_FLAGS, exit_when, kill_session
 from slipstream.watch.log import Log
-from slipstream.watch.tensorboard import points
+from slipstream.watch.tensorboard import select_scalars
 
-PATIENCE = 15.0  # seconds that the end of a run waits for what is still to be sent
-HURRY = 2.0  # and where the user has stopped it
-AGAIN = 30.0  # seconds until a tracker that failed is tried again
-ORPHAN = 300  # seconds after which the process ends itself where the run was killed
-LONGEST = 250  # characters of a metric's name in MLflow, and of a parameter's value in its older servers
+FLUSH_SECONDS = 15.0  # seconds that the end of a run waits for what is still to be sent
+INTERRUPTED_FLUSH_SECONDS = 2.0  # and where the user has stopped it
+RETRY_SECONDS = 30.0  # seconds until a tracker that failed is tried again
+ORPHAN_SECONDS = 300  # seconds after which the process ends itself where the run was killed
+MAX_NAME_LENGTH = 250  # characters of a metric's name in MLflow, and of a parameter's value in its older servers
 Outcome = Literal["finished", "failed", "stopped"]
 
 
@@ -52,10 +52,13 @@ class Trackers:
                 with (room / f"{name}.txt").open("ab") as said:
                     self.processes[name] = subprocess.Popen(
                         [sys.executable, "-m", "slipstream.watch.trackers", name, str(directory)],
-                        stdin=subprocess.PIPE, stdout=said, stderr=said, env={**os.environ, "PYTHONPATH": path},
+                        stdin=subprocess.PIPE,
+                        stdout=said,
+                        stderr=said,
+                        env={**os.environ, "PYTHONPATH": path},
                         start_new_session=True,  # Ctrl-C is for the run, which tells them to finish
                         creationflags=OWN_GROUP_FLAGS,
-                    )  # fmt: skip
+                    )
 
     def close(self, patience: float, outcome: Outcome = "finished") -> None:
         """Let the trackers send the rest; one that needs longer than `patience` seconds is killed."""
@@ -83,30 +86,37 @@ class Wandb:
 
         self.key = key or secrets.token_hex(8)
         self.run = wandb.init(
-            project=run.watch.wandb, id=self.key, resume="allow", name=directory.name, config=run_to_dict(run),
-            dir=directory / "trackers", settings=wandb.Settings(console="off"),
-        )  # fmt: skip
+            project=run.watch.wandb,
+            id=self.key,
+            resume="allow",
+            name=directory.name,
+            config=run_to_dict(run),
+            dir=directory / "trackers",
+            settings=wandb.Settings(console="off"),
+        )
 
     def send(self, lines: list[Json]) -> None:
         """A point of each curve for each line."""
         for line in lines:
-            self.run.log(points(line), step=line["steps"])
+            self.run.log(select_scalars(line), step=line["steps"])
 
     def close(self, outcome: Outcome) -> None:
         """Wait until everything has arrived."""
         self.run.finish(exit_code={"finished": 0, "failed": 1, "stopped": 255}[outcome])
 
 
-def mlflow_name(tag: str) -> str:
+def to_mlflow_name(tag: str) -> str:
     """A metric's name as MLflow accepts it: few characters, a normalized path, a bounded length.
 
     A name that had to change ends with a checksum of the original, so that two metrics never become one.
     """
     parts = (re.sub(r"[^\w.\- ]", "_", part).strip(". ") or "_" for part in tag.split("/"))
     name = "/".join(parts)
-    if name == tag and len(name.encode()) <= LONGEST:
+    if name == tag and len(name.encode()) <= MAX_NAME_LENGTH:
         return name
-    return f"{name.encode()[: LONGEST - 9].decode(errors='ignore')}_{zlib.crc32(tag.encode(errors='replace')):08x}"
+    return (
+        f"{name.encode()[: MAX_NAME_LENGTH - 9].decode(errors='ignore')}_{zlib.crc32(tag.encode(errors='replace')):08x}"
+    )
 
 
 class Mlflow:
@@ -123,8 +133,8 @@ class Mlflow:
             known = self.client.get_experiment_by_name(run.watch.mlflow)
             place = known.experiment_id if known else self.client.create_experiment(run.watch.mlflow)
             key = self.client.create_run(place, run_name=directory.name).info.run_id
-            values = flat(run_to_dict(run)).items()
-            self.client.log_batch(key, params=[Param(k, str(v)[:LONGEST]) for k, v in values])
+            values = flatten_options(run_to_dict(run)).items()
+            self.client.log_batch(key, params=[Param(k, str(v)[:MAX_NAME_LENGTH]) for k, v in values])
         else:
             self.client.update_run(key, status="RUNNING")
         self.key = key
@@ -135,7 +145,9 @@ class Mlflow:
 
         now = int(1000 * time.time())
         for line in lines:
-            metrics = [Metric(mlflow_name(tag), value, now, line["steps"]) for tag, value in points(line).items()]
+            metrics = [
+                Metric(to_mlflow_name(tag), value, now, line["steps"]) for tag, value in select_scalars(line).items()
+            ]
             self.client.log_batch(self.key, metrics)
 
     def close(self, outcome: Outcome) -> None:
@@ -175,7 +187,7 @@ class Sender:
             if outcome is not None:
                 self.tracker.close(outcome)
         except Exception as e:  # whatever a tracker or the way to it may raise
-            self.next = time.monotonic() + AGAIN
+            self.next = time.monotonic() + RETRY_SECONDS
             if not self.told:
                 reason = " ".join(str(e).split())[:300] or type(e).__name__
                 self.log("warning", f"{self.name} takes no metrics, training continues: {reason}")
@@ -190,7 +202,7 @@ class Sender:
         self.lines.seek(-len(line), os.SEEK_CUR)
 
     def _remember(self) -> None:
-        """Which run of the tracker's this is, and how far it is: a resume continues with it."""
+        """Save the tracker's run id and the position in the metrics, from which a resumed run continues."""
         self.known["id"] = self.tracker.key if self.tracker is not None else None
         temporary = self.file.with_suffix(".part")
         temporary.write_text(json.dumps(self.known), encoding="utf-8")
@@ -203,7 +215,7 @@ def main(name: str, directory: str) -> None:
     sender = Sender(name, Path(directory))
     while not wait_for_pipe(sys.stdin.fileno(), 1.0):
         sender.poll()
-    deadline = time.monotonic() + ORPHAN
+    deadline = time.monotonic() + ORPHAN_SECONDS
     exit_when(lambda: time.monotonic() > deadline)
     sender.poll(cast(Outcome, sys.stdin.read() or "stopped"))
 

@@ -17,12 +17,12 @@ MIB = 2**20
 Pids = Mapping[int, int | None]  # processes of a run: whose seat each has; None: a launcher
 
 
-def pss_mib(pids: Iterable[int]) -> float | None:
+def measure_total_pss_mib(pids: Iterable[int]) -> float | None:
     """Proportional set size of processes in MiB (shared pages counted once), or None where unknown."""
-    return measure_pss_mib(pids)[0] or _rss_mib(pids)
+    return measure_pss_mib(pids)[0] or _measure_rss_mib(pids)
 
 
-def _rss_mib(pids: Iterable[int]) -> float | None:
+def _measure_rss_mib(pids: Iterable[int]) -> float | None:
     total = 0
     for pid in pids:
         with suppress(psutil.Error):
@@ -31,10 +31,10 @@ def _rss_mib(pids: Iterable[int]) -> float | None:
 
 
 class Usage:
-    """What the processes of a run use: this one, its launcher, its workers, and its learner or servers."""
+    """The resource usage of a run's processes: parent, launcher, workers, and learner or servers."""
 
     def __init__(self, actors: int = 0, hubs: tuple[str, ...] = ()) -> None:
-        """`actors`: seats of workers; those after them are of the `hubs` (their kinds, such as "learner")."""
+        """`actors` is the number of workers, and `hubs` names the kinds of the later processes, such as "learner"."""
         self.actors = actors
         self.hubs = dict(enumerate(hubs, actors))
         self.peak = 0.0
@@ -43,14 +43,14 @@ class Usage:
         self.last: tuple[float, dict[int, tuple[float, int, int]]] | None = None
         self.gpus = Gpus()
 
-    def memory(self, pids: Pids) -> float | None:
+    def measure_memory(self, pids: Pids) -> float | None:
         """PSS of this process and `pids` now; keeps the peak, and the fraction of each group."""
         groups: dict[str, list[int]] = {"parent": [os.getpid()]}
         for pid, seat in pids.items():
             name = "parent" if seat is None else self.hubs.get(seat, "workers")
             groups.setdefault(name, []).append(pid)
         measured = {name: measure_pss_mib(members) for name, members in groups.items()}
-        sizes = {name: mib or _rss_mib(groups[name]) for name, (mib, _) in measured.items()}
+        sizes = {name: mib or _measure_rss_mib(groups[name]) for name, (mib, _) in measured.items()}
         self.groups = {name: mib for name, mib in sizes.items() if mib is not None}
         self.files = sum(files for _, files in measured.values())
         now = sum(self.groups.values())

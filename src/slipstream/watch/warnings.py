@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-MOST = 50  # kinds of warning that are shown; the log has all
+MAX_KINDS_SHOWN = 50  # kinds of warning that are shown; the log has all
 
 
 class Warnings:
@@ -18,7 +18,7 @@ class Warnings:
         self.log, self.position = log, log.stat().st_size if log.exists() else 0
         self.shown = set() if shown is None else shown
 
-    def new(self) -> list[str]:
+    def poll_lines(self) -> list[str]:
         """The lines to show since the last call."""
         lines = []
         for line in self._read():
@@ -26,7 +26,7 @@ class Warnings:
                 entry = json.loads(line)
                 text = f"{entry.get('alarm', 'warning')}: {entry['message']}"
                 kind = re.sub(r"\d+", "", text)
-                if entry["level"] == "warning" and kind not in self.shown and len(self.shown) < MOST:
+                if entry["level"] == "warning" and kind not in self.shown and len(self.shown) < MAX_KINDS_SHOWN:
                     self.shown.add(kind)
                     lines.append(text)
         return lines

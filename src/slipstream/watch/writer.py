@@ -1,4 +1,4 @@
-"""Writes what a run measures: `metrics.jsonl`, TensorBoard and trackers, the same numbers in all."""
+"""Writes the same metrics to `metrics.jsonl`, TensorBoard and the trackers."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
 from slipstream.watch.append import Appender
 from slipstream.watch.log import Log
-from slipstream.watch.trackers import HURRY, PATIENCE, Outcome, Trackers
+from slipstream.watch.trackers import FLUSH_SECONDS, INTERRUPTED_FLUSH_SECONDS, Outcome, Trackers
 
 
 class Writer:
-    """One a run. A full disk loses points, not the run."""
+    """The metrics writer of a run. A full disk loses points, not the run."""
 
     def __init__(self, directory: Path, options: Watch, pieces: list[Any], first_step: int | None, log: Log) -> None:
         """`pieces`: name, shape and offset of each parameter; `first_step`: where a resumed run continues."""
@@ -37,7 +37,7 @@ class Writer:
         self.last = -1 if first_step is None else first_step - 1
 
     def write(self, metrics: Json, store: Store) -> None:
-        """One look: a line, a point of each curve, and histograms when they are due."""
+        """Write one line, one point of each curve, and the histograms if they are due."""
         new = metrics["steps"] - self.last  # x is global steps and never falls back
         if new < 0 or (new == 0 and "evaluation_return" not in metrics):  # the last policy's comes after its last step
             return
@@ -52,24 +52,24 @@ class Writer:
                 from slipstream.watch.tensorboard import Events
 
                 self.events = Events(self.directory, self.first_step)
-            self.events.scalars(metrics)
+            self.events.write_scalars(metrics)
             every = self.options.histograms_every
             if every and time.monotonic() >= self.next_histograms:
                 self.next_histograms = time.monotonic() + every
-                self._histograms(metrics["steps"], store)
+                self._write_histograms(metrics["steps"], store)
 
-    def _histograms(self, steps: int, store: Store) -> None:
+    def _write_histograms(self, steps: int, store: Store) -> None:
         snapshot = Snapshot(np.zeros(store.layout.weights, np.float32), store.layout.moments)
         store.read(snapshot)
         # the gradient asked for at the last poll, if a worker has left one
         gradient = store.gradients[-1] if not store.control[Word.SAMPLE_WANTED] and store.gradients[-1].any() else None
         for name, shape, offset in self.pieces:
             span = slice(offset, offset + int(np.prod(shape)))
-            self.events.histogram(f"weights/{name}", steps, snapshot.weights[span])
+            self.events.write_histogram(f"weights/{name}", steps, snapshot.weights[span])
             if gradient is not None:
-                self.events.histogram(f"gradients/{name}", steps, gradient[span])
+                self.events.write_histogram(f"gradients/{name}", steps, gradient[span])
         store.control[Word.SAMPLE_WANTED] = 1
-        self.events.counts("asynchrony/staleness", steps, store.rows[:, Counter.HISTOGRAM :].sum(0))
+        self.events.write_counts("asynchrony/staleness", steps, store.rows[:, Counter.HISTOGRAM :].sum(0))
 
     def close(self, hurry: bool, outcome: Outcome = "finished") -> None:
         """Close the files. `hurry`: the user waits, trackers get little time for the rest."""
@@ -77,7 +77,7 @@ class Writer:
         if self.events is not None:
             with suppress(OSError):
                 self.events.close()
-        self.trackers.close(HURRY if hurry else PATIENCE, outcome)
+        self.trackers.close(INTERRUPTED_FLUSH_SECONDS if hurry else FLUSH_SECONDS, outcome)
 
 
 def _cut(file: Path, first_step: int) -> None:

@@ -6,12 +6,15 @@ import math
 from collections.abc import Sequence
 from statistics import fmean, pvariance
 
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
-EPISODES = 20  # on each side of a comparison of lengths
-SHORTER = 0.5
-WORSE = 1.1  # times the earlier cost of a step
-ERRORS, FAR = 4.0, 0.25  # a gap is far if it exceeds both: standard errors, and this fraction of the larger return
+COMPARED_EPISODES = 20  # on each side of a comparison of lengths
+MAX_LENGTH_RATIO = 0.5
+MIN_COST_RATIO = 1.1  # times the earlier cost of a step
+MIN_GAP_ERRORS, MIN_GAP_FRACTION = (
+    4.0,
+    0.25,
+)  # a gap is far if it exceeds both: standard errors, and this fraction of the larger return
 
 
 class EndsEarly:
@@ -26,34 +29,40 @@ class EndsEarly:
 
     def poll(self, steps: int, returns: Sequence[float], lengths: Sequence[int]) -> str | None:
         """The warning, if it is due; `returns` and `lengths` are those of the newest episodes."""
-        if self.over or len(lengths) < EPISODES:
+        if self.over or len(lengths) < COMPARED_EPISODES:
             return None
         length = fmean(lengths)
         reward = fmean(returns) / max(length, 1)
         if length > self.longest:
             self.longest, self.reward = length, reward
-        if steps < self.budget / 2 or length > SHORTER * self.longest or not reward < WORSE * self.reward < 0:
+        if (
+            steps < self.budget / 2
+            or length > MAX_LENGTH_RATIO * self.longest
+            or not reward < MIN_COST_RATIO * self.reward < 0
+        ):
             return None
         self.over = True
         return (
             f"episodes have shrunk from {self.longest:,.0f} to {length:,.0f} steps while rewards are negative "
-            f"({figure(reward)} a step, {figure(self.reward)} before): the policy may end them on purpose, to avoid "
+            f"({format_figure(reward)} a step, {format_figure(self.reward)} before): the policy may "
+            f"end them on purpose, to avoid "
             "further costs. If ending is a failure, penalize it by more than the remaining steps would cost, or add "
             "a constant to every reward"
         )
 
 
-def below_sampled(deterministic: Sequence[float], sampled: Sequence[float], loops: int) -> str | None:
+def explain_evaluation_gap(deterministic: Sequence[float], sampled: Sequence[float], loops: int) -> str | None:
     """The warning if evaluated returns are far below those of training; `loops` episodes were stuck."""
     if min(len(deterministic), len(sampled)) < 5:
         return None
     now, then = fmean(deterministic), fmean(sampled)
     error = math.sqrt(max(map(pvariance, (deterministic, sampled))) * (1 / len(deterministic) + 1 / len(sampled)))
-    if not then - now > max(ERRORS * error, FAR * max(abs(now), abs(then))):
+    if not then - now > max(MIN_GAP_ERRORS * error, MIN_GAP_FRACTION * max(abs(now), abs(then))):
         return None
     stuck = f"; it was stuck in a loop in {loops} of {len(deterministic)} episodes" if loops else ""
     return (
-        f"the deterministic policy returns {figure(now)}, far below the {figure(then)} of sampled actions in "
+        f"the deterministic policy returns {format_figure(now)}, far below the {format_figure(then)} "
+        f"of sampled actions in "
         f"training{stuck}. Sample actions (--sample, or deterministic=False), or train longer; if observations lack "
         "what the decision depends on, use --net.core lstm"
     )

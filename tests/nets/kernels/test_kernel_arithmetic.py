@@ -125,8 +125,8 @@ def test_initial_weights_are_orthogonal_with_their_gain() -> None:
     flat = Parameters(kernels(), [*shapes.items(), ("weights.0", (2, 25, 40))])
     flat.initialize(7, 0.0)
     for name, gain in zip(shapes, (2**0.5, 2**0.5, 0.01), strict=True):
-        np.testing.assert_allclose(np.linalg.svd(flat.weight(name), compute_uv=False), gain, rtol=1e-3)
-    assert stats.kstest(flat.weight("weights.0").ravel(), stats.uniform(-0.2, 0.4).cdf).pvalue > 0.01
+        np.testing.assert_allclose(np.linalg.svd(flat.get_weight(name), compute_uv=False), gain, rtol=1e-3)
+    assert stats.kstest(flat.get_weight("weights.0").ravel(), stats.uniform(-0.2, 0.4).cdf).pvalue > 0.01
 
 
 @pytest.mark.parametrize("in_place", [True, False])
@@ -163,7 +163,7 @@ def test_moments_never_become_denormal() -> None:
 def test_polyak_averaging_and_the_search_for_a_nonzero() -> None:
     arithmetic = CompiledArithmetic(kernels(), "adam", 1e-8, 0.0)
     weights, before, after = floats(np.random.default_rng(0), 3, 37)
-    arithmetic.polyak(weights, before, after, 0.25)
+    arithmetic.update_target(weights, before, after, 0.25)
     np.testing.assert_allclose(after, 0.25 * weights + 0.75 * before, atol=1e-6)
     assert arithmetic.is_zero(np.zeros(37, np.float32))
     assert not any(arithmetic.is_zero(row) for row in np.eye(37, dtype=np.float32))

@@ -22,7 +22,7 @@ from kernels import (
 
 from slipstream import returns
 from slipstream.algos import ppo
-from slipstream.algos.compiled import compiled
+from slipstream.algos.compiled import get_compiled_algorithm
 from slipstream.algos.compiled import returns as compiled_returns
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net
@@ -48,7 +48,7 @@ def check(name: str, hyper: Any, ours: tuple, theirs: tuple, gradient: np.ndarra
     algorithm = find_algorithm(name)
     loss, expected = algorithm.loss(hyper, *theirs[:2], 10, 100, *theirs[2:])
     loss.backward()
-    terms = compiled(algorithm).differentiate(hyper, *ours[:2], 10, 100, *ours[2:])
+    terms = get_compiled_algorithm(algorithm).differentiate(hyper, *ours[:2], 10, 100, *ours[2:])
     assert np.isfinite(gradient).all()
     assert terms == pytest.approx(expected, rel=2e-4, abs=2e-5, nan_ok=True)
     assert_same_gradients(ours[0], gradient)
@@ -87,11 +87,15 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
     ours, module, gradient = policies(head, seed, "lstm" if seed % 3 == 0 else "none")
     rollout = random_rollout(rng, head, module.state_size)
     hyper = algorithm.Hyperparameters(
-        minibatches=2, entropy=0.1, value_clip=0.2 * (seed % 5 < 2), normalize_advantages=seed > 2,
-        normalize_over="rollout" if seed > 11 else "minibatch", decoupled=seed % 2 == 1,
-    )  # fmt: skip
+        minibatches=2,
+        entropy=0.1,
+        value_clip=0.2 * (seed % 5 < 2),
+        normalize_advantages=seed > 2,
+        normalize_over="rollout" if seed > 11 else "minibatch",
+        decoupled=seed % 2 == 1,
+    )
     rollout.weight = np.abs(floats(rng, *rollout.reward.shape)) if seed % 4 > 1 else None
-    data = compiled(algorithm).prepare(hyper, ours, rollout, np.random.default_rng(0))
+    data = get_compiled_algorithm(algorithm).prepare(hyper, ours, rollout, np.random.default_rng(0))
     expected = algorithm.prepare(hyper, module, rollout, np.random.default_rng(0))
     assert data.keys() == expected.keys()
     for key, array in expected.items():
@@ -104,7 +108,7 @@ def test_clipped_surrogates(name: str, seed: int) -> None:
     if seed in (5, 6, 7):  # as among synchronous workers
         ppo.standardize(hyper, ours, data, 3 * ppo.advantage_sums(hyper, ours, data) + 1)
         hyper = replace(hyper, normalize_advantages=False)
-    batches = compiled(algorithm).minibatch(data, 1), algorithm.minibatch(data, 1)
+    batches = get_compiled_algorithm(algorithm).minibatch(data, 1), algorithm.minibatch(data, 1)
     check(name, hyper, (ours, batches[0]), (module, batches[1]), gradient)
 
 

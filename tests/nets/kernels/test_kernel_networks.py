@@ -71,8 +71,8 @@ def test_convolutions_on_differences(seed: int) -> None:
     gradient = share_weights(compiled, module, seed)
     background = rng.integers(200, size=planar) * bool(net.background)
     if net.background:  # an average of several devices' backgrounds need not be whole
-        compiled.flat.weight("torso.background")[:] = background + 0.25 * (rng.random(planar) < 0.001 * (seed == 9))
-        module.torso.background.data[:] = torch.from_numpy(compiled.flat.weight("torso.background"))
+        compiled.flat.get_weight("torso.background")[:] = background + 0.25 * (rng.random(planar) < 0.001 * (seed == 9))
+        module.torso.background.data[:] = torch.from_numpy(compiled.flat.get_weight("torso.background"))
     size = 3, int(rng.choice([1, 4, 12])), *planar
     obs = np.where(rng.random(size) < changed, rng.integers(256, size=size), background).astype(np.uint8)
     obs[0, 0, 0, :20, :20] = 255  # moves the channel's mean, and so the response to the background

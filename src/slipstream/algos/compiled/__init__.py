@@ -8,19 +8,19 @@ from slipstream.algos.compiled import policy_gradient, ppo, q_learning, sac, td3
 from slipstream.config.contracts import Algorithm
 
 GRADIENTS = {
-    "a3c": policy_gradient.a3c,
-    "impala": policy_gradient.impala,
+    "a3c": policy_gradient.differentiate_a3c,
+    "impala": policy_gradient.differentiate_impala,
     "ppo": ppo.differentiate,
     "appo": ppo.differentiate,
-    "dqn": q_learning.of_dqn,
-    "nstep_q": q_learning.of_nstep_q,
+    "dqn": q_learning.differentiate_dqn,
+    "nstep_q": q_learning.differentiate_nstep_q,
     "sac": sac.differentiate,
     "td3": td3.differentiate,
     "tqc": tqc.differentiate,
 }
 
 
-def compiled(algorithm: Algorithm) -> Algorithm:
+def get_compiled_algorithm(algorithm: Algorithm) -> Algorithm:
     """A built-in algorithm whose `prepare`, `minibatch` and `differentiate` take a compiled network."""
     if algorithm.prepare is not None:
         prepare = ppo.prepare_off_policy if algorithm.SPLIT else ppo.prepare

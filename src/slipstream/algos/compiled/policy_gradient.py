@@ -36,18 +36,35 @@ class RolloutPass:
         net, value, terms = self.net, self.value[:-1], np.empty(len(TERMS))
         by_log_prob, by_entropy, by_value = self.log_prob, self.entropy, value.copy()
         net.library.policy_loss(
-            by_log_prob, by_entropy, by_value, None, None, None, self.weight, value, advantage, target,
-            np.ascontiguousarray(self.valid), standardize, None, 0.0, 0.0, 0.0, 0.0, beta, hyper.value_coefficient,
+            by_log_prob,
+            by_entropy,
+            by_value,
+            None,
+            None,
+            None,
+            self.weight,
+            value,
+            advantage,
+            target,
+            np.ascontiguousarray(self.valid),
+            standardize,
+            None,
+            0.0,
+            0.0,
+            0.0,
+            0.0,
+            beta,
+            hyper.value_coefficient,
             terms,
-        )  # fmt: skip
+        )
         net.backward(net.distribution.backward(self.kept, by_log_prob, by_entropy), by_value)
         return dict(zip(TERMS[:5], terms.tolist(), strict=False))
 
 
-def a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:
+def differentiate_a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:
     """Set the gradient of A3C's loss; returns its terms."""
     if hyper.hindsight:
-        return impala(hyper.corrected(), net, rollout, steps, horizon)
+        return differentiate_impala(hyper.corrected(), net, rollout, steps, horizon)
     outputs = RolloutPass(net, rollout)
     advantage = gae(net.library, rollout, outputs.value, hyper.gamma, hyper.gae_lambda)
     target = advantage + outputs.value[:-1]
@@ -57,7 +74,9 @@ def a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: 
     return outputs.backward(hyper, advantage, target, beta, hyper.normalize_advantages)
 
 
-def impala(hyper: Impala, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:
+def differentiate_impala(
+    hyper: Impala, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int
+) -> dict[str, float]:
     """Set the gradient of IMPALA's loss; returns its terms."""
     outputs = RolloutPass(net, rollout)
     settings = hyper.gamma, hyper.trace_lambda, hyper.rho_bar, hyper.c_bar

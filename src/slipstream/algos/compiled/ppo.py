@@ -35,7 +35,9 @@ def prepare(
     advantage, value = gae(net.library, rollout, old.value, hyper.gamma, hyper.gae_lambda), old.value[:-1]
     estimates = {"value": value, "advantage": advantage, "target": advantage + value}
     estimates |= old_policies(hyper, rollout, old.log_prob)
-    return into_minibatches(hyper, net, rollout, estimates, rng, _beyond(magnet, rollout, old.log_prob))
+    return into_minibatches(
+        hyper, net, rollout, estimates, rng, _compute_magnet_log_ratio(magnet, rollout, old.log_prob)
+    )
 
 
 def prepare_off_policy(
@@ -48,10 +50,12 @@ def prepare_off_policy(
     advantage = trace.delta + np.float32(hyper.gae_lambda) * trace.carried
     estimates = {"value": value, "advantage": advantage, "target": value + trace.change}
     estimates |= old_policies(hyper, rollout, now.log_prob)
-    return into_minibatches(hyper, net, rollout, estimates, rng, _beyond(magnet, rollout, now.log_prob))
+    return into_minibatches(
+        hyper, net, rollout, estimates, rng, _compute_magnet_log_ratio(magnet, rollout, now.log_prob)
+    )
 
 
-def _beyond(magnet: CompiledPolicy | None, rollout: Rollout, log_prob: Array) -> Array | None:
+def _compute_magnet_log_ratio(magnet: CompiledPolicy | None, rollout: Rollout, log_prob: Array) -> Array | None:
     return None if magnet is None else log_prob - RolloutPass(magnet, rollout, keep=False).log_prob
 
 
@@ -60,7 +64,7 @@ def minibatch(data: Data, part: int) -> Minibatch:
     return data, data["order"][part], data["standard"][part, 0] if "standard" in data else None
 
 
-def with_float_actions(data: Data) -> Data:
+def cast_to_kernel_types(data: Data) -> Data:
     """The data with actions and vector observations as the kernels take them."""
     columns = data["valid"].shape
     floats = {"action": data["action"].astype(F32, copy=False).reshape(*columns, -1)}
@@ -77,10 +81,10 @@ def differentiate(
     hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int
 ) -> dict[str, float]:
     """Set the gradient of one minibatch's loss; returns its terms."""
-    return dict(zip(TERMS, gradient(hyper, net, batch, steps, horizon).tolist(), strict=True))
+    return dict(zip(TERMS, compute_gradient(hyper, net, batch, steps, horizon).tolist(), strict=True))
 
 
-def _taken(net: CompiledPolicy, array: Array, columns: Array) -> Array:
+def _gather_columns(net: CompiledPolicy, array: Array, columns: Array) -> Array:
     """`array[:, columns]`, where -1 is padding; by a kernel for rows of floats or flags of a feed-forward policy."""
     if array.ndim != 3 or len(array) > 1 or array.dtype not in (F32, bool):
         return array.take(columns, 1, mode="clip")
@@ -89,20 +93,20 @@ def _taken(net: CompiledPolicy, array: Array, columns: Array) -> Array:
     return out
 
 
-def gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int) -> Array:
-    """Set the gradient of a minibatch; returns `TERMS`. It can be recorded for data `with_float_actions`."""
+def compute_gradient(hyper: Hyperparameters, net: CompiledPolicy, batch: Minibatch, steps: int, horizon: int) -> Array:
+    """Set the gradient of a minibatch; returns `TERMS`. It can be recorded for data `cast_to_kernel_types`."""
     data, columns, standard = batch
     chosen, state, starts = columns, None, None
     if net.state_size:
         (T, B), columns = data["valid"].shape, columns[columns >= 0]
         chosen, state, starts = np.arange(T)[:, None] * B + columns, data["state"][columns], data["starts"][:, columns]
     if "places" in data:
-        obs = stacked(data["frames"], _taken(net, data["places"], columns), planar=True)
+        obs = stacked(data["frames"], _gather_columns(net, data["places"], columns), planar=True)
     else:
-        obs = _taken(net, data["obs"], columns)
+        obs = _gather_columns(net, data["obs"], columns)
     params, value = net.evaluate(obs, chosen.size, state, starts)
-    mask = _taken(net, data["mask"], columns) if "mask" in data else None
-    log_prob, entropy, kept = net.distribution.evaluate(params, _taken(net, data["action"], columns), mask)
+    mask = _gather_columns(net, data["mask"], columns) if "mask" in data else None
+    log_prob, entropy, kept = net.distribution.evaluate(params, _gather_columns(net, data["action"], columns), mask)
 
     end, terms = hyper.schedule_steps or horizon, np.empty(len(TERMS))
     net.library.policy_loss(

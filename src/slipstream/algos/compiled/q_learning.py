@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from slipstream.nets.kernels.policy import CompiledPolicy
 
 
-def of_dqn(
+def differentiate_dqn(
     hyper: dqn.Hyperparameters, net: CompiledPolicy, batch: Batch, steps: int, horizon: int, target: CompiledPolicy
 ) -> dict[str, float]:
     """The gradient of `dqn.loss`, derived by hand.
@@ -26,13 +26,13 @@ def of_dqn(
     """
     n, rows = batch.samples, np.arange(batch.samples)
 
-    def q_of(network: CompiledPolicy, obs: Array) -> Array:
+    def compute_q_values(network: CompiledPolicy, obs: Array) -> Array:
         return q_values(*network.forward(obs), dueling=True) if hyper.dueling else network.parameters(obs)
 
-    later = q_of(target, batch.next_obs)
+    later = compute_q_values(target, batch.next_obs)
     # one forward pass, as call overhead dominates
     seen = np.concatenate([batch.obs, batch.next_obs]) if hyper.double else batch.obs
-    online = q_of(net, seen)
+    online = compute_q_values(net, seen)
     chooser = online[n:] if hyper.double else later
     if batch.bonus is not None:
         chooser, later = chooser + batch.bonus, later + batch.bonus
@@ -52,7 +52,7 @@ def of_dqn(
     }
 
 
-def of_nstep_q(
+def differentiate_nstep_q(
     hyper: nstep_q.Hyperparameters,
     net: CompiledPolicy,
     rollout: Rollout,

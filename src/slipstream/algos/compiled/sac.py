@@ -24,14 +24,18 @@ gradient of the critics' loss."""
 
 
 def differentiate(
-    hyper: Hyperparameters, net: CompiledActorCritic, batch: Batch, steps: int, horizon: int,
+    hyper: Hyperparameters,
+    net: CompiledActorCritic,
+    batch: Batch,
+    steps: int,
+    horizon: int,
     target: CompiledActorCritic,
-) -> dict[str, float]:  # fmt: skip
+) -> dict[str, float]:
     """Set the gradients of the critics, the actor and the temperature; returns the terms of their losses."""
-    return dict(zip(TERMS, gradient(hyper, net, batch, target).tolist(), strict=True))
+    return dict(zip(TERMS, compute_gradient(hyper, net, batch, target).tolist(), strict=True))
 
 
-def taken(net: CompiledActorCritic, drawn: Batch, rows: Array, like: Batch) -> Batch:
+def gather_transitions(net: CompiledActorCritic, drawn: Batch, rows: Array, like: Batch) -> Batch:
     """The transitions `rows` of `drawn`, taken by kernels so that this can be recorded; the rest is as in `like`."""
     gathered = {}
     for name in ("obs", "following", "action", "reward", "discount", "weight"):
@@ -42,19 +46,29 @@ def taken(net: CompiledActorCritic, drawn: Batch, rows: Array, like: Batch) -> B
     return replace(like, error=np.empty(len(rows), F32), **gathered)  # type: ignore[arg-type]
 
 
-def td_loss(
-    hyper: Hyperparameters | TD3, net: CompiledActorCritic, batch: Batch, q: Array, later: Array,
-    log_prob: Array | None, terms: Array,
-) -> None:  # fmt: skip
+def compute_td_loss(
+    hyper: Hyperparameters | TD3,
+    net: CompiledActorCritic,
+    batch: Batch,
+    q: Array,
+    later: Array,
+    log_prob: Array | None,
+    terms: Array,
+) -> None:
     """The squared TD error of clipped double Q-learning; see `CriticLoss`."""
     arrays = batch.reward, batch.discount, batch.weight
     net.library.td_loss(q, later, log_prob, *arrays, *value_range(hyper), batch.error, terms)
 
 
-def gradient(
-    hyper: Hyperparameters, net: CompiledActorCritic, batch: Batch, target: CompiledActorCritic,
-    counter: Array | None = None, critic_loss: CriticLoss | None = None, average: bool = False,
-) -> Array:  # fmt: skip
+def compute_gradient(
+    hyper: Hyperparameters,
+    net: CompiledActorCritic,
+    batch: Batch,
+    target: CompiledActorCritic,
+    counter: Array | None = None,
+    critic_loss: CriticLoss | None = None,
+    average: bool = False,
+) -> Array:
     """As `differentiate`, returning `TERMS`; this can be recorded unless target critics are `chosen`.
 
     Args:
@@ -63,7 +77,7 @@ def gradient(
         batch: `N` transitions.
         target: the target network.
         counter: one integer that is added to the batch's key.
-        critic_loss: in place of `td_loss`.
+        critic_loss: in place of `compute_td_loss`.
         average: the actor maximizes the critics' mean, not their minimum.
     """
     library, n, features, terms = net.library, batch.samples, net.features, np.zeros(len(TERMS))
@@ -86,7 +100,7 @@ def gradient(
         critic_loss(q, later, log_prob[:n], terms)
     else:
         later = later[batch.rng.choice(len(later), hyper.chosen, replace=False)] if hyper.chosen else later
-        td_loss(hyper, net, batch, q, later, log_prob[:n], terms)
+        compute_td_loss(hyper, net, batch, q, later, log_prob[:n], terms)
     wanted, by_log_temperature = target_entropy(hyper, net.components), net.by_log_temperature if learned else None
     library.actor_loss(q, n, average or hyper.chosen > 0, log_prob[n:], wanted, by_log_temperature, terms)
     by_params = np.empty((n, params.shape[1]), F32)

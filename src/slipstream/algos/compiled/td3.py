@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.algos.compiled.sac import TERMS, td_loss
+from slipstream.algos.compiled.sac import TERMS, compute_td_loss
 from slipstream.algos.td3 import Hyperparameters, saturation
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.parameters import F32
@@ -12,9 +12,13 @@ from slipstream.rollout import Batch
 
 
 def differentiate(
-    hyper: Hyperparameters, net: CompiledActorCritic, batch: Batch, steps: int, horizon: int,
+    hyper: Hyperparameters,
+    net: CompiledActorCritic,
+    batch: Batch,
+    steps: int,
+    horizon: int,
     target: CompiledActorCritic,
-) -> dict[str, float]:  # fmt: skip
+) -> dict[str, float]:
     """Set the gradients of the critics, and of the actor where its update is due; returns the terms of their losses."""
     library, tanh, n, most = net.library, net.distribution.tanh, batch.samples, hyper.target_noise_clip
     obs, next_obs, noise = net.inputs(batch.obs), net.inputs(batch.next_obs), np.empty(batch.action.shape, F32)
@@ -24,14 +28,14 @@ def differentiate(
     pairs, terms = np.concatenate([obs, batch.action], 1), np.zeros(len(TERMS))
     if batch.version % hyper.policy_every:
         q = net.q_values(pairs, keep=True)
-        td_loss(hyper, net, batch, q, later, None, terms)
+        compute_td_loss(hyper, net, batch, q, later, None, terms)
         net.learn(q, n, critics=0)
         return dict(zip(TERMS[:4], terms.tolist(), strict=False))
 
     outputs = net.actor.forward(obs, keep=True)
     action = tanh(outputs)
     q = net.q_values(np.concatenate([pairs, np.concatenate([obs, action], 1)]), keep=True, others=n)
-    td_loss(hyper, net, batch, q, later, None, terms)
+    compute_td_loss(hyper, net, batch, q, later, None, terms)
     library.actor_loss(q[:1], n, False, None, 0.0, None, terms)
     metrics = dict(zip(TERMS[:5], terms.tolist(), strict=False))
     by_outputs = net.learn(q, n, critics=1) * (1 - action * action)

@@ -38,7 +38,7 @@ class ArenaOptions:
     """Print one JSON object."""
 
 
-def arena_command(arguments: list[str]) -> int:
+def run_arena_command(arguments: list[str]) -> int:
     """`slipstream arena PLAYER PLAYER ...`; returns the exit code."""
     a = parse_options(ArenaOptions, arguments, "slipstream arena")
     from slipstream.commands.arena.tournament import arena
@@ -73,7 +73,7 @@ def play_command(arguments: list[str]) -> int:
     a = parse_options(PlayOptions, arguments, "slipstream play")
     from slipstream.commands.arena import human, players
 
-    policy, write = players.loaded(a.run), sys.stderr if a.json else sys.stdout
+    policy, write = players.load_player_policy(a.run), sys.stderr if a.json else sys.stdout
     played = human.play_against(policy, a.run, a.seat, a.hints, sys.stdin, write, a.env)
     if a.json:
         put(played.to_dict())

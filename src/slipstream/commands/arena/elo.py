@@ -18,7 +18,7 @@ from slipstream.config.values import Json
 from slipstream.rollout import Array
 
 SCALE = 400 / np.log(10)
-PRIOR = 1.0  # virtual draws for each pair of players
+PRIOR_DRAWS = 1.0  # virtual draws for each pair of players
 POINTS = np.arange(5) / 2  # a player's possible points from a pair of games
 UNSEEN = np.array([0.5, 0.0, 0.0, 0.0, 0.5])  # the prior game in a resample: half a pair lost, half a pair won
 RESAMPLES = 1000
@@ -33,11 +33,11 @@ class Rating:
     high: float
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return asdict(self)
 
 
-def rate(pairs: NDArray[np.int64], anchor: int | None = None, seed: int = 0) -> list[Rating]:
+def rate_players(pairs: NDArray[np.int64], anchor: int | None = None, seed: int = 0) -> list[Rating]:
     """Ratings with 95 % bootstrap intervals.
 
     Args:
@@ -46,12 +46,12 @@ def rate(pairs: NDArray[np.int64], anchor: int | None = None, seed: int = 0) -> 
         anchor: the player whose rating is 0; without one the mean is 0.
         seed: of the resamples.
     """
-    best = elo(*_table(pairs), anchor)
-    low, high = np.quantile(elo(*_table(_resample(pairs, seed)), anchor), [0.025, 0.975], axis=0)
+    best = fit_ratings(*_tabulate_pairs(pairs), anchor)
+    low, high = np.quantile(fit_ratings(*_tabulate_pairs(_resample(pairs, seed)), anchor), [0.025, 0.975], axis=0)
     return [Rating(float(b), float(min(a, b)), float(max(b, c))) for a, b, c in zip(low, best, high, strict=True)]
 
 
-def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
+def fit_ratings(points: Array, games: Array, anchor: int | None = None) -> Array:
     """Maximum-likelihood ratings `[..., P]`, by Newton's method.
 
     Args:
@@ -61,7 +61,7 @@ def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
     """
     count = points.shape[-1]
     others = 1 - np.eye(count)
-    points, games = (points + PRIOR / 2) * others, (games + PRIOR) * others
+    points, games = (points + PRIOR_DRAWS / 2) * others, (games + PRIOR_DRAWS) * others
     x = np.zeros(points.shape[:-1])
     for _ in range(200):
         expected = 1 / (1 + np.exp(x[..., None, :] - x[..., :, None]))
@@ -77,7 +77,7 @@ def elo(points: Array, games: Array, anchor: int | None = None) -> Array:
     return np.asarray(SCALE * (x - base[..., None]))
 
 
-def _table(pairs: Array) -> tuple[Array, Array]:
+def _tabulate_pairs(pairs: Array) -> tuple[Array, Array]:
     """Points and games `[..., P, P]` of pairs `[..., P, P, 5]` for j > i."""
     upper = np.triu(np.ones(pairs.shape[-3:-1]), 1)
     made, played = pairs @ POINTS * upper, 2 * pairs.sum(-1) * upper
@@ -90,6 +90,6 @@ def _resample(pairs: NDArray[np.int64], seed: int) -> NDArray[np.int64]:
     rng = np.random.default_rng(seed)
     drawn = np.zeros((RESAMPLES, *pairs.shape), np.int64)
     for i, j in zip(*np.triu_indices(len(pairs), 1), strict=True):
-        weights = pairs[i, j] + PRIOR / 2 * UNSEEN
+        weights = pairs[i, j] + PRIOR_DRAWS / 2 * UNSEEN
         drawn[:, i, j] = rng.multinomial(int(pairs[i, j].sum()), weights / weights.sum(), RESAMPLES)
     return drawn

@@ -17,7 +17,7 @@ from slipstream.envs.board_games import rows
 from slipstream.errors import ConfigError
 from slipstream.training.trained.policy import Policy
 
-MOST_HINTS = 10  # the number of best moves that are shown
+MAX_HINTS = 10  # the number of best moves that are shown
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class Played:
     moves: list[int]
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -52,9 +52,9 @@ def play_against(
         ConfigError: the policy was not trained on a game, there is no such seat, or moves are not discrete.
     """
     rng = np.random.default_rng()
-    if seats.plays_in_turns(policy):
+    if seats.is_turn_based_policy(policy):
         seats.reject_search(name)
-        with closing(seats.game_of(policy, env)) as game:
+        with closing(seats.make_game(policy, env)) as game:
             number = _choose_seat(seat, len(game.possible_agents), rng)
             return play_game(TurnTable(game, policy, name, number, rng), read, write, hints)
     if env is not None:
@@ -62,7 +62,7 @@ def play_against(
     if not rows.owns(env := policy.run.env):
         raise ConfigError(f"run: {name} was trained on {env}, which is not a board game or another game in turns")
     board = rows.load(env)
-    table = BoardTable(board, players.trained(policy, board, name), _choose_seat(seat, 2, rng), rng)
+    table = BoardTable(board, players.make_policy_player(policy, board, name), _choose_seat(seat, 2, rng), rng)
     return play_game(table, read, write, hints)
 
 
@@ -120,7 +120,7 @@ def ask(legal: dict[int, str], read: TextIO, say: Callable[..., None]) -> int | 
 def _format_hints(table: Table, legal: dict[int, str]) -> str:
     kind, scores = table.rate_moves()
     best = sorted(scores, key=lambda move: -scores[move])
-    lines = [f"  {scores[move]:>7.3f}  {legal[move]}" for move in best[:MOST_HINTS]]
-    if len(best) > MOST_HINTS:
-        lines.append(f"  and {len(best) - MOST_HINTS} more")
+    lines = [f"  {scores[move]:>7.3f}  {legal[move]}" for move in best[:MAX_HINTS]]
+    if len(best) > MAX_HINTS:
+        lines.append(f"  and {len(best) - MAX_HINTS} more")
     return "\n".join([f"{kind} of your moves, as {table.opponent} sees it:", *lines])

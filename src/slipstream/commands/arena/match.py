@@ -14,8 +14,8 @@ from slipstream.envs.board_games.positions import Game
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
 
-VARIED = 2  # random opening moves between deterministic players
-TRIES = 100  # attempts to find an opening that does not end the game
+OPENING_MOVES = 2  # random opening moves between deterministic players
+MAX_OPENING_ATTEMPTS = 100  # attempts to find an opening that does not end the game
 # The first player's lead in the two games of each pair, and `Tally.returns`.
 Outcomes = tuple[list[tuple[float, float]], tuple[float, ...]]
 PlayPairs = Callable[[int, int, np.random.Generator], Outcomes]  # from the numbers of pairs and of opening moves
@@ -52,7 +52,7 @@ class Tally:
         return (wins + draws / 2) / (wins + draws + losses)
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return {**asdict(self), "score": self.score}
 
 
@@ -61,7 +61,7 @@ def play_games(game: Game, a: Player, b: Player, games: int, seed: Seed, opening
 
     Args:
         opening: random moves at the beginning, the same from both seats. By default none; two deterministic players in
-            a deterministic game get VARIED.
+            a deterministic game get OPENING_MOVES.
 
     Raises:
         ConfigError: `games` is not even, or such openings end the game.
@@ -75,7 +75,7 @@ def play_match(play_pairs: PlayPairs, games: int, seed: Seed, opening: int | Non
     """Play and tally a match of any kind of game; `repeats` says that its games would be equal without an opening."""
     check(games, opening)
     varied = opening is None and repeats
-    plies = VARIED if varied else opening or 0
+    plies = OPENING_MOVES if varied else opening or 0
     leads, returns = play_pairs(games // 2, plies, np.random.Generator(np.random.PCG64(seed)))
     half_points = 1 + np.sign(leads).astype(int)
     first, second = (tuple(np.bincount(column, minlength=3)[::-1].tolist()) for column in half_points.T)
@@ -85,7 +85,7 @@ def play_match(play_pairs: PlayPairs, games: int, seed: Seed, opening: int | Non
 def _play_board_pairs(game: Game, a: Player, b: Player, half: int, plies: int, rng: np.random.Generator) -> Outcomes:
     """Play all games at once, so that a policy evaluates their positions in one batch."""
     begun = [_begin(game, plies, rng) for _ in range(half)]
-    positions = [game.new(moves) for moves in begun + begun]  # `a` is player 0 in the first half
+    positions = [game.make_position(moves) for moves in begun + begun]  # `a` is player 0 in the first half
     live = list(range(2 * half))
     while live:
         for who, asked in enumerate((a, b)):
@@ -93,7 +93,7 @@ def _play_board_pairs(game: Game, a: Player, b: Player, half: int, plies: int, r
             if mine:
                 for g, move in zip(mine, asked([positions[g] for g in mine]), strict=True):
                     positions[g].apply(move)
-                    positions[g].chance(rng)
+                    positions[g].sample_chance(rng)
         live = [g for g in live if not positions[g].over]
     return [(positions[g].returns()[0], positions[half + g].returns()[1]) for g in range(half)], ()
 
@@ -108,14 +108,14 @@ def check(games: int, opening: int | None) -> None:
 
 def _begin(game: Game, plies: int, rng: np.random.Generator) -> list[int]:
     """Sample an opening of chance events and `plies` random moves that does not end the game."""
-    for _ in range(TRIES):
-        position = game.new()
-        position.chance(rng)
+    for _ in range(MAX_OPENING_ATTEMPTS):
+        position = game.make_position()
+        position.sample_chance(rng)
         for _ in range(plies):
             if position.over:
                 break
-            position.apply(int(rng.choice(position.legal())))
-            position.chance(rng)
+            position.apply(int(rng.choice(position.list_legal_actions())))
+            position.sample_chance(rng)
         if not position.over:
             return position.history()
     raise ConfigError(f"opening: {plies} random moves end {game.name}; take fewer")

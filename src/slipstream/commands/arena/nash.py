@@ -9,11 +9,11 @@ from slipstream.envs.board_games.positions import Game
 from slipstream.envs.board_games.programs import Player
 from slipstream.errors import ConfigError
 
-BATCH = 4096  # positions per batch
+POSITIONS_PER_BATCH = 4096  # positions per batch
 
 
-def nash_conv(game: Game, player: Player) -> float:
-    """What best responses win against a player, summed over both seats; 0 means unbeatable.
+def compute_nash_conv(game: Game, player: Player) -> float:
+    """Sum the returns of best responses against a player over both seats; 0 means unbeatable.
 
     NashConv (Lanctot et al. 2017, arXiv 1711.00832) is the sum of each player's gain from deviating alone. The player
     is queried once per position, so the result holds if it is deterministic or chooses among equally good moves.
@@ -26,9 +26,9 @@ def nash_conv(game: Game, player: Player) -> float:
     graph = explore(game)
     asked = [i for i, mover in enumerate(graph.movers) if mover >= 0]
     answers: dict[int, int] = {}
-    for at in range(0, len(asked), BATCH):
-        batch = asked[at : at + BATCH]
-        answers |= zip(batch, player([game.new(graph.histories[i]) for i in batch]), strict=True)
+    for at in range(0, len(asked), POSITIONS_PER_BATCH):
+        batch = asked[at : at + POSITIONS_PER_BATCH]
+        answers |= zip(batch, player([game.make_position(graph.histories[i]) for i in batch]), strict=True)
 
     def respond(responder: int, i: int, after: list[float]) -> float:
         if graph.movers[i] == responder:

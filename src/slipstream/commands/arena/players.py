@@ -10,25 +10,34 @@ from pathlib import Path
 
 import numpy as np
 
-from slipstream.commands.arena.lookahead import ahead
+from slipstream.commands.arena.lookahead import make_search_player
 from slipstream.config.values import Json
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.positions import Game, Position
-from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, program
+from slipstream.envs.board_games.programs import PROGRAMS, Player, is_program, make_program
 from slipstream.errors import ConfigError, nearest
 from slipstream.nets.distributions import q_values
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy
 
 Seed = int | np.random.SeedSequence
-FARTHEST = 9  # the maximum search depth; a whole game of tic-tac-toe
+MAX_SEARCH_DEPTH = 9  # the maximum search depth; a whole game of tic-tac-toe
 
-__all__ = ["Player", "Seed", "is_program", "loaded", "parted", "player", "preferences", "trained"]
+__all__ = [
+    "Player",
+    "Seed",
+    "is_program",
+    "load_player_policy",
+    "make_player",
+    "make_policy_player",
+    "rate_moves",
+    "split_search_depth",
+]
 
 
-def player(spec: str | Policy, game: Game, seed: Seed, name: str | None = None) -> Player:
+def make_player(spec: str | Policy, game: Game, seed: Seed, name: str | None = None) -> Player:
     """A player of a game.
 
     Args:
@@ -43,13 +52,13 @@ def player(spec: str | Policy, game: Game, seed: Seed, name: str | None = None) 
         ConfigError: no such player, or it cannot play this game.
     """
     if not isinstance(spec, str):
-        return trained(spec, game, name or str(spec.checkpoint))
+        return make_policy_player(spec, game, name or str(spec.checkpoint))
     if is_program(spec):
-        return program(spec, game, np.random.Generator(np.random.PCG64(seed)))
-    return trained(loaded(spec), game, spec)
+        return make_program(spec, game, np.random.Generator(np.random.PCG64(seed)))
+    return make_policy_player(load_player_policy(spec), game, spec)
 
 
-def parted(spec: str) -> tuple[str, int]:
+def split_search_depth(spec: str) -> tuple[str, int]:
     """Split `RUN:N` into the run and the search depth, which is 0 without `:N`.
 
     Raises:
@@ -58,18 +67,20 @@ def parted(spec: str) -> tuple[str, int]:
     run, colon, plies = spec.rpartition(":")
     if not colon or Path(spec).exists() or not Path(run).exists():
         return spec, 0
-    if not plies.isdecimal() or not 0 < int(plies) <= FARTHEST:
-        raise ConfigError(f"players: {spec!r} needs a number of moves to look ahead, 1 to {FARTHEST}, such as {run}:2")
+    if not plies.isdecimal() or not 0 < int(plies) <= MAX_SEARCH_DEPTH:
+        raise ConfigError(
+            f"players: {spec!r} needs a number of moves to look ahead, 1 to {MAX_SEARCH_DEPTH}, such as {run}:2"
+        )
     return run, int(plies)
 
 
-def loaded(spec: str) -> Policy:
+def load_player_policy(spec: str) -> Policy:
     """The policy of a run, `RUN` or `RUN:N`.
 
     Raises:
         ConfigError: there is none.
     """
-    spec, _ = parted(spec)
+    spec, _ = split_search_depth(spec)
     if not Path(spec).exists():
         hint = "".join(f" Did you mean {n!r}?" for n in nearest(spec, PROGRAMS, 1))
         raise ConfigError(
@@ -81,41 +92,41 @@ def loaded(spec: str) -> Policy:
 # -- trained policies ------------------------------------------------------------------------------
 
 
-def trained(policy: Policy, game: Game, name: str) -> Player:
+def make_policy_player(policy: Policy, game: Game, name: str) -> Player:
     """A deterministic policy as a player; a name that ends in `:N` adds an N-ply search.
 
     Raises:
         ConfigError: it was not trained on a game of these rules.
     """
-    own = _own(policy, game, name)
-    plies = parted(name)[1]
+    own = _find_training_game(policy, game, name)
+    plies = split_search_depth(name)[1]
     if plies:
-        evaluate = lambda positions: worth(policy, *_shown(policy, own, game, positions))  # noqa: E731
-        return Player(name, ahead(game, plies, evaluate, name), True, policy.state_size > 0, policy)
+        evaluate = lambda positions: estimate_values(policy, *_observe_positions(policy, own, game, positions))  # noqa: E731
+        return Player(name, make_search_player(game, plies, evaluate, name), True, policy.state_size > 0, policy)
 
-    def moves(positions: Sequence[Position]) -> list[int]:
-        rows, mask = _shown(policy, own, game, positions)
+    def choose_moves(positions: Sequence[Position]) -> list[int]:
+        rows, mask = _observe_positions(policy, own, game, positions)
         return [int(a) for a in policy.choose(rows, True, mask)]
 
-    return Player(name, moves, True, policy.state_size > 0, policy)
+    return Player(name, choose_moves, True, policy.state_size > 0, policy)
 
 
-def preferences(policy: Policy, game: Game, position: Position) -> tuple[str, dict[int, float]]:
+def rate_moves(policy: Policy, game: Game, position: Position) -> tuple[str, dict[int, float]]:
     """The policy's output for each move, and its kind: `probability`, or `value` for value-based algorithms."""
-    rows, mask = _shown(policy, _own(policy, game, str(policy.checkpoint)), game, [position])
-    outputs = _outputs(policy, rows)[0]
+    rows, mask = _observe_positions(policy, _find_training_game(policy, game, str(policy.checkpoint)), game, [position])
+    outputs = _compute_outputs(policy, rows)[0]
     legal = np.flatnonzero(mask[0])
-    if by_value(policy.run):
+    if is_value_based(policy.run):
         return "value", {int(a): float(outputs[a]) for a in legal}
     weights = np.exp(outputs[legal] - outputs[legal].max())
     return "probability", {int(a): float(w) for a, w in zip(legal, weights / weights.sum(), strict=True)}
 
 
-def worth(policy: Policy, rows: Array, mask: Array) -> Array:
+def estimate_values(policy: Policy, rows: Array, mask: Array) -> Array:
     """Values `[N]` for the player to move: the maximum Q-value, or the critic's value."""
-    seen, state, starts = _asked(policy, rows)
+    seen, state, starts = _prepare_network_inputs(policy, rows)
     scale = np.float32(policy.run.reward_scale * policy.normalizer.reward_scale)
-    if not by_value(policy.run):
+    if not is_value_based(policy.run):
         return np.asarray(policy.value(seen, state, starts)[0] / scale)
     params, _ = policy.forward(seen, state, starts)
     dueling = policy.run.dueling
@@ -123,7 +134,7 @@ def worth(policy: Policy, rows: Array, mask: Array) -> Array:
     return np.asarray(np.where(mask, q_values(params, value, dueling), -np.inf).max(-1) / scale)
 
 
-def _own(policy: Policy, game: Game, name: str) -> Game:
+def _find_training_game(policy: Policy, game: Game, name: str) -> Game:
     """The game a policy was trained on: `game`, or another of the same rules and numbers of actions."""
     env = policy.run.env
     if not boards.owns(env):
@@ -133,19 +144,19 @@ def _own(policy: Policy, game: Game, name: str) -> Game:
     if env == game.name:
         return game
     own = boards.load(env)
-    if _rules(own) != _rules(game):
+    if _identify_rules(own) != _identify_rules(game):
         raise ConfigError(f"players: {name} was trained on {env} and cannot play {game.name}: their rules differ")
     return own
 
 
-def _rules(game: Game) -> tuple[str, Json]:
+def _identify_rules(game: Game) -> tuple[str, Json]:
     return game.spiel.get_type().short_name, game.spiel.get_parameters()
 
 
-def _shown(policy: Policy, own: Game, game: Game, positions: Sequence[Position]) -> tuple[Array, Array]:
+def _observe_positions(policy: Policy, own: Game, game: Game, positions: Sequence[Position]) -> tuple[Array, Array]:
     """Observations `[N, *shape]` and action masks `[N, actions]`; also restores a recurrent policy's hidden state."""
     if own is not game:
-        positions = [own.new(p.history()) for p in positions]
+        positions = [own.make_position(p.history()) for p in positions]
     if policy.state_size:
         _remind(policy, own, positions)
     else:
@@ -162,7 +173,7 @@ def _shown(policy: Policy, own: Game, game: Game, positions: Sequence[Position])
 
 def _remind(policy: Policy, own: Game, positions: Sequence[Position]) -> None:
     """Feed a recurrent policy both players' earlier observations, as in training."""
-    past = [_before(own, p) for p in positions]
+    past = [_list_past_observations(own, p) for p in positions]
     longest = max(map(len, past))
     policy.reset()
     for t in range(longest + 1):  # aligned at their ends
@@ -175,10 +186,10 @@ def _remind(policy: Policy, own: Game, positions: Sequence[Position]) -> None:
             policy.choose(np.stack(now), True, None)
 
 
-def _before(own: Game, position: Position) -> list[Array]:
+def _list_past_observations(own: Game, position: Position) -> list[Array]:
     """The observations before each move that led to a position."""
     seen: list[Array] = []
-    earlier = own.new()
+    earlier = own.make_position()
     for action in position.history():
         if not (own.chance and earlier.state.is_chance_node()):
             seen.append(np.empty(own.shape, np.float32))
@@ -187,13 +198,13 @@ def _before(own: Game, position: Position) -> list[Array]:
     return seen
 
 
-def _outputs(policy: Policy, rows: Array) -> Array:
+def _compute_outputs(policy: Policy, rows: Array) -> Array:
     """The network's outputs `[N, actions]`, of which `Policy.choose` takes the highest."""
-    outputs, _ = policy.forward(*_asked(policy, rows))
+    outputs, _ = policy.forward(*_prepare_network_inputs(policy, rows))
     return outputs
 
 
-def _asked(policy: Policy, rows: Array) -> tuple[Array, Array, Array]:
+def _prepare_network_inputs(policy: Policy, rows: Array) -> tuple[Array, Array, Array]:
     """The network's inputs for `rows [N, *shape]`: normalized observations, hidden state and episode starts."""
     n = len(rows)
     if policy.normalizer.obs:

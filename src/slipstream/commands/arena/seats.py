@@ -9,21 +9,21 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.commands.arena.players import parted
+from slipstream.commands.arena.players import split_search_depth
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import registry
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.core import infos
-from slipstream.envs.core.spaces import actions, observations
-from slipstream.envs.multi_agent.rows import observed_space
-from slipstream.envs.random_play import random_actions
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
+from slipstream.envs.multi_agent.rows import strip_mask_space
+from slipstream.envs.random_play import sample_random_actions
 from slipstream.envs.turn_based.game import TurnGame
 from slipstream.errors import ConfigError
 from slipstream.training.assembly.environment import request
 from slipstream.training.trained.policy import Policy
 
 
-def plays_in_turns(policy: Policy) -> bool:
+def is_turn_based_policy(policy: Policy) -> bool:
     """Whether a policy was trained on such a game, and not on a board game of `envs/board_games/` or on no game."""
     described = policy.description
     return described.turns or (described.two_players and not boards.owns(policy.run.env))
@@ -31,21 +31,21 @@ def plays_in_turns(policy: Policy) -> bool:
 
 def reject_search(spec: str) -> None:
     """Raise ConfigError for `RUN:N`."""
-    if parted(spec)[1]:
+    if split_search_depth(spec)[1]:
         raise ConfigError(f"players: {spec} looks ahead, which needs a two-player board game of OpenSpiel")
 
 
-def game_of(policy: Policy | None, env: str | None) -> TurnGame:
+def make_game(policy: Policy | None, env: str | None) -> TurnGame:
     """The game `env`, or else that of a policy's run, with that run's arguments; raises ConfigError if it is none."""
     run, objects = (Run(), UserObjects()) if policy is None else (policy.run, policy.objects)
     if env is not None:
         objects = replace(objects, env=registry.find(env))
-    return registry.turn_game(request(run, objects, 1, np.random.SeedSequence(0)))
+    return registry.make_turn_game(request(run, objects, 1, np.random.SeedSequence(0)))
 
 
 @dataclass(frozen=True)
 class Seat:
-    """A player of any seats of one game at a time.
+    """A player that can take any seats, in one game at a time.
 
     Attributes:
         begin: called before each game.
@@ -62,33 +62,33 @@ class Seat:
     policy: Policy | None = None
 
 
-def random_move(game: TurnGame, rng: np.random.Generator) -> Any:
+def choose_random_move(game: TurnGame, rng: np.random.Generator) -> Any:
     """A uniformly random legal move."""
     space, (_, mask) = game.action_space(game.possible_agents[game.mover]), game.observe()
     if isinstance(space, spaces.Discrete):
         legal = np.arange(space.n) if mask is None else np.flatnonzero(mask)
         return int(space.start + legal[rng.integers(len(legal))])
-    decoder = actions(space)
-    allowed = None if mask is None else infos.whole(mask, decoder.head, space)[None]
-    return decoder.unpack(decoder.decode(random_actions(decoder.head, 1, rng, allowed))[0])
+    decoder = make_action_decoder(space)
+    allowed = None if mask is None else infos.to_full_mask(mask, decoder.head, space)[None]
+    return decoder.unpack(decoder.decode(sample_random_actions(decoder.head, 1, rng, allowed))[0])
 
 
-def seat(spec: str | Policy, name: str, game: TurnGame, rng: np.random.Generator) -> Seat:
+def make_player(spec: str | Policy, name: str, game: TurnGame, rng: np.random.Generator) -> Seat:
     """The player of a policy or of `random`; raises ConfigError for other programs, and policies of other games."""
     if isinstance(spec, str):
         if spec != "random":
             raise ConfigError(f"players: {spec} searches OpenSpiel's two-player board games; here use random or a run")
-        return Seat(name, lambda game: random_move(game, rng))
+        return Seat(name, lambda game: choose_random_move(game, rng))
     policy, team = spec, spec.description.team
     policy.rng = rng
-    if not plays_in_turns(policy) or not _fits(policy, game):
+    if not is_turn_based_policy(policy) or not _fits(policy, game):
         raise ConfigError(f"players: {name} was trained on {policy.run.env}, whose players or spaces differ")
 
     def move(game: TurnGame) -> Any:
         (obs, mask), agent = game.observe(), game.possible_agents[game.mover]
         if team is not None:
             return policy.act({agent: obs}, action_mask={agent: mask})[agent]
-        return int(policy.act(infos.without_mask(obs), action_mask=mask))
+        return int(policy.act(infos.strip_mask(obs), action_mask=mask))
 
     def watch() -> None:
         if policy.state_size and team is not None:
@@ -104,5 +104,8 @@ def _fits(policy: Policy, game: TurnGame) -> bool:
     if described.team is not None and list(described.team.ids) != agents:
         return False
     own = described.team.spaces if described.team else [(described.observation_space, described.action_space)] * 2
-    theirs = [(observations(observed_space(game.observation_space(a))).shape, game.action_space(a)) for a in agents]
-    return theirs == [(observations(seen).shape, done) for seen, done in own]
+    theirs = [
+        (make_observation_encoder(strip_mask_space(game.observation_space(a))).shape, game.action_space(a))
+        for a in agents
+    ]
+    return theirs == [(make_observation_encoder(seen).shape, done) for seen, done in own]

@@ -14,7 +14,7 @@ from slipstream.envs.core import infos
 from slipstream.envs.turn_based.game import TurnGame, check_move
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.trained.policy import Policy
 
 
@@ -49,12 +49,12 @@ class BoardTable(Table):
     """A board game of two players."""
 
     def __init__(self, game: Game, player: Player, seat: int, rng: np.random.Generator) -> None:
-        self.game, self.player, self.rng, self.position = game, player, rng, game.new()
+        self.game, self.player, self.rng, self.position = game, player, rng, game.make_position()
         self.env, self.opponent, self.agents, self.seat = game.name, player.name, ["player 0", "player 1"], seat
         self._begin_turn()
 
     def _begin_turn(self) -> None:
-        self.position.chance(self.rng)
+        self.position.sample_chance(self.rng)
         self.mover = -1 if self.position.over else self.position.mover
         self.returns, self.history = np.array(self.position.returns()), self.position.history()
 
@@ -63,14 +63,15 @@ class BoardTable(Table):
 
     def list_moves(self) -> dict[int, str]:
         if not self.env.startswith("openspiel:"):  # PettingZoo's boards may be laid out differently from the names
-            return {move: str(move) for move in self.position.legal()}
+            return {move: str(move) for move in self.position.list_legal_actions()}
         return {
-            move: f"{move} {self.position.state.action_to_string(self.mover, move)}" for move in self.position.legal()
+            move: f"{move} {self.position.state.action_to_string(self.mover, move)}"
+            for move in self.position.list_legal_actions()
         }
 
     def rate_moves(self) -> tuple[str, dict[int, float]]:
         assert self.player.policy is not None
-        return players.preferences(self.player.policy, self.game, self.position)
+        return players.rate_moves(self.player.policy, self.game, self.position)
 
     def move_person(self, move: int) -> None:
         self.position.apply(move)
@@ -88,7 +89,7 @@ class TurnTable(Table):
     """A game in turns, with the policy in every other seat."""
 
     def __init__(self, game: TurnGame, policy: Policy, name: str, seat: int, rng: np.random.Generator) -> None:
-        self.game, self.policy, self.player = game, policy, seats.seat(policy, name, game, rng)
+        self.game, self.policy, self.player = game, policy, seats.make_player(policy, name, game, rng)
         self.env, self.opponent, self.agents, self.seat = policy.run.env, name, list(game.possible_agents), seat
         if not isinstance(space := game.action_space(self.agents[seat]), spaces.Discrete):
             raise ConfigError(f"play: a person types the number of a move, but the moves are {space}")
@@ -119,12 +120,12 @@ class TurnTable(Table):
         """See `Table.rate_moves`; a recurrent policy rates them without the game's past."""
         policy, agent, moves = self.policy, self.agents[self.mover], list(self.list_moves())
         if policy.description.team is None:
-            outputs = policy.outputs(policy.description.encoder.encode(infos.without_mask(self.obs))[None])[0]
+            outputs = policy.outputs(policy.description.encoder.encode(infos.strip_mask(self.obs))[None])[0]
         else:
-            rows = policy.description.stand_in().shown({agent: self.obs}, {agent: self.mask})[0]
+            rows = policy.description.make_stand_in().encode_observations({agent: self.obs}, {agent: self.mask})[0]
             outputs = policy.outputs(rows)[self.mover]
         scores, kind = outputs[np.array(moves) - self.space.start], "value"
-        if not by_value(policy.run):
+        if not is_value_based(policy.run):
             weights = np.exp(scores - scores.max())
             scores, kind = weights / weights.sum(), "probability"
         return kind, dict(zip(moves, scores.tolist(), strict=True))

@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 
 from slipstream.commands.arena import exploitability, seats, turn_matches
-from slipstream.commands.arena.elo import Rating, rate
+from slipstream.commands.arena.elo import Rating, rate_players
 from slipstream.commands.arena.match import Tally, check, play_games
-from slipstream.commands.arena.nash import nash_conv
-from slipstream.commands.arena.players import loaded, player
-from slipstream.config.machine import one_thread
+from slipstream.commands.arena.nash import compute_nash_conv
+from slipstream.commands.arena.players import load_player_policy, make_player
+from slipstream.config.machine import use_one_thread
 from slipstream.config.values import Json
 from slipstream.envs.board_games import rows as boards
 from slipstream.envs.board_games.programs import Player, is_program
@@ -69,17 +69,25 @@ class Arena:
         return float(np.mean(own)) if own else None
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         rows = []
         for i, name in enumerate(self.players):
             checkpoint, steps = self.trained.get(i, (None, None))
             wins, draws, losses = self.counts(i)
             rows.append(
-                {"name": name, "checkpoint": checkpoint, "steps": steps, "wins": wins, "draws": draws,
-                 "losses": losses, **self.ratings[i].to_dict(), "nash_conv": self.nash.get(i),
-                 "exploitability": self.nash[i] / self.seats if i in self.nash else None,
-                 "mean_return": self.mean_return(i)}
-            )  # fmt: skip
+                {
+                    "name": name,
+                    "checkpoint": checkpoint,
+                    "steps": steps,
+                    "wins": wins,
+                    "draws": draws,
+                    "losses": losses,
+                    **self.ratings[i].to_dict(),
+                    "nash_conv": self.nash.get(i),
+                    "exploitability": self.nash[i] / self.seats if i in self.nash else None,
+                    "mean_return": self.mean_return(i),
+                }
+            )
         matches = [{"a": self.players[i], "b": self.players[j], **m.to_dict()} for (i, j), m in self.matches.items()]
         return {"env": self.env, "games": self.games, "seed": self.seed, "players": rows, "matches": matches}
 
@@ -103,9 +111,9 @@ class Arena:
             nash = "" if (mean := self.mean_return(i)) is None else f"{mean:>9.3f}"
             nash += f"{self.nash[i]:>10.3f}{self.nash[i] / self.seats:>16.3f}" if i in self.nash else ""
             lines.append(f"{k:>2}  {self.players[i]:<{width}}{cells}{counts}{r.elo:>8.0f}{interval:>15}{nash}")
-        return "\n".join([*lines, "", *self._notes(order)])
+        return "\n".join([*lines, "", *self._list_notes(order)])
 
-    def _notes(self, order: list[int]) -> list[str]:
+    def _list_notes(self, order: list[int]) -> list[str]:
         base = "random is 0" if "random" in self.players else "the mean is 0"
         notes = [
             "Columns 1, 2, ...: % of the points the row's player made against that one; a draw is half a point.",
@@ -135,7 +143,7 @@ class Arena:
         return [*notes, *self.unknown]
 
 
-@one_thread()
+@use_one_thread()
 def arena(
     specs: Sequence[str | Policy],
     games: int = 1000,
@@ -163,39 +171,43 @@ def arena(
         raise ConfigError(f"players: {len(specs)} given, the minimum is 2, such as: RUN random")
     if twice := [n for i, n in enumerate(names) if n in names[:i]]:
         raise ConfigError(f"players: {twice[0]!r} is given twice")
-    known = [s if not isinstance(s, str) or is_program(s) else loaded(s) for s in specs]
+    known = [s if not isinstance(s, str) or is_program(s) else load_player_policy(s) for s in specs]
     seeds = np.random.SeedSequence(seed).spawn(len(specs) + 1)
     first = next((k for k in known if not isinstance(k, str)), None)
-    in_turns = seats.plays_in_turns(first) if first else env is not None and (spiel.owns(env) or not boards.owns(env))
+    in_turns = (
+        seats.is_turn_based_policy(first) if first else env is not None and (spiel.owns(env) or not boards.owns(env))
+    )
     with ExitStack() as stack:
         if not in_turns:
-            board = boards.load(_env(known, env))
+            board = boards.load(_choose_env(known, env))
             called = [spec if isinstance(spec, str) else None for spec in specs]
-            programs = [player(k, board, s, name) for k, s, name in zip(known, seeds, called, strict=False)]
-            rules = Rules(board.name, 2, partial(play_games, board), partial(nash_conv, board))
-            return _round_robin(rules, programs, games, opening, (seed, seeds[-1]), tell)
-        game = stack.enter_context(closing(seats.game_of(first, env)))
+            programs = [make_player(k, board, s, name) for k, s, name in zip(known, seeds, called, strict=False)]
+            rules = Rules(board.name, 2, partial(play_games, board), partial(compute_nash_conv, board))
+            return _play_round_robin(rules, programs, games, opening, (seed, seeds[-1]), tell)
+        game = stack.enter_context(closing(seats.make_game(first, env)))
         if len(game.possible_agents) < 2:
             raise ConfigError("env: this game has one player; `slipstream eval` measures its policies")
         for name in names:
             seats.reject_search(name)
         seated = [
-            seats.seat(k, spec if isinstance(spec, str) else str(spec.checkpoint), game, np.random.default_rng(s))
+            seats.make_player(
+                k, spec if isinstance(spec, str) else str(spec.checkpoint), game, np.random.default_rng(s)
+            )
             for k, spec, s in zip(known, specs, seeds, strict=False)
         ]
         rules = Rules(
             env or first.run.env,  # type: ignore[union-attr]
             len(game.possible_agents),
             partial(turn_matches.play_games, game),
-            lambda seat: exploitability.nash_conv(game, seat.policy),
+            lambda seat: exploitability.compute_nash_conv(game, seat.policy),
             game.mixed_strategies,
         )
-        return _round_robin(rules, seated, games, opening, (seed, seeds[-1]), tell)
+        return _play_round_robin(rules, seated, games, opening, (seed, seeds[-1]), tell)
 
 
 @dataclass(frozen=True)
 class Rules:
-    """How a tournament's game is played.
+    """The functions with which a tournament plays its game.
 
     Attributes:
         match: `match(a, b, games, seed, opening)`.
@@ -209,10 +221,14 @@ class Rules:
     by_return: bool = False
 
 
-def _round_robin(
-    rules: Rules, players: Sequence[Player | seats.Seat], games: int, opening: int | None,
-    seeds: tuple[int, np.random.SeedSequence], tell: Callable[[str], None],
-) -> Arena:  # fmt: skip
+def _play_round_robin(
+    rules: Rules,
+    players: Sequence[Player | seats.Seat],
+    games: int,
+    opening: int | None,
+    seeds: tuple[int, np.random.SeedSequence],
+    tell: Callable[[str], None],
+) -> Arena:
     matches: dict[tuple[int, int], Tally] = {}
     pairs = np.zeros((len(players), len(players), 5), np.int64)
     every = list(combinations(range(len(players)), 2))
@@ -222,7 +238,7 @@ def _round_robin(
         wins, draws, losses = tally.counts
         tell(f"{players[i].name} against {players[j].name}: {wins:,} won, {draws:,} drawn, {losses:,} lost")
     anchor = next((i for i, p in enumerate(players) if p.name == "random"), None)
-    nash, unknown = _nash(rules, players)
+    nash, unknown = _compute_nash_convs(rules, players)
     trained = {i: (p.policy.checkpoint.name, p.policy.steps) for i, p in enumerate(players) if p.policy is not None}
     shown = [p.name for p in players]
     return Arena(
@@ -232,7 +248,7 @@ def _round_robin(
         players=shown,
         trained=trained,
         matches=matches,
-        ratings=rate(pairs, anchor),
+        ratings=rate_players(pairs, anchor),
         nash=nash,
         unknown=unknown,
         seats=rules.seats,
@@ -240,7 +256,7 @@ def _round_robin(
     )
 
 
-def _env(known: Sequence[str | Policy], env: str | None) -> str:
+def _choose_env(known: Sequence[str | Policy], env: str | None) -> str:
     runs = [k for k in known if not isinstance(k, str)]
     if env is None and not runs:
         raise ConfigError("env: none of the players is a run, so say which game, such as --env openspiel:tic_tac_toe")
@@ -250,7 +266,7 @@ def _env(known: Sequence[str | Policy], env: str | None) -> str:
     return name
 
 
-def _nash(rules: Rules, players: Sequence[Player | seats.Seat]) -> tuple[dict[int, float], list[str]]:
+def _compute_nash_convs(rules: Rules, players: Sequence[Player | seats.Seat]) -> tuple[dict[int, float], list[str]]:
     """NashConv of the trained players, and why it is not known of others."""
     nash_conv: dict[int, float] = {}
     reasons: list[str] = []

@@ -7,9 +7,9 @@ from functools import partial
 
 import numpy as np
 
-from slipstream.commands.arena.match import TRIES, Outcomes, Tally, play_match
+from slipstream.commands.arena.match import MAX_OPENING_ATTEMPTS, Outcomes, Tally, play_match
 from slipstream.commands.arena.players import Seed
-from slipstream.commands.arena.seats import Seat, random_move
+from slipstream.commands.arena.seats import Seat, choose_random_move
 from slipstream.envs.turn_based.game import TurnGame, check_move
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
@@ -30,7 +30,7 @@ def play_game(game: TurnGame, seated: Sequence[Seat], seed: int, opening: int = 
             if player is not mover:
                 player.watch()
         action = mover.move(game)
-        totals += game.move(random_move(game, rng) if moves < opening else action)
+        totals += game.move(choose_random_move(game, rng) if moves < opening else action)
         moves += 1
     return totals if moves > opening else None
 
@@ -47,7 +47,7 @@ def _play_pairs(game: TurnGame, a: Seat, b: Seat, pairs: int, plies: int, rng: n
     n, leads, returns = len(game.possible_agents), [], []
     for pair in range(pairs):
         alone = pair % n if n > 2 else 0
-        for _ in range(TRIES):
+        for _ in range(MAX_OPENING_ATTEMPTS):
             dealt = int(rng.integers(2**31))
             first, second = (
                 play_game(game, [one if k == alone else rest for k in range(n)], dealt, plies)

@@ -23,12 +23,12 @@ from typing import get_args, get_type_hints
 
 from slipstream.commands.arguments import OptionalEnvName
 from slipstream.commands.compare import report
-from slipstream.commands.compare.one_run import collect, machine, read_json
+from slipstream.commands.compare.one_run import collect, describe_machine, read_json
 from slipstream.commands.compare.statistics import Comparison, Measured, require
-from slipstream.commands.compare.target import common_target
+from slipstream.commands.compare.target import choose_common_target
 from slipstream.commands.parsing import parse_options
 from slipstream.config.checks import check_run
-from slipstream.config.presets import preset_for
+from slipstream.config.presets import find_preset
 from slipstream.config.registry import find_algorithm, find_rule, names, parse_compression
 from slipstream.config.run import Run
 from slipstream.config.values import Json
@@ -109,7 +109,7 @@ class Cell:
     @property
     def label(self) -> str:
         """The label in tables, such as `a3c server quorum=2 topk:0.01`; an algorithm's only rule is omitted."""
-        words = [self.algo, "" if only_rule(self.algo) else self.update, *(f"{k}={v}" for k, v in self.rule)]
+        words = [self.algo, "" if get_fixed_rule(self.algo) else self.update, *(f"{k}={v}" for k, v in self.rule)]
         words += ["" if self.compress == "none" else self.compress, self.explore and f"explore={self.explore}"]
         return " ".join(w for w in words if w)
 
@@ -118,8 +118,8 @@ class Cell:
         """The label as part of a file name."""
         return re.sub(r"[^\w.=,+]+", "-", self.label.replace(":", "="))
 
-    def arguments(self) -> list[str]:
-        """Its options of `slipstream train`."""
+    def build_arguments(self) -> list[str]:
+        """Build the cell's arguments for `slipstream train`."""
         out = ["--algorithm", self.algorithm, "--update", self.update]
         for name, value in self.rule:
             out += [f"--rule.{name.replace('_', '-')}", value]
@@ -127,14 +127,14 @@ class Cell:
         return out + (["--explore", self.explore] if self.explore else [])
 
 
-def only_rule(algo: str) -> str:
+def get_fixed_rule(algo: str) -> str:
     """The one rule an algorithm is compared with: `sync`, or `lock` where a learner makes the updates; else none."""
     if algo in SYNCHRONOUS:
         return "sync"
     return "lock" if getattr(find_algorithm(algo), "SPLIT", False) else ""
 
 
-def entries(option: str, text: str) -> list[str]:
+def split_entries(option: str, text: str) -> list[str]:
     """Split a list at its commas, each entry once; `+` joins the parts of an entry, and stands there for a comma.
 
     No entry is `name=value`: such a piece belongs to the entry before it, as in `server:quorum=2,pipeline=2,lock`.
@@ -167,7 +167,7 @@ def _update(entry: str) -> tuple[str, tuple[tuple[str, str], ...]]:
     return name, tuple(sorted(options.items()))
 
 
-def grid(algos: str, updates: str, compressions: str, explore: str = "", baselines: bool = True) -> list[Cell]:
+def build_grid(algos: str, updates: str, compressions: str, explore: str = "", baselines: bool = True) -> list[Cell]:
     """The cells of a grid in the order asked for, each once.
 
     Without `baselines` every algorithm runs under each of the rules.
@@ -175,9 +175,9 @@ def grid(algos: str, updates: str, compressions: str, explore: str = "", baselin
     Raises:
         ConfigError: an empty list, an unknown name (with the nearest valid ones), or an entry that no cell has.
     """
-    chosen, rules = entries("algos", algos), [_update(e) for e in entries("updates", updates)]
-    ways = entries("compress", compressions)
-    exploring = entries("explore", explore) if explore else [""]
+    chosen, rules = split_entries("algos", algos), [_update(e) for e in split_entries("updates", updates)]
+    ways = split_entries("compress", compressions)
+    exploring = split_entries("explore", explore) if explore else [""]
     for name in chosen:
         if name not in ("a2c", *names("algorithm")):
             raise unknown("algos", name, ["a2c", *names("algorithm")])
@@ -188,27 +188,29 @@ def grid(algos: str, updates: str, compressions: str, explore: str = "", baselin
         parse_compression(way)
     cells: dict[Cell, None] = {}
     for algo in chosen:
-        only = only_rule(algo) if baselines else ""
+        only = get_fixed_rule(algo) if baselines else ""
         for update, rule in [(only, ())] if only else rules:
             name = "a2c" if algo == "a3c" and update == "sync" else algo
             for way in ways if find_rule(update).served else ["none"]:
                 cells |= {Cell(name, update, rule, way, explore): None for explore in exploring}
     for way in ways:
         if way != "none" and not any(c.compress == way for c in cells):
-            raise ConfigError(f"compress: no cell of the grid would use {way!r}: it needs a3c among --algos "
-                              "and server among --updates")  # fmt: skip
+            raise ConfigError(
+                f"compress: no cell of the grid would use {way!r}: it needs a3c among --algos "
+                "and server among --updates"
+            )
     return list(cells)
 
 
-def described(cells: list[Cell]) -> str:
-    """Which algorithms run under which rules, in words."""
+def describe_grid(cells: list[Cell]) -> str:
+    """Describe in words which algorithms run under which update rules."""
     under: dict[tuple[str, ...], list[str]] = {}
     for algo in dict.fromkeys(c.algo for c in cells):
         under.setdefault(tuple(dict.fromkeys(c.update for c in cells if c.algo == algo)), []).append(algo)
-    return "; ".join(f"{_listed(algos)} under {_listed(rules)}" for rules, algos in under.items())
+    return "; ".join(f"{_join_with_and(algos)} under {_join_with_and(rules)}" for rules, algos in under.items())
 
 
-def _listed(words: Sequence[str]) -> str:
+def _join_with_and(words: Sequence[str]) -> str:
     *first, last = words
     return f"{', '.join(first)} and {last}" if first else last
 
@@ -233,21 +235,28 @@ def plan(options: Options, out: Path) -> list[Job]:
         raise ConfigError(f"seeds: {options.seeds} is too small; the minimum is 1")
     common = []
     for name, value in (
-        ("target-return", options.target), ("total-steps", options.total_steps), ("workers", options.workers),
-    ):  # fmt: skip
+        ("target-return", options.target),
+        ("total-steps", options.total_steps),
+        ("workers", options.workers),
+    ):
         common += [] if value is None else [f"--{name}", str(value)]
     common += _split(options.train)
     algos, updates, own = options.algos, options.updates, as_preset(options)
     if own or (options.explore and algos == Options.algos):
-        preset = preset_for(options.env)
+        preset = find_preset(options.env)
         algos = preset.get("algorithm", Run.algorithm)
         updates = preset.get("update", Run.update) if own else updates
-    cells = grid(algos, updates, options.compress, options.explore, not own)
+    cells = build_grid(algos, updates, options.compress, options.explore, not own)
     return [
-        Job(cell, seed, out / f"{cell.slug}-seed{seed}",
-            ["train", options.env, "--json", "--seed", str(seed), *cell.arguments(), *common])
-        for seed in range(options.seeds) for cell in cells
-    ]  # fmt: skip
+        Job(
+            cell,
+            seed,
+            out / f"{cell.slug}-seed{seed}",
+            ["train", options.env, "--json", "--seed", str(seed), *cell.build_arguments(), *common],
+        )
+        for seed in range(options.seeds)
+        for cell in cells
+    ]
 
 
 def as_preset(options: Options) -> bool:
@@ -273,8 +282,13 @@ def check(job: Job, resolve: Resolve) -> Run:
         run = check_run(resolve(job.arguments[1:]))
     except ConfigError as e:
         raise ConfigError(f"{cell.label}: {e}") from None
-    for name, ours in (("algorithm", cell.algorithm), ("update", cell.update), ("compress", cell.compress),
-                       ("explore", cell.explore or run.explore), ("seed", job.seed)):  # fmt: skip
+    for name, ours in (
+        ("algorithm", cell.algorithm),
+        ("update", cell.update),
+        ("compress", cell.compress),
+        ("explore", cell.explore or run.explore),
+        ("seed", job.seed),
+    ):
         if getattr(run, name) != ours:
             raise ConfigError(f"train: {name} is an option of the grid; leave it to slipstream compare")
     return run
@@ -283,7 +297,7 @@ def check(job: Job, resolve: Resolve) -> Run:
 # -- the comparison --------------------------------------------------------------------------------
 
 
-def remembered(options: Options) -> Options:
+def read_stored_options(options: Options) -> Options:
     """`--out DIR` without an environment: the options of the comparison in it.
 
     Raises:
@@ -303,8 +317,8 @@ def remembered(options: Options) -> Options:
     return Options(**{**saved["options"], "out": options.out, "json": options.json})
 
 
-def directory_of(options: Options) -> Path:
-    """Where a comparison lives: the same options lead to the same place, whatever the number of seeds."""
+def choose_directory(options: Options) -> Path:
+    """Choose a comparison's directory. Equal options give the same directory, whatever the number of seeds."""
     if options.out:
         return Path(options.out)
     told = dataclasses.asdict(dataclasses.replace(options, seeds=0, json=False))
@@ -314,7 +328,7 @@ def directory_of(options: Options) -> Path:
     return Path("runs") / f"compare-{re.sub(r'[^A-Za-z0-9._-]+', '-', options.env.split(':')[-1])}-{mark}"
 
 
-def command(options: Options) -> str:
+def format_command(options: Options) -> str:
     """The command line of a comparison."""
     words = ["slipstream", "compare", options.env]
     for f in dataclasses.fields(Options):
@@ -347,7 +361,7 @@ def claim(directory: Path, patience: float = 0.0) -> Iterator[None]:
         os.close(fd)
 
 
-def finished(job: Job) -> Json | None:
+def read_finished_run(job: Job) -> Json | None:
     """The record of a run that has ended, well or not, or None.
 
     Raises:
@@ -371,8 +385,13 @@ def carry_out(job: Job, runner: TrialRunner) -> Json:
     if job.directory.exists():  # half done
         with claim(job.directory, 10.0):  # its processes die with the comparison that was killed, but not at once
             shutil.rmtree(job.directory)
-    record = {"cell": job.cell.label, "seed": job.seed, "arguments": job.arguments, "machine": machine(),
-              "date": time.strftime("%Y-%m-%d %H:%M:%S")}  # fmt: skip
+    record = {
+        "cell": job.cell.label,
+        "seed": job.seed,
+        "arguments": job.arguments,
+        "machine": describe_machine(),
+        "date": time.strftime("%Y-%m-%d %H:%M:%S"),
+    }
     record |= runner.train_in_fresh_process([*job.arguments, "--no-verdict", "--run", str(job.directory)])
     if record["code"] == ConfigError.exit_code and not (job.directory / "metrics.jsonl").exists():
         shutil.rmtree(job.directory, ignore_errors=True)
@@ -385,7 +404,7 @@ def carry_out(job: Job, runner: TrialRunner) -> Json:
 
 
 def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> Comparison:
-    """Run what is missing of a comparison, then write comparison.csv, .md, .html and .json into its directory.
+    """Train the missing runs, then write comparison.csv, .md, .html and .json into the comparison's directory.
 
     Args:
         options: the grid and what is common to its runs.
@@ -397,9 +416,9 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
         Interrupted: Ctrl-C or SIGTERM; finished runs are kept.
     """
     require()
-    options = remembered(options)
+    options = read_stored_options(options)
     registry.find(options.env)
-    out = directory_of(options)
+    out = choose_directory(options)
     jobs = plan(options, out)
     runs = [check(job, resolve) for job in jobs if job.seed == 0]
     try:
@@ -410,11 +429,11 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
         raise ConfigError(f"out: {out} is not empty and holds no comparison")
     with claim(out):
         for job in jobs:
-            finished(job)
+            read_finished_run(job)
         write_file(out / "plan.json", json.dumps({"options": dataclasses.asdict(options)}, indent=1).encode())
-        said = EXPLORING if as_preset(options) else described([job.cell for job in jobs])
-        size = f"{report.counted(len(runs), 'configuration')} x {report.counted(options.seeds, 'seed')}"
-        say(f"{size} = {report.counted(len(jobs), 'run')} in {out}\n({said})")
+        said = EXPLORING if as_preset(options) else describe_grid([job.cell for job in jobs])
+        size = f"{report.format_count(len(runs), 'configuration')} x {report.format_count(options.seeds, 'seed')}"
+        say(f"{size} = {report.format_count(len(jobs), 'run')} in {out}\n({said})")
         try:
             aim = runs[0].target_return is not None
             with TrialRunner() as runner:  # one at a time, as their speed is compared
@@ -425,20 +444,26 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
             raise Interrupted.by(e, f"; `slipstream compare --out {out}` resumes the comparison") from None
         target = runs[0].target_return
         if not aim:
-            target, measured = common_target(measured)
+            target, measured = choose_common_target(measured)
         result = Comparison(
-            env=options.env, target=target, command=command(options), directory=str(out), grid=said,
-            cells=[job.cell.label for job in jobs if job.seed == 0], runs=measured,
-            machines=_machines([read_json(job.directory / "compare.json") for job in jobs]), target_given=aim,
-        )  # fmt: skip
+            env=options.env,
+            target=target,
+            command=format_command(options),
+            directory=str(out),
+            grid=said,
+            cells=[job.cell.label for job in jobs if job.seed == 0],
+            runs=measured,
+            machines=_list_machines([read_json(job.directory / "compare.json") for job in jobs]),
+            target_given=aim,
+        )
         report.write(result, out)
-    for line in report.text(result):
+    for line in report.format_text(result):
         say(line)
     return result
 
 
 def _measure(job: Job, runner: TrialRunner, mark: str, aim: bool, say: Callable[[str], None]) -> Measured:
-    before = finished(job)
+    before = read_finished_run(job)
     m = collect(job.directory, before or carry_out(job, runner))
     if m.failure is not None:
         how = f"FAILED: {m.failure.splitlines()[-1]}"
@@ -450,7 +475,7 @@ def _measure(job: Job, runner: TrialRunner, mark: str, aim: bool, say: Callable[
     return m
 
 
-def _machines(records: list[Json]) -> list[Json]:
+def _list_machines(records: list[Json]) -> list[Json]:
     """The machines and versions the runs were made with, each with the first and last date."""
     distinct: dict[str, Json] = {}
     for r in sorted(records, key=lambda r: r["date"]):

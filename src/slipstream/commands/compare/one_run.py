@@ -13,15 +13,15 @@ from typing import Any
 import numpy as np
 
 from slipstream.commands.compare.statistics import MOVED, PHASES, Measured
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.values import Json
 from slipstream.version import __version__
 
 CURVE = {**{k: k for k in ("steps", "wall", "updates", "return")}, "episodes": "return_episodes"}  # keys in metrics
 
 
-def machine() -> Json:
-    """What the figures depend on: cores, CPU, system and versions."""
+def describe_machine() -> Json:
+    """Describe the cores, CPU, system and library versions."""
     cpu = platform.processor() or platform.machine()
     with suppress(OSError):
         match = re.search(r"^model name\s*:\s*(.+)$", Path("/proc/cpuinfo").read_text(encoding="utf-8"), re.MULTILINE)
@@ -30,7 +30,7 @@ def machine() -> Json:
     for package in ("torch", "gymnasium", "numpy", "scipy"):
         with suppress(PackageNotFoundError):
             versions[package] = version(package)
-    return {"cpu": cpu, "cores": usable_cores(), "system": platform.platform(), "versions": versions}
+    return {"cpu": cpu, "cores": count_usable_cores(), "system": platform.platform(), "versions": versions}
 
 
 # -- what a run left -------------------------------------------------------------------------------
@@ -58,7 +58,7 @@ def collect(directory: Path, record: Json) -> Measured:
     """The figures of a run from its directory and its record; what the run did not write is None."""
     summary, lines = read_json(directory / "summary.json"), read_lines(directory / "metrics.jsonl")
     last: Json = lines[-1] if lines else {}
-    failure = _failure(record, summary)
+    failure = _describe_failure(record, summary)
     solved = summary.get("solved_at") if failure is None else None
     totals = {**{k: last.get(k) for k in ("steps", "updates", "bytes_down", "bytes_up")}, "seconds": last.get("wall")}
     totals |= {k: summary[k] for k in (*totals, "bytes_trajectories") if k in summary}
@@ -70,15 +70,22 @@ def collect(directory: Path, record: Json) -> Measured:
         steps, seconds = solved, summary["seconds_to_solved"]
     known = [m for m in lines if m.get("return") is not None]
     return Measured(
-        cell=record["cell"], seed=record["seed"], directory=str(directory), reached=solved is not None,
-        failure=failure, steps=float(steps), seconds=float(seconds), updates=float(updates),
-        figures=_figures(summary, totals, known, record),
-        curve={name: [float(m[k]) for m in known] for name, k in CURVE.items()}, phases=_phases(summary, lines),
+        cell=record["cell"],
+        seed=record["seed"],
+        directory=str(directory),
+        reached=solved is not None,
+        failure=failure,
+        steps=float(steps),
+        seconds=float(seconds),
+        updates=float(updates),
+        figures=_collect_figures(summary, totals, known, record),
+        curve={name: [float(m[k]) for m in known] for name, k in CURVE.items()},
+        phases=_sum_phase_seconds(summary, lines),
         staleness_histogram=[int(n) for n in summary.get("staleness_histogram", [])],
-    )  # fmt: skip
+    )
 
 
-def _failure(record: Json, summary: Json) -> str | None:
+def _describe_failure(record: Json, summary: Json) -> str | None:
     if record["code"] < 0:
         return f"killed by signal {-record['code']}"
     if record["code"]:
@@ -86,7 +93,7 @@ def _failure(record: Json, summary: Json) -> str | None:
     return None if summary else "it left no summary.json"
 
 
-def _figures(summary: Json, totals: Json, known: list[dict[str, Any]], record: Json) -> dict[str, float | None]:
+def _collect_figures(summary: Json, totals: Json, known: list[dict[str, Any]], record: Json) -> dict[str, float | None]:
     """A run's scalar figures; keys as in statistics.FIGURES."""
     most = max((m["return_episodes"] for m in known), default=0)  # early means are biased towards short episodes
     full = [m for m in known if m["return_episodes"] == most]
@@ -96,22 +103,25 @@ def _figures(summary: Json, totals: Json, known: list[dict[str, Any]], record: J
     return {
         "peak_return": max((float(m["return"]) for m in full), default=None),
         "success_rate": max((float(m["success_rate"]) for m in full if "success_rate" in m), default=None),
-        "steps_per_second": summary.get("steps_per_second", _ratio(totals["steps"], totals["seconds"])),
-        **{f"bytes{k}_per_update": _ratio(b, totals["updates"]) for k, b in moved.items()},
-        **{f"gb{k}_per_hour": _ratio(b, totals["seconds"], 3600 / 1e9) for k, b in moved.items()},
+        "steps_per_second": summary.get("steps_per_second", _compute_ratio(totals["steps"], totals["seconds"])),
+        **{f"bytes{k}_per_update": _compute_ratio(b, totals["updates"]) for k, b in moved.items()},
+        **{f"gb{k}_per_hour": _compute_ratio(b, totals["seconds"], 3600 / 1e9) for k, b in moved.items()},
         "peak_memory_mib": record["peak_memory_mib"] or None,
-        "cpu": record["cpu_seconds"] / record["wall"] / record["machine"]["cores"], "gpu": record["gpu"],
-        "staleness_mean": summary.get("staleness_mean"), "staleness_p99": summary.get("staleness_p99"),
-        "dropped_stale": summary.get("gradients_dropped_stale"), "wait_share": summary.get("wait_share"),
+        "cpu": record["cpu_seconds"] / record["wall"] / record["machine"]["cores"],
+        "gpu": record["gpu"],
+        "staleness_mean": summary.get("staleness_mean"),
+        "staleness_p99": summary.get("staleness_p99"),
+        "dropped_stale": summary.get("gradients_dropped_stale"),
+        "wait_share": summary.get("wait_share"),
         "torn_share": summary.get("reads_overlapped_share"),
-    }  # fmt: skip
+    }
 
 
-def _ratio(a: float | None, b: float | None, scale: float = 1.0) -> float | None:
+def _compute_ratio(a: float | None, b: float | None, scale: float = 1.0) -> float | None:
     return None if a is None or not b else a / b * scale
 
 
-def _phases(summary: Json, lines: list[Json]) -> dict[str, float]:
+def _sum_phase_seconds(summary: Json, lines: list[Json]) -> dict[str, float]:
     """Seconds of each phase, all workers together; a run that failed has their shares in its metrics."""
     if "phases" in summary:
         return {k: float(summary["phases"][k]) for k in PHASES}

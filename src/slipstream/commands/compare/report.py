@@ -21,10 +21,10 @@ from slipstream.commands.compare.statistics import (
     Comparison,
     Measured,
     Statistic,
-    curve,
-    statistics,
+    compute_iqm_curve,
+    summarize_cell,
 )
-from slipstream.commands.compare.target import SHARE
+from slipstream.commands.compare.target import TARGET_FRACTION
 from slipstream.config.values import Json
 
 Draw = Callable[[Any, list[Any]], None]
@@ -57,30 +57,30 @@ PARTS = (  # the table's parts after those to the target: figures of each, and w
 # -- tables ----------------------------------------------------------------------------------------
 
 
-def tables(c: Comparison) -> list[Table]:
+def build_tables(c: Comparison) -> list[Table]:
     """The parts of the table: one row a cell."""
     seeds = ", ".join(str(s) for s in sorted({r.seed for r in c.runs}))
-    by_cell = {cell: statistics(c, cell) for cell in c.cells}
+    by_cell = {cell: summarize_cell(c, cell) for cell in c.cells}
     out: list[Table] = []
     for key, what in TO_TARGET.items() if c.target is not None else ():
         shape = TO_TARGET_FORMAT[key].format
         rows = [["", "reached", "failed", "median", "IQM", "95 % interval", f"seeds {seeds}"]]
         for cell in c.cells:
-            runs, s = c.of(cell), by_cell[cell][f"{key}_to_target"]
+            runs, s = c.select_runs(cell), by_cell[cell][f"{key}_to_target"]
             reached = "-" if s is None else f"{sum(r.reached for r in runs)}/{len(runs)}"
             failed = str(sum(r.failure is not None for r in runs))
-            rows.append([cell, reached, failed, *_spread(s, shape), " · ".join(_seed(r, key) for r in runs)])
+            rows.append([cell, reached, failed, *_format_spread(s, shape), " · ".join(_seed(r, key) for r in runs)])
         out.append((f"{what.capitalize()} to target", rows))
     for title, keys, wide in PARTS:
         rows = [["", *(FIGURE_FORMAT[k][0] for k in keys)]]
         for cell in c.cells:
-            rows.append([cell, *(_figure(k, by_cell[cell][k], len(c.of(cell)), wide) for k in keys)])
+            rows.append([cell, *(_format_figure(k, by_cell[cell][k], len(c.select_runs(cell)), wide) for k in keys)])
         out.append((title, rows))
     failed_runs = [[f"{r.cell}, seed {r.seed}", " ".join(str(r.failure).split())[-300:]] for r in c.runs if r.failure]
     return [*out, ("Failures", [["run", "why"], *failed_runs])] if failed_runs else out
 
 
-def _spread(s: Statistic | None, shape: Callable[[float], str]) -> tuple[str, str, str]:
+def _format_spread(s: Statistic | None, shape: Callable[[float], str]) -> tuple[str, str, str]:
     """Median, interquartile mean and interval, each with its mark where it is a lower bound."""
     if s is None:
         return "-", "-", "-"
@@ -96,32 +96,32 @@ def _seed(r: Measured, key: str) -> str:
     return ("" if r.reached else "> ") + text + ("" if r.failure is None else " (failed)")
 
 
-def _figure(key: str, s: Statistic | None, runs: int, wide: bool) -> str:
+def _format_figure(key: str, s: Statistic | None, runs: int, wide: bool) -> str:
     if s is None:
         return "-"
     _, factor, form = FIGURE_FORMAT[key]
     if key == "peak_return" and max(abs(s.median), abs(s.iqm)) < 10:
         form = "{:.2f}"
-    median, mean, ends = _spread(s, lambda v: form.format(v * factor))
+    median, mean, ends = _format_spread(s, lambda v: form.format(v * factor))
     text = f"{median}; {mean} ({ends})" if wide and ends != "-" else median
     return text + (f" [{s.n} of {runs} runs]" if s.n < runs else "")
 
 
-def title_of(c: Comparison) -> str:
-    """One line that says what was compared."""
+def format_title(c: Comparison) -> str:
+    """Describe the comparison in one line."""
     aim = "no target" if c.target is None else f"to a mean return of {c.target:g}"
-    aim += "" if c.target_given else f" ({100 * SHARE:.0f} % of the way to the best)"
+    aim += "" if c.target_given else f" ({100 * TARGET_FRACTION:.0f} % of the way to the best)"
     seeds = len({r.seed for r in c.runs})
-    return f"{c.env}, {aim}: {counted(len(c.cells), 'configuration')}, {counted(seeds, 'seed')} each"
+    return f"{c.env}, {aim}: {format_count(len(c.cells), 'configuration')}, {format_count(seeds, 'seed')} each"
 
 
-def counted(number: int, noun: str) -> str:
+def format_count(number: int, noun: str) -> str:
     """A number with its noun, such as `1 seed` or `3 seeds`."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def notes(c: Comparison) -> list[str]:
-    """What must be known to judge the figures."""
+def list_caveats(c: Comparison) -> list[str]:
+    """List the caveats that a reader needs to judge the figures."""
     lines = [f"Command: {c.command}", f"Configurations: {c.grid}."]
     for m in c.machines:
         versions = ", ".join(f"{k} {v}" for k, v in m["versions"].items())
@@ -136,44 +136,55 @@ def notes(c: Comparison) -> list[str]:
         "where two more follow: the interquartile mean (IQM) and its 95 % bootstrap interval.",
         f"Seconds to target count from the start of {begun}. Memory is the peak of all its processes, "
         "CPU is of all usable cores, GPU of the busiest one, both from start to end.",
-    ]  # fmt: skip
+    ]
 
 
-def text(c: Comparison) -> list[str]:
+def format_text(c: Comparison) -> list[str]:
     """The table as aligned lines for a terminal."""
-    lines = ["", title_of(c)]
-    for title, rows in tables(c):
+    lines = ["", format_title(c)]
+    for title, rows in build_tables(c):
         widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
         lines += ["", title, *("  ".join(x.ljust(w) for x, w in zip(r, widths, strict=True)).rstrip() for r in rows)]
     return [*lines, "", f"written: {c.directory}/comparison.csv, .md, .html, .json"]
 
 
-def markdown(c: Comparison) -> str:
+def format_markdown(c: Comparison) -> str:
     """The whole comparison as Markdown."""
-    lines = [f"# {title_of(c)}", "", *(f"- {n}" for n in notes(c))]
-    for title, (head, *rows) in tables(c):
-        lines += ["", f"## {title}", "", _marked(head), "| --- " * len(head) + "|", *map(_marked, rows)]
+    lines = [f"# {format_title(c)}", "", *(f"- {n}" for n in list_caveats(c))]
+    for title, (head, *rows) in build_tables(c):
+        lines += [
+            "",
+            f"## {title}",
+            "",
+            _format_markdown_row(head),
+            "| --- " * len(head) + "|",
+            *map(_format_markdown_row, rows),
+        ]
     return "\n".join([*lines, ""])
 
 
-def _marked(row: list[str]) -> str:
+def _format_markdown_row(row: list[str]) -> str:
     return "| " + " | ".join(x.replace("|", "\\|") for x in row) + " |"
 
 
-def csv_text(c: Comparison) -> str:
-    """One row a cell: counts, then for every figure the median, IQM, interval, runs counted and lower-bound marks."""
+def format_csv(c: Comparison) -> str:
+    """Format one row per cell: counts, then each figure's median, IQM, interval, runs and lower-bound marks."""
     rows: list[Json] = []
     for cell in c.cells:
-        runs = c.of(cell)
-        row: Json = {"cell": cell, "runs": len(runs), "reached": sum(r.reached for r in runs),
-                               "failed": sum(r.failure is not None for r in runs)}  # fmt: skip
-        for name, s in statistics(c, cell).items():
+        runs = c.select_runs(cell)
+        row: Json = {
+            "cell": cell,
+            "runs": len(runs),
+            "reached": sum(r.reached for r in runs),
+            "failed": sum(r.failure is not None for r in runs),
+        }
+        for name, s in summarize_cell(c, cell).items():
             for field in ("median", "iqm", "low", "high"):
                 row[f"{name}_{field}"] = None if s is None else getattr(s, field)
                 if name.endswith("_to_target"):
                     row[f"{name}_{field}_is_lower_bound"] = None if s is None else getattr(s, f"open_{field}")
             row[f"{name}_n"] = 0 if s is None else s.n
-            row[f"{name}_seeds"] = " ".join(_plain(r, name) for r in runs)
+            row[f"{name}_seeds"] = " ".join(_format_run_figure(r, name) for r in runs)
         rows.append(row)
     out = io.StringIO()
     writer = csv.DictWriter(out, list(rows[0]), lineterminator="\n")
@@ -182,8 +193,8 @@ def csv_text(c: Comparison) -> str:
     return out.getvalue()
 
 
-def _plain(r: Measured, name: str) -> str:
-    """One run's figure, for a list by seed: `-` where unknown."""
+def _format_run_figure(r: Measured, name: str) -> str:
+    """Format one run's figure for a list by seed; an unknown figure is `-`."""
     if name in r.figures:
         value = r.figures[name]
         return "-" if value is None else f"{value:.6g}"
@@ -193,18 +204,18 @@ def _plain(r: Measured, name: str) -> str:
 # -- pictures --------------------------------------------------------------------------------------
 
 
-def pictures(c: Comparison) -> list[tuple[str, str]]:
+def draw_plots(c: Comparison) -> list[tuple[str, str]]:
     """The title and SVG of each plot."""
     n = len(c.cells)
     return [
-        ("Return against environment steps", _svg(_curves(c, "steps", "environment steps"), n)),
-        ("Return against wall time", _svg(_curves(c, "wall", "seconds of training"), n)),
-        ("Time spent per phase", _svg(_phases(c), n, 1.5 + 0.35 * n)),
-        ("Staleness", _svg(_staleness(c), n)),
+        ("Return against environment steps", _render_svg(_plot_curves(c, "steps", "environment steps"), n)),
+        ("Return against wall time", _render_svg(_plot_curves(c, "wall", "seconds of training"), n)),
+        ("Time spent per phase", _render_svg(_plot_phases(c), n, 1.5 + 0.35 * n)),
+        ("Staleness", _render_svg(_plot_staleness(c), n)),
     ]
 
 
-def _svg(draw: Draw, cells: int, height: float = 4.2) -> str:
+def _render_svg(draw: Draw, cells: int, height: float = 4.2) -> str:
     """An SVG element that refers to nothing outside itself."""
     import matplotlib
     from matplotlib.figure import Figure
@@ -220,11 +231,11 @@ def _svg(draw: Draw, cells: int, height: float = 4.2) -> str:
     return svg.replace("xlink:href", "href")
 
 
-def _curves(c: Comparison, against: str, label: str) -> Draw:
+def _plot_curves(c: Comparison, against: str, label: str) -> Draw:
     def draw(axes: Any, colours: list[Any]) -> None:
         for cell, colour in zip(c.cells, colours, strict=True):
-            runs = c.of(cell)
-            found, known = curve(runs, against), sum(bool(r.curve["return"]) for r in runs)
+            runs = c.select_runs(cell)
+            found, known = compute_iqm_curve(runs, against), sum(bool(r.curve["return"]) for r in runs)
             if found is not None:
                 x, middle, band = found
                 name = cell + (f" [{known} of {len(runs)} runs]" if known < len(runs) else "")
@@ -240,12 +251,14 @@ def _curves(c: Comparison, against: str, label: str) -> Draw:
     return draw
 
 
-def _phases(c: Comparison) -> Draw:
+def _plot_phases(c: Comparison) -> Draw:
     def draw(axes: Any, _: list[Any]) -> None:
-        totals = {cell: sum(sum(r.phases.values()) for r in c.of(cell)) or 1.0 for cell in c.cells}
+        totals = {cell: sum(sum(r.phases.values()) for r in c.select_runs(cell)) or 1.0 for cell in c.cells}
         left = np.zeros(len(c.cells))
         for name in PHASES:
-            share = np.array([100 * sum(r.phases[name] for r in c.of(cell)) / totals[cell] for cell in c.cells])
+            share = np.array(
+                [100 * sum(r.phases[name] for r in c.select_runs(cell)) / totals[cell] for cell in c.cells]
+            )
             axes.barh(c.cells, share, left=left, label=name)
             left += share
         axes.invert_yaxis()
@@ -255,17 +268,18 @@ def _phases(c: Comparison) -> Draw:
     return draw
 
 
-def _staleness(c: Comparison) -> Draw:
+def _plot_staleness(c: Comparison) -> Draw:
     def draw(axes: Any, colours: list[Any]) -> None:
         for cell, colour in zip(c.cells, colours, strict=True):
-            rows = [r.staleness_histogram for r in c.of(cell)]
+            rows = [r.staleness_histogram for r in c.select_runs(cell)]
             total = np.zeros(max(map(len, rows), default=0))
             for row in rows:
                 total[: len(row)] += row
             if total.any():
                 total = total[: int(np.flatnonzero(total)[-1]) + 1]
-                axes.step(np.arange(len(total)), 100 * total / total.sum(), where="mid", color=colour, label=cell,
-                          marker=".")  # fmt: skip
+                axes.step(
+                    np.arange(len(total)), 100 * total / total.sum(), where="mid", color=colour, label=cell, marker="."
+                )
         axes.set(xlabel="staleness (updates)", ylabel="% of gradients")
         if axes.lines:
             axes.legend(fontsize="small")
@@ -280,21 +294,21 @@ STYLE = (
 )
 
 
-def page(c: Comparison) -> str:
+def render_page(c: Comparison) -> str:
     """The whole comparison as a self-contained HTML page."""
     e = html.escape
-    body = [f"<h1>{e(title_of(c))}</h1>", "<ul>", *(f"<li>{e(n)}</li>" for n in notes(c)), "</ul>"]
-    for title, (head, *rows) in tables(c):
+    body = [f"<h1>{e(format_title(c))}</h1>", "<ul>", *(f"<li>{e(n)}</li>" for n in list_caveats(c)), "</ul>"]
+    for title, (head, *rows) in build_tables(c):
         marked = ["".join(f"<th>{e(x)}</th>" for x in head), *("".join(f"<td>{e(x)}</td>" for x in r) for r in rows)]
         body += [f"<h2>{e(title)}</h2>", "<table>", *(f"<tr>{m}</tr>" for m in marked), "</table>"]
-    body += [f"<h2>{e(title)}</h2>\n{svg}" for title, svg in pictures(c)]
-    top = f'<meta charset="utf-8"><title>{e(title_of(c))}</title><style>{STYLE}</style>'
+    body += [f"<h2>{e(title)}</h2>\n{svg}" for title, svg in draw_plots(c)]
+    top = f'<meta charset="utf-8"><title>{e(format_title(c))}</title><style>{STYLE}</style>'
     return f"<!doctype html>\n<html lang=en><head>{top}</head><body>\n" + "\n".join(body) + "\n</body></html>\n"
 
 
 def write(c: Comparison, out: Path) -> None:
     """Write comparison.csv, comparison.md, comparison.html and comparison.json."""
-    (out / "comparison.csv").write_text(csv_text(c), encoding="utf-8")
-    (out / "comparison.md").write_text(markdown(c), encoding="utf-8")
-    (out / "comparison.html").write_text(page(c), encoding="utf-8")
+    (out / "comparison.csv").write_text(format_csv(c), encoding="utf-8")
+    (out / "comparison.md").write_text(format_markdown(c), encoding="utf-8")
+    (out / "comparison.html").write_text(render_page(c), encoding="utf-8")
     (out / "comparison.json").write_text(json.dumps(c.to_dict(), indent=1, allow_nan=False), encoding="utf-8")

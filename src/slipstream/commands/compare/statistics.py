@@ -1,4 +1,4 @@
-"""What a comparison has measured, and its statistics over seeds.
+"""The measurements of a comparison, and their statistics over seeds.
 
 Statistics are those of Agarwal et al. 2021 (arXiv 2108.13264, "Deep RL at the edge of the statistical precipice"):
 the interquartile mean and its stratified-bootstrap 95 % interval. The strata are the tasks; a comparison has one
@@ -20,16 +20,26 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 
 Array = NDArray[np.float64]
-FAR = 1e30  # stands for a target that was not reached: large, yet finite, so that quantiles can interpolate
+UNREACHED_COST = 1e30  # stands for a target that was not reached: large, yet finite, so that quantiles can interpolate
 RESAMPLES = 2000
 PHASES = ("collect", "gradient", "pull", "wait", "apply")
 MOVED = {"": "", "_down": "down", "_up": "up", "_trajectories": "trajectories"}  # what is moved: its short title
 TO_TARGET = {"steps": "environment steps", "seconds": "wall seconds", "updates": "updates"}
 FIGURES = (
-    "peak_return", "success_rate", "steps_per_second",
-    *(f"bytes{k}_per_update" for k in MOVED), *(f"gb{k}_per_hour" for k in MOVED),
-    "peak_memory_mib", "cpu", "gpu", "staleness_mean", "staleness_p99", "dropped_stale", "wait_share", "torn_share",
-)  # fmt: skip
+    "peak_return",
+    "success_rate",
+    "steps_per_second",
+    *(f"bytes{k}_per_update" for k in MOVED),
+    *(f"gb{k}_per_hour" for k in MOVED),
+    "peak_memory_mib",
+    "cpu",
+    "gpu",
+    "staleness_mean",
+    "staleness_p99",
+    "dropped_stale",
+    "wait_share",
+    "torn_share",
+)
 
 
 def require() -> None:
@@ -45,7 +55,7 @@ def require() -> None:
 
 @dataclass(frozen=True)
 class Measured:
-    """One run.
+    """The measurements of one run.
 
     Attributes:
         reached: it ended well, at the target.
@@ -72,7 +82,7 @@ class Measured:
 
 @dataclass(frozen=True)
 class Comparison:
-    """All runs of a comparison and what they were made with.
+    """The runs of a comparison, with their options and machines.
 
     Attributes:
         target: mean return to reach; None if no run has learned anything that could be one.
@@ -89,13 +99,13 @@ class Comparison:
     machines: list[Json]
     target_given: bool = True
 
-    def of(self, cell: str) -> list[Measured]:
+    def select_runs(self, cell: str) -> list[Measured]:
         """The runs of a cell, failed ones included."""
         return [r for r in self.runs if r.cell == cell]
 
     def to_dict(self) -> Json:
         """Plain values: every run, and the statistics of every cell."""
-        cells = {c: {k: s and dataclasses.asdict(s) for k, s in statistics(self, c).items()} for c in self.cells}
+        cells = {c: {k: s and dataclasses.asdict(s) for k, s in summarize_cell(self, c).items()} for c in self.cells}
         return {**dataclasses.asdict(self), "statistics": cells}
 
 
@@ -114,26 +124,32 @@ class Statistic:
     open_high: bool = False
 
 
-def iqm(x: object, axis: int = -1) -> Any:
+def compute_iqm(x: object, axis: int = -1) -> Any:
     """Interquartile mean along an axis: the mean without the lowest and the highest quarter."""
     from scipy import stats
 
     return stats.trim_mean(x, 0.25, axis=axis)
 
 
-def interval(x: Array) -> tuple[Any, Any] | None:
+def bootstrap_interval(x: Array) -> tuple[Any, Any] | None:
     """95 % percentile-bootstrap interval of the IQM over axis 0 of `x` `[runs, ...]`; None for a single run."""
     from scipy import stats
 
     if len(x) < 2:
         return None
     resampled = stats.bootstrap(
-        (x,), iqm, n_resamples=RESAMPLES, vectorized=True, axis=0, method="percentile", rng=np.random.default_rng(0)
+        (x,),
+        compute_iqm,
+        n_resamples=RESAMPLES,
+        vectorized=True,
+        axis=0,
+        method="percentile",
+        rng=np.random.default_rng(0),
     ).confidence_interval
     return resampled.low, resampled.high
 
 
-def statistic(values: Sequence[float], censored: Sequence[bool] = ()) -> Statistic | None:
+def summarize_runs(values: Sequence[float], censored: Sequence[bool] = ()) -> Statistic | None:
     """Statistics over runs, or None of no run.
 
     A censored run is one whose true value is known to be more than the one given. It is counted with that value;
@@ -142,8 +158,8 @@ def statistic(values: Sequence[float], censored: Sequence[bool] = ()) -> Statist
     if not len(values):
         return None
     x = np.array(values, float)
-    least = _all_of(x)
-    most = _all_of(np.where(censored, FAR, x)) if any(censored) else least
+    least = _compute_estimates(x)
+    most = _compute_estimates(np.where(censored, UNREACHED_COST, x)) if any(censored) else least
     is_open = [a is not None and b is not None and b - a > 1e-9 * max(1.0, abs(a)) for a, b in zip(least, most)]  # noqa: B905
     median, mean, low, high = least
     assert median is not None
@@ -151,24 +167,24 @@ def statistic(values: Sequence[float], censored: Sequence[bool] = ()) -> Statist
     return Statistic(len(x), median, mean, low, high, *is_open)
 
 
-def _all_of(x: Array) -> list[float | None]:
-    ends = interval(x) or (None, None)
-    return [float(np.median(x)), float(iqm(x)), *(None if e is None else float(e) for e in ends)]
+def _compute_estimates(x: Array) -> list[float | None]:
+    ends = bootstrap_interval(x) or (None, None)
+    return [float(np.median(x)), float(compute_iqm(x)), *(None if e is None else float(e) for e in ends)]
 
 
-def statistics(c: Comparison, cell: str) -> dict[str, Statistic | None]:
+def summarize_cell(c: Comparison, cell: str) -> dict[str, Statistic | None]:
     """Every statistic of a cell by key; those to the target are None where there is no target."""
-    runs = c.of(cell)
+    runs = c.select_runs(cell)
     out: dict[str, Statistic | None] = {}
     for key in TO_TARGET:
         values = [getattr(r, key) for r in runs]
-        out[f"{key}_to_target"] = None if c.target is None else statistic(values, [not r.reached for r in runs])
+        out[f"{key}_to_target"] = None if c.target is None else summarize_runs(values, [not r.reached for r in runs])
     for key in FIGURES:
-        out[key] = statistic([v for r in runs if (v := r.figures.get(key)) is not None])
+        out[key] = summarize_runs([v for r in runs if (v := r.figures.get(key)) is not None])
     return out
 
 
-def curve(runs: Sequence[Measured], against: str, points: int = 100) -> tuple[Array, Array, Any] | None:
+def compute_iqm_curve(runs: Sequence[Measured], against: str, points: int = 100) -> tuple[Array, Array, Any] | None:
     """IQM of the return over runs on a common grid, and its interval; a run that has ended keeps its last return.
 
     Returns:
@@ -179,4 +195,4 @@ def curve(runs: Sequence[Measured], against: str, points: int = 100) -> tuple[Ar
         return None
     grid = np.linspace(max(k[against][0] for k in known), max(k[against][-1] for k in known), points)
     returns = np.array([np.interp(grid, k[against], k["return"]) for k in known])
-    return grid, iqm(returns, axis=0), interval(returns)
+    return grid, compute_iqm(returns, axis=0), bootstrap_interval(returns)

@@ -10,10 +10,10 @@ import numpy as np
 
 from slipstream.commands.compare.statistics import Measured
 
-SHARE = 0.9  # of the way from the first mean return to the best
+TARGET_FRACTION = 0.9  # of the way from the first mean return to the best
 
 
-def common_target(runs: Sequence[Measured]) -> tuple[float | None, list[Measured]]:
+def choose_common_target(runs: Sequence[Measured]) -> tuple[float | None, list[Measured]]:
     """The target and each run's cost to reach it; None and the unchanged runs if nothing was learned.
 
     Means over less than the full window of episodes are ignored: they are noisy and biased towards short episodes.
@@ -26,7 +26,7 @@ def common_target(runs: Sequence[Measured]) -> tuple[float | None, list[Measured
     way = max((float(x.max()) for x in known), default=0.0) - first
     if not 0 < way < math.inf:
         return None, list(runs)
-    target = round(first + SHARE * way, 2 - math.floor(math.log10(way)))
+    target = round(first + TARGET_FRACTION * way, 2 - math.floor(math.log10(way)))
     return target, [_to(r, at[x >= target], target) for r, at, x in zip(runs, full, returns, strict=True)]
 
 

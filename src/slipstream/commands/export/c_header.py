@@ -18,9 +18,9 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.commands.export.standalone import Standalone, affines, dueling_layer
+from slipstream.commands.export.standalone import Standalone, fold_dueling_layer, list_input_affines
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import integers, is_image, leaves, paths, width
+from slipstream.envs.core.spaces import count_features, is_image, is_integer_box, list_leaf_paths, list_leaves
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
@@ -33,13 +33,13 @@ OTHERS = "; the formats onnx, torch.export and torchscript do"
 ACTIVATIONS = {"tanh": "$_tanh($x)", "relu": "$x < 0.0f ? 0.0f : $x", "silu": "$x * $_sigmoid($x)"}
 
 
-def identifier(stem: str) -> str:
+def make_identifier(stem: str) -> str:
     """The prefix of a header's names, from its file's."""
     name = re.sub(r"[^a-z0-9]+", "_", stem.lower()).strip("_")
     return name if name[:1].isalpha() else f"policy_{name}".rstrip("_")
 
 
-def _literal(value: float, kind: str) -> str:
+def _format_literal(value: float, kind: str) -> str:
     if not math.isfinite(value):
         raise ConfigError("format: c cannot hold this policy, whose weights or statistics are not finite")
     return f"{int(value)}" if kind == "long" else f"{value:.8e}f" if kind == "float" else f"{value:.16e}"
@@ -52,20 +52,20 @@ class Source:
         self.constants: list[str] = []
         self.statements: list[str] = []
 
-    def constant(self, name: str, values: Any, kind: str = "float") -> str:
+    def define_constant(self, name: str, values: Any, kind: str = "float") -> str:
         """Define an array; returns its name."""
-        numbers = [_literal(v, kind) for v in np.asarray(values).ravel().tolist()]
+        numbers = [_format_literal(v, kind) for v in np.asarray(values).ravel().tolist()]
         lines = "".join(f"    {', '.join(numbers[i : i + 6])},\n" for i in range(0, len(numbers), 6))
         self.constants.append(f"static const {kind} $_{name}[{len(numbers)}] = {{\n{lines}}};")
         return f"$_{name}"
 
-    def loop(self, count: int, statement: str) -> None:
+    def emit_loop(self, count: int, statement: str) -> None:
         """Add a statement for each i below `count`."""
         self.statements.append(f"for (i = 0; i < {count}; i++) {statement};")
 
-    def linear(self, name: str, weight: Any, bias: Any, source: str, target: str) -> int:
+    def emit_linear(self, name: str, weight: Any, bias: Any, source: str, target: str) -> int:
         """Add a fully connected layer; returns its outputs."""
-        arrays = self.constant(f"{name}_weight", weight), self.constant(f"{name}_bias", bias)
+        arrays = self.define_constant(f"{name}_weight", weight), self.define_constant(f"{name}_bias", bias)
         self.statements.append(f"$_linear({', '.join(arrays)}, {source}, {weight.shape[1]}, {target}, {len(weight)});")
         return len(weight)
 
@@ -73,52 +73,54 @@ class Source:
 def _encode(s: Standalone, source: Source) -> int:
     """Statements that turn the observation into the network's input `x`; returns the observation's length."""
     read = written = 0
-    for n, (leaf, affine) in enumerate(zip(leaves(s.space), affines(s.encoder), strict=True)):
+    for n, (leaf, affine) in enumerate(zip(list_leaves(s.space), list_input_affines(s.encoder), strict=True)):
         count = math.prod(leaf.shape or ())
         if isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete):
             sizes = np.ravel(leaf.n if isinstance(leaf, spaces.Discrete) else leaf.nvec).tolist()
             for i, (size, start) in enumerate(zip(sizes, np.ravel(leaf.start).tolist(), strict=True)):
                 at = written + sum(sizes[:i])
-                source.loop(size, f"x[{at} + i] = (long)observation[{read + i}] == i + {start} ? 1.0f : 0.0f")
+                source.emit_loop(size, f"x[{at} + i] = (long)observation[{read + i}] == i + {start} ? 1.0f : 0.0f")
         elif isinstance(leaf, spaces.Box | spaces.MultiBinary):
             value = f"observation[{read} + i]" + (" / 255.0f" if is_image(leaf) else "")
             if affine is not None:
                 offset, factor = (
-                    source.constant(f"{name}{n}", a, "double")
+                    source.define_constant(f"{name}{n}", a, "double")
                     for name, a in zip(("offset", "factor"), affine, strict=True)
                 )
                 value = f"({value} - {offset}[i]) * {factor}[i]"
-            source.loop(count, f"x[{written} + i] = (float)({value})")
+            source.emit_loop(count, f"x[{written} + i] = (float)({value})")
         else:
             raise ConfigError(f"format: c takes no observations of {leaf}")
-        read, written = read + count, written + width(leaf)
+        read, written = read + count, written + count_features(leaf)
     if s.normalized:
-        mean, scale = source.constant("mean", s.mean), source.constant("scale", s.scale)
-        source.loop(written, f"x[i] = $_clip((x[i] - {mean}[i]) * {scale}[i], -{CLIP}f, {CLIP}f)")
+        mean, scale = source.define_constant("mean", s.mean), source.define_constant("scale", s.scale)
+        source.emit_loop(written, f"x[i] = $_clip((x[i] - {mean}[i]) * {scale}[i], -{CLIP}f, {CLIP}f)")
     if (goals := s.network.torso.relative) is not None:
         reached, wanted = (f"x[{part.start} + i]" for part in (goals.reached, goals.wanted))
-        source.loop(goals.reached.stop - goals.reached.start, f"{reached} = {GAIN}f * ({wanted} - {reached})")
+        source.emit_loop(goals.reached.stop - goals.reached.start, f"{reached} = {GAIN}f * ({wanted} - {reached})")
     return read
 
 
-def _network(s: Standalone, source: Source) -> int:
+def _emit_network(s: Standalone, source: Source) -> int:
     """Statements from `x` to `parameters`; returns the length that `x` and `y` need."""
     net, (now, other), widest = s.network, ("x", "y"), math.prod(s.shape)
     for n, layer in enumerate(net.torso.layers):
-        outputs = source.linear(f"layer{n}", layer.weight, layer.bias, now, other)
-        source.loop(outputs, f"{other}[i] = {ACTIVATIONS[net.torso.activation_name].replace('$x', f'{other}[i]')}")
+        outputs = source.emit_linear(f"layer{n}", layer.weight, layer.bias, now, other)
+        source.emit_loop(outputs, f"{other}[i] = {ACTIVATIONS[net.torso.activation_name].replace('$x', f'{other}[i]')}")
         now, other, widest = other, now, max(widest, outputs)
     if net.core is not None:
         cell, size, inputs = net.core.cell, net.core.size, net.torso.out_features
-        source.loop(size, f"{now}[{inputs} + i] = state[i]")
+        source.emit_loop(size, f"{now}[{inputs} + i] = state[i]")
         weight = np.concatenate([cell.weight_ih_l0, cell.weight_hh_l0], 1)
-        source.linear("lstm", weight, cell.bias_ih_l0 + cell.bias_hh_l0, now, other)
+        source.emit_linear("lstm", weight, cell.bias_ih_l0 + cell.bias_hh_l0, now, other)
         source.statements.append(f"$_lstm({other}, state, {size});")
         now, widest = "state", max(widest, inputs + size, 4 * size)
-    last = dueling_layer(net) if s.dueling else net.pi
-    outputs = source.linear("head", last.weight, last.bias, now, "parameters")
+    last = fold_dueling_layer(net) if s.dueling else net.pi
+    outputs = source.emit_linear("head", last.weight, last.bias, now, "parameters")
     if net.deviations is not None:
-        source.loop(s.head.deviations, f"parameters[{outputs} + i] = {source.constant('log_std', net.deviations)}[i]")
+        source.emit_loop(
+            s.head.deviations, f"parameters[{outputs} + i] = {source.define_constant('log_std', net.deviations)}[i]"
+        )
     return widest
 
 
@@ -126,21 +128,25 @@ def _act(s: Standalone, source: Source) -> None:
     """Statements from `parameters` to `action`."""
     if not s.head.choices:
         bounds = (np.clip(bound.numpy(), -3e38, 3e38) for bound in (s.middle, s.stretch, s.low, s.high))
-        middle, stretch, low, high = map(source.constant, ("middle", "stretch", "low", "high"), bounds)
+        middle, stretch, low, high = map(source.define_constant, ("middle", "stretch", "low", "high"), bounds)
         mean = "parameters[i]" if s.head.kind == "gaussian" else "$_tanh(parameters[i])"
-        source.loop(len(s.head.sizes), f"action[i] = $_clip({middle}[i] + {stretch}[i] * {mean}, {low}[i], {high}[i])")
-        if integers(s.action_space):
-            source.loop(len(s.head.sizes), "action[i] = (float)(long long)(action[i] + (action[i] < 0 ? -0.5f : 0.5f))")
+        source.emit_loop(
+            len(s.head.sizes), f"action[i] = $_clip({middle}[i] + {stretch}[i] * {mean}, {low}[i], {high}[i])"
+        )
+        if is_integer_box(s.action_space):
+            source.emit_loop(
+                len(s.head.sizes), "action[i] = (float)(long long)(action[i] + (action[i] < 0 ? -0.5f : 0.5f))"
+            )
         return
-    source.loop(s.head.outputs, "if (mask && !mask[i]) parameters[i] = -1e9f")
+    source.emit_loop(s.head.outputs, "if (mask && !mask[i]) parameters[i] = -1e9f")
     for n, (size, start) in enumerate(zip(s.head.sizes, s.start.reshape(-1).tolist(), strict=True)):
         source.statements.append(f"action[{n}] = $_argmax(parameters + {sum(s.head.sizes[:n])}, {size}) + {start};")
 
 
-def _comment(s: Standalone, about: Json) -> Iterator[str]:
+def _format_comment(s: Standalone, about: Json) -> Iterator[str]:
     lines = [f"{name}: {about[name]}" for name in ("env", "algorithm", "steps", "agents") if name in about]
     start = 0
-    for path, leaf in paths(s.space):
+    for path, leaf in list_leaf_paths(s.space):
         size = math.prod(leaf.shape or ())
         place = f"{start}..{start + size - 1}" if size > 1 else start
         lines.append(f"observation[{place}]: {'.'.join(map(str, path))} {leaf}")
@@ -153,7 +159,7 @@ def _comment(s: Standalone, about: Json) -> Iterator[str]:
         yield from textwrap.wrap(" ".join(plain.split()), 120, initial_indent=" * ", subsequent_indent=" *     ")
 
 
-def _wide(s: Standalone) -> bool:
+def _has_double_observations(s: Standalone) -> bool:
     """Whether observations are doubles."""
     return any(i.dtype == "float64" for i in s.inputs)
 
@@ -171,18 +177,18 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         )
     if s.dueling and net.value_torso is not None:
         raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
-    source, name = Source(), identifier(about["name"])
-    observations, widest = _encode(s, source), _network(s, source)
+    source, name = Source(), make_identifier(about["name"])
+    observations, widest = _encode(s, source), _emit_network(s, source)
     _act(s, source)
     text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
-        about="\n".join(_comment(s, about)),
+        about="\n".join(_format_comment(s, about)),
         observations=observations,
         actions=len(s.head.sizes),
         parameters=s.head.parameters,
         choices=s.head.choices,
         state=net.state_size,
         widest=widest,
-        input="double" if _wide(s) else "float",
+        input="double" if _has_double_observations(s) else "float",
         output="long" if s.head.choices else "float",
         constants="\n".join(source.constants),
         statements="\n".join(f"    {statement}" for statement in source.statements),
@@ -221,7 +227,9 @@ def read(path: Path, s: Standalone) -> Callable[[Sequence[Array]], Sequence[Arra
     def run(arrays: Sequence[Array]) -> Sequence[Array]:
         given, rows = dict(zip((i.name for i in s.inputs), arrays, strict=True)), len(arrays[0])
         parts = [a.reshape(rows, -1) for name, a in given.items() if name.startswith("observation")]
-        obs = np.concatenate(parts, 1, dtype=np.float64 if _wide(s) else np.float32, casting="unsafe")
+        obs = np.concatenate(
+            parts, 1, dtype=np.float64 if _has_double_observations(s) else np.float32, casting="unsafe"
+        )
         mask = np.ascontiguousarray(given.get("mask", np.ones((rows, s.head.outputs))), np.uint8)
         state = np.where(given["starts"][:, None], np.float32(0), given["state"]) if s.memory else np.zeros((rows, 1))
         params = np.empty((rows, s.head.parameters), np.float32)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
-from slipstream.config.machine import one_thread
+from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, RunFailed, unknown
@@ -60,15 +60,21 @@ class Export:
     files: dict[str, list[str]] = field(default_factory=dict)
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return asdict(self)
 
 
 def export(
-    run: str | os.PathLike[str], format: str = "onnx", *, out: str | os.PathLike[str] | None = None,
-    tolerance: float = TOLERANCE, env: object = None, torso: Callable[..., Any] | None = None,
-    env_kwargs: dict[str, Any] | None = None, opset: int | None = None,
-) -> Export:  # fmt: skip
+    run: str | os.PathLike[str],
+    format: str = "onnx",
+    *,
+    out: str | os.PathLike[str] | None = None,
+    tolerance: float = TOLERANCE,
+    env: object = None,
+    torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+    opset: int | None = None,
+) -> Export:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
     The file includes normalization. For a batch of raw observations it returns the distribution parameters, the value
@@ -97,11 +103,13 @@ def export(
     if opset is not None and not (isinstance(opset, int) and opset >= LOWEST_OPSET):
         raise ConfigError(f"opset: {opset!r} is not a whole number of at least {LOWEST_OPSET}")
     from slipstream.training.trained.loading import load
-    from slipstream.training.trained.policy import beside
+    from slipstream.training.trained.policy import get_artifact_path
 
     if format == "policy":
         policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
-        return _saved(run, policy, Path(out) if out is not None else beside(Path(run), policy, "exports", SUFFIX))
+        return _export_policy_file(
+            run, policy, Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", SUFFIX)
+        )
     from slipstream.commands.export import formats
     from slipstream.envs import external
 
@@ -116,7 +124,7 @@ def export(
         raise ConfigError(
             f"{Path(run)}: actions of Dict and Tuple spaces are not exported; the format policy takes them"
         )
-    file = Path(out) if out is not None else beside(Path(run), policy, "exports", kind.suffix)
+    file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")
     try:
@@ -129,34 +137,47 @@ def export(
             "sample from the exported distribution parameters, or export the format policy",
             file=sys.stderr,
         )
-    return _proved(run, format, policy, file, tolerance, opset)
+    return _write_verified_files(run, format, policy, file, tolerance, opset)
 
 
-def _saved(run: Any, policy: Policy, file: Path) -> Export:
+def _export_policy_file(run: Any, policy: Policy, file: Path) -> Export:
     """A policy file holds the weights themselves, so it needs no environment to be verified."""
     policy.save(file)
     return Export(
-        str(file), "policy", str(Path(run)), policy.checkpoint.name, policy.steps, inputs=[], outputs=[],
-        observations=0, episodes=0, difference=0.0, differences={}, tolerance=0.0, bytes=file.stat().st_size,
-    )  # fmt: skip
+        str(file),
+        "policy",
+        str(Path(run)),
+        policy.checkpoint.name,
+        policy.steps,
+        inputs=[],
+        outputs=[],
+        observations=0,
+        episodes=0,
+        difference=0.0,
+        differences={},
+        tolerance=0.0,
+        bytes=file.stat().st_size,
+    )
 
 
-@one_thread()
-def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None) -> Export:
+@use_one_thread()
+def _write_verified_files(
+    run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None
+) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.commands.export import formats, verify
     from slipstream.commands.export.standalone import Standalone
-    from slipstream.commands.export.subjects import subjects
+    from slipstream.commands.export.subjects import list_subjects
 
-    kind, played = formats.FORMATS[format], verify.experience(policy, policy.objects, OBSERVATIONS)
+    kind, played = formats.FORMATS[format], verify.collect_experience(policy, policy.objects, OBSERVATIONS)
     made: dict[Path, tuple[Path, Standalone, list[str]]] = {}
     deviations: dict[str, float] = {}
     try:
-        for i, subject in enumerate(subjects(policy)):
+        for i, subject in enumerate(list_subjects(policy)):
             label = re.sub(r"[^A-Za-z0-9_-]+", "-", subject.name)
             own = file.with_name(f"{file.stem}.{label}{file.suffix}") if subject.name else file
             own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
-            seen = verify.of_subject(played, subject, policy.description.agents)
+            seen = verify.select_agent_columns(played, subject, policy.description.agents)
             seen = seen if subject.head.choices else replace(seen, mask=None)
             standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
             temporary = own.with_name(f".{os.getpid()}.{own.name}")
@@ -168,8 +189,10 @@ def _proved(run: Any, format: str, policy: Policy, file: Path, tolerance: float,
                 | ({"agents": subject.agents} if subject.agents else {})
             )
             formats.write(kind, format, standalone, temporary, about)
-            theirs = verify.exported(standalone, kind.read(temporary, standalone), seen)
-            for name, gap in verify.differences(subject.head, verify.original(policy, subject, seen), theirs).items():
+            theirs = verify.run_exported_policy(standalone, kind.read(temporary, standalone), seen)
+            for name, gap in verify.measure_differences(
+                subject.head, verify.run_original_policy(policy, subject, seen), theirs
+            ).items():
                 deviations[name] = max(gap, deviations.get(name, 0.0))
         worst = max(deviations, key=lambda name: deviations[name])
         if not deviations[worst] <= tolerance:
@@ -243,7 +266,7 @@ class Options:
     """Print one JSON object."""
 
 
-def command(arguments: list[str]) -> int:
+def run_command(arguments: list[str]) -> int:
     """`slipstream export RUN`; returns the exit code."""
     a = parse_options(Options, arguments, "slipstream export")
     e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset)

@@ -19,11 +19,11 @@ from torch import Tensor, nn
 from torch.torch_version import TorchVersion
 
 from slipstream.commands.export import c_header
-from slipstream.commands.export.standalone import Standalone, dueling_layer
+from slipstream.commands.export.standalone import Standalone, fold_dueling_layer
 from slipstream.config import telemetry
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import integers
-from slipstream.errors import ConfigError, reading
+from slipstream.envs.core.spaces import is_integer_box
+from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.activations import IN_NUMPY
 from slipstream.nets.actor_critic import ActorCritic
@@ -38,7 +38,7 @@ EXPORTER_OPSET = 18  # the lowest that it writes
 
 @dataclass(frozen=True)
 class Format:
-    """One kind of file.
+    """An export format.
 
     Attributes:
         suffix: of its name.
@@ -83,7 +83,7 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: Js
     except Exception as e:  # an exporter may fail on a custom torso in any way
         reason = next((line for line in str(e).splitlines() if line.strip()), type(e).__name__)
         other = "torchscript" if name != "torchscript" else "torch.export"
-        other += f" or torch {EXPORTER} and later" if _old_torch() else ""
+        other += f" or torch {EXPORTER} and later" if _is_old_torch() else ""
         raise ConfigError(
             f"format: {name} of torch {torch.__version__} cannot take this network, {other} may: {reason[:300]}"
         ) from e
@@ -92,19 +92,19 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: Js
 # -- torch and ONNX --------------------------------------------------------------------------------
 
 
-def _example(standalone: Standalone) -> tuple[Tensor, ...]:
+def _make_example_inputs(standalone: Standalone) -> tuple[Tensor, ...]:
     """A batch of two: the exporter would treat a batch size of one as a constant."""
     return tuple(torch.zeros(2, *i.shape, dtype=getattr(torch, i.dtype)) for i in standalone.inputs)
 
 
-def _program(standalone: Standalone) -> Any:
+def _export_graph(standalone: Standalone) -> Any:
     """The policy as a graph, for any number of rows."""
-    provided, rows = _example(standalone), torch.export.Dim("batch")
+    provided, rows = _make_example_inputs(standalone), torch.export.Dim("batch")
     return torch.export.export(standalone, provided, dynamic_shapes={"arrays": tuple({0: rows} for _ in provided)})
 
 
 @contextmanager
-def _quiet() -> Iterator[None]:
+def _silence_warnings() -> Iterator[None]:
     """Silence the exporters' warnings about unused packages and deprecations."""
     log = logging.getLogger("torch.onnx")
     before = log.level
@@ -121,12 +121,12 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
     metadata = {key: value if isinstance(value, str) else json.dumps(value) for key, value in about.items()}
     names = [i.name for i in standalone.inputs]
     opset = about.get("opset")
-    with _quiet():
-        if _old_torch() or (opset and opset < EXPORTER_OPSET):
+    with _silence_warnings():
+        if _is_old_torch() or (opset and opset < EXPORTER_OPSET):
             _trace_onnx(standalone, path, names, metadata, opset or EXPORTER_OPSET - 1)
             return
         made: Any = torch.onnx.export(
-            _program(standalone),
+            _export_graph(standalone),
             (),
             dynamo=True,
             verbose=False,
@@ -140,19 +140,25 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
         made.save(path, external_data=False)
 
 
-def _old_torch() -> bool:
+def _is_old_torch() -> bool:
     return bool(TorchVersion(torch.__version__) < EXPORTER)
 
 
 def _trace_onnx(standalone: Standalone, path: Path, names: list[str], metadata: dict[str, str], opset: int) -> None:
-    """By the TorchScript-based exporter."""
+    """Write an ONNX file with the TorchScript-based exporter."""
     import onnx
 
     batch = {name: {0: "batch"} for name in [*names, *standalone.outputs]}
     torch.onnx.export(
-        standalone, _example(standalone), str(path), input_names=names, output_names=standalone.outputs,
-        dynamic_axes=batch, opset_version=opset, **({} if _old_torch() else {"dynamo": False}),
-    )  # fmt: skip
+        standalone,
+        _make_example_inputs(standalone),
+        str(path),
+        input_names=names,
+        output_names=standalone.outputs,
+        dynamic_axes=batch,
+        opset_version=opset,
+        **({} if _is_old_torch() else {"dynamo": False}),
+    )
     model = onnx.load(path)
     onnx.helper.set_model_props(model, metadata)
     onnx.save(model, path)
@@ -163,25 +169,27 @@ def _read_onnx(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]
 
     options: Any = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1  # see `one_thread`
-    with reading(f"opset: onnxruntime {onnxruntime.__version__} cannot run the file to verify it"):
+    with explain_read_errors(f"opset: onnxruntime {onnxruntime.__version__} cannot run the file to verify it"):
         session = onnxruntime.InferenceSession(str(path), options, providers=["CPUExecutionProvider"])
     names = [i.name for i in session.get_inputs()]
     return lambda arrays: session.run(None, dict(zip(names, arrays, strict=True)))
 
 
 def _write_export(standalone: Standalone, path: Path, about: Json) -> None:
-    with _quiet():
-        torch.export.save(_program(standalone), path, extra_files={"metadata.json": json.dumps(about)})
+    with _silence_warnings():
+        torch.export.save(_export_graph(standalone), path, extra_files={"metadata.json": json.dumps(about)})
 
 
 def _write_script(standalone: Standalone, path: Path, about: Json) -> None:
     jit: Any = torch.jit  # without types
-    with _quiet(), torch.no_grad():
-        traced = jit.trace(standalone, _example(standalone), check_trace=False)
+    with _silence_warnings(), torch.no_grad():
+        traced = jit.trace(standalone, _make_example_inputs(standalone), check_trace=False)
         jit.save(traced, str(path), _extra_files={"metadata.json": json.dumps(about)})
 
 
-def _tensors(load: Callable[[Path], Callable[..., Any]]) -> Callable[[Path, Standalone], Callable[[Arrays], Arrays]]:
+def _make_module_reader(
+    load: Callable[[Path], Callable[..., Any]],
+) -> Callable[[Path, Standalone], Callable[[Arrays], Arrays]]:
     """The reader of a format whose files are loaded as a module."""
 
     def read(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]:
@@ -198,7 +206,7 @@ def _tensors(load: Callable[[Path], Callable[..., Any]]) -> Callable[[Path, Stan
 
 def _load_script(path: Path) -> Callable[..., Any]:
     jit: Any = torch.jit
-    with _quiet():
+    with _silence_warnings():
         return cast(Callable[..., Any], jit.load(str(path)))
 
 
@@ -206,7 +214,7 @@ def _load_script(path: Path) -> Callable[..., Any]:
 
 
 def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
-    """Layers `policy.N.weight [in, out]` and `policy.N.bias`, the same of `value`, and what comes before and after.
+    """Write `policy.N.weight [in, out]`, `policy.N.bias`, the `value` layers, and the input and output mappings.
 
     Observations: clip((x - mean) * scale). Between layers `activation`. Then `log_std` or `start`; see `_read_numpy`.
     Critics of actions are `critics.N.weight [critics, in, out]` and `critics.N.bias`, in the place of `value`.
@@ -236,17 +244,17 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     if standalone.encoder.offset:  # a float64 mean says that observations are to stay float64 until it is subtracted
         factor = np.array(standalone.encoder.scale or 1.0)
         made["mean"], made["scale"] = standalone.encoder.offset + made["mean"] / factor, made["scale"] * factor
-    last = dueling_layer(net) if standalone.dueling else net.pi
-    made |= _layers("policy", [*torso.layers, last])
+    last = fold_dueling_layer(net) if standalone.dueling else net.pi
+    made |= _build_layers("policy", [*torso.layers, last])
     if isinstance(net, ActorCritic):
         made["layer_norm"] = net.critics.layer_norm
-        for i, (w, b) in enumerate(net.critic_layers()):
+        for i, (w, b) in enumerate(net.get_critic_layers()):
             made[f"critics.{i}.weight"], made[f"critics.{i}.bias"] = w.numpy(), b.numpy()
         if net.categorical is not None:
             made["atoms"] = net.categorical.atoms.numpy()
     elif not standalone.by_value and standalone.has_value:
-        made |= _layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
-    if integers(standalone.action_space):
+        made |= _build_layers("value", [*cast(MLP, net.value_torso or net.torso).layers, net.v])
+    if is_integer_box(standalone.action_space):
         made["integers"] = True
     if net.deviations is not None:
         made["log_std"] = net.deviations.numpy()
@@ -259,7 +267,7 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
         np.savez(file, metadata=json.dumps(about), **made)
 
 
-def _layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
+def _build_layers(name: str, layers: Sequence[nn.Module]) -> dict[str, Array]:
     made: dict[str, Array] = {}
     for i, layer in enumerate(cast(Sequence[nn.Linear], layers)):
         made[f"{name}.{i}.weight"], made[f"{name}.{i}.bias"] = layer.weight.numpy().T, layer.bias.numpy()
@@ -273,7 +281,7 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
     kind = str(f["kind"])
     bend = IN_NUMPY[str(f["activation"])]
 
-    def network(name: str, x: Array, layer_norm: bool = False) -> Array:
+    def apply_network(name: str, x: Array, layer_norm: bool = False) -> Array:
         depth = sum(k.startswith(f"{name}.") for k in f) // 2
         for i in range(depth):
             x = x @ f[f"{name}.{i}.weight"] + f[f"{name}.{i}.bias"]
@@ -286,7 +294,7 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
     def run(arrays: Arrays) -> Arrays:
         seen = np.asarray(arrays[0], f["mean"].dtype).reshape(len(arrays[0]), -1)
         seen = np.clip((seen - f["mean"]) * f["scale"], -f["clip"], f["clip"]).astype(np.float32)
-        params = network("policy", seen)
+        params = apply_network("policy", seen)
         if kind in ("gaussian", "squashed", "noisy"):
             mean = params if kind == "gaussian" else np.tanh(params[:, : len(f["sizes"])])
             action = np.clip(f["middle"] + f["stretch"] * mean, f["low"], f["high"])
@@ -299,13 +307,13 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
             action = np.stack([p.argmax(-1) for p in parts], -1) + f["start"]
             action = action[:, 0] if kind == "categorical" else action
         if "critics.0.weight" in f:
-            value = network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"]))
+            value = apply_network("critics", np.concatenate([seen, mean], -1), bool(f["layer_norm"]))
             if "atoms" in f:  # the outputs are their logits
                 odds = np.exp(value - value.max(-1, keepdims=True))
                 value = odds @ f["atoms"][:, None] / odds.sum(-1, keepdims=True)
             value = value.mean(-1).min(0)
         else:
-            value = network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
+            value = apply_network("value", seen)[:, 0] if "value.0.weight" in f else params.max(-1)
         return [params, *([value] if standalone.has_value else []), action]
 
     return run
@@ -313,8 +321,10 @@ def _read_numpy(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays
 
 FORMATS = {
     "onnx": Format(".onnx", ("onnx", "onnxscript", "onnxruntime"), _write_onnx, _read_onnx),
-    "torchscript": Format(".pt", (), _write_script, _tensors(_load_script)),
-    "torch.export": Format(".pt2", (), _write_export, _tensors(lambda path: torch.export.load(path).module())),
+    "torchscript": Format(".pt", (), _write_script, _make_module_reader(_load_script)),
+    "torch.export": Format(
+        ".pt2", (), _write_export, _make_module_reader(lambda path: torch.export.load(path).module())
+    ),
     "numpy": Format(".npz", (), _write_numpy, _read_numpy),
     "c": Format(".h", (), c_header.write, c_header.read, value=False),
 }

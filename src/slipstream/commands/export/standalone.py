@@ -12,18 +12,18 @@ import torch
 from gymnasium import spaces
 from torch import Tensor, nn
 
-from slipstream.commands.export.subjects import Subject, subjects
+from slipstream.commands.export.subjects import Subject, list_subjects
 from slipstream.envs.core.spaces import (
     Affine,
     Observations,
     Space,
-    bounded,
-    decoded,
+    count_features,
+    decode_observations,
+    find_bounded_components,
     fits_cnn,
+    get_action_range,
     is_image,
-    leaves,
-    reach,
-    width,
+    list_leaves,
 )
 from slipstream.experience.normalizer import CLIP
 from slipstream.nets.cores import LSTM
@@ -31,7 +31,7 @@ from slipstream.nets.distributions import MASKED
 from slipstream.nets.heads import q_values
 from slipstream.nets.torsos import Convolutions
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.trained.policy import Policy
 
 
@@ -44,11 +44,11 @@ class Input:
     dtype: str
 
 
-def observed(space: Space, name: str = "observation") -> list[Input]:
+def list_inputs(space: Space, name: str = "observation") -> list[Input]:
     """The arrays that make up an observation: one, or one for each part of a Dict or Tuple, in the space's order."""
     if isinstance(space, (spaces.Dict, spaces.Tuple)):  # tuples: torch 2.4 cannot export a union of types
         parts: Any = space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces)
-        return [array for key, part in parts for array in observed(part, f"{name}.{key}")]
+        return [array for key, part in parts for array in list_inputs(part, f"{name}.{key}")]
     if isinstance(space, (spaces.Discrete, spaces.MultiDiscrete)):
         return [Input(name, space.shape or (), "int64")]
     return [Input(name, space.shape or (), "uint8" if is_image(space) else "float32")]
@@ -60,7 +60,7 @@ def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor
     `apart`: images come last and as they are, as `nets.torsos.Joined` takes them.
     """
     if apart:
-        each = [(leaf, next(parts)) for leaf in leaves(space)]
+        each = [(leaf, next(parts)) for leaf in list_leaves(space)]
         numbers = [encode(leaf, iter([x])) for leaf, x in each if not fits_cnn(leaf)]
         return torch.cat([*numbers, *(x.flatten(1).float() for leaf, x in each if fits_cnn(leaf))], -1)
     if isinstance(space, (spaces.Dict, spaces.Tuple)):
@@ -78,25 +78,27 @@ def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor
 
 
 def apart(encoder: Observations, encoded: Array) -> Iterator[Array]:
-    """What `encode` takes, from rows of bytes `[N, size]`."""
+    """Split rows of bytes `[N, size]` into the arrays that `encode` takes."""
     assert encoder.parts is not None
-    numbers, first, at = encoder.numbers(encoded), 0, 4 * encoder.parts.numbers
-    for leaf in leaves(encoder.space):
-        size = width(leaf)
+    numbers, first, at = encoder.view_floats(encoded), 0, 4 * encoder.parts.numbers
+    for leaf in list_leaves(encoder.space):
+        size = count_features(leaf)
         if fits_cnn(leaf):
             yield encoded[:, at : at + size].reshape(-1, *(leaf.shape or ()))
             at += size
         else:
-            yield from decoded(leaf, numbers[:, first : first + size])
+            yield from decode_observations(leaf, numbers[:, first : first + size])
             first += size
 
 
-def affines(encoder: Observations) -> list[Affine | None]:
+def list_input_affines(encoder: Observations) -> list[Affine | None]:
     """The run's `observation_offset` and `observation_scale` of each input; None where they change nothing."""
     pairs, at = [], 0
-    for leaf in leaves(encoder.space):
-        size = 0 if encoder.parts is not None and fits_cnn(leaf) else width(leaf)
-        pairs.append(encoder.affine(slice(at, at + size), leaf.shape or ()) if isinstance(leaf, spaces.Box) else None)
+    for leaf in list_leaves(encoder.space):
+        size = 0 if encoder.parts is not None and fits_cnn(leaf) else count_features(leaf)
+        pairs.append(
+            encoder.get_affine(slice(at, at + size), leaf.shape or ()) if isinstance(leaf, spaces.Box) else None
+        )
         at += size
     return pairs
 
@@ -123,7 +125,7 @@ class Standalone(nn.Module):
     def __init__(self, policy: Policy, masks: bool, subject: Subject | None = None, value: bool = True) -> None:
         """`masks`: whether the environment has action masks. `subject`: of a team; `value`: it is an output."""
         super().__init__()
-        subject = subject or subjects(policy)[0]
+        subject = subject or list_subjects(policy)[0]
         self.encoder, self.shape, self.head = subject.encoder, subject.encoder.shape, subject.head
         self.space, self.has_value = subject.encoder.space, value and subject.has_value
         self.network = subject.network.requires_grad_(False)
@@ -134,13 +136,13 @@ class Standalone(nn.Module):
             if isinstance(part, Convolutions):
                 part.exact_mean = policy.compiled
         if self.encoder.parts is not None:  # see `encode`
-            self.network.shape = (width(self.space),)
+            self.network.shape = (count_features(self.space),)
         self.masks, self.memory = masks, self.network.state_size > 0
-        self.by_value = by_value(policy.run)
+        self.by_value = is_value_based(policy.run)
         self.dueling = self.by_value and policy.run.dueling
-        self.inputs = observed(self.space)
-        self.shifted = [pair is not None for pair in affines(self.encoder)]
-        for i, (leaf, pair) in enumerate(zip(leaves(self.space), affines(self.encoder), strict=True)):
+        self.inputs = list_inputs(self.space)
+        self.shifted = [pair is not None for pair in list_input_affines(self.encoder)]
+        for i, (leaf, pair) in enumerate(zip(list_leaves(self.space), list_input_affines(self.encoder), strict=True)):
             if pair is not None:
                 self.register_buffer(f"offset_{i}", torch.from_numpy(pair[0]))
                 self.register_buffer(f"factor_{i}", torch.from_numpy(pair[1]))
@@ -161,11 +163,11 @@ class Standalone(nn.Module):
         self.register_buffer("mean", torch.from_numpy(mean.copy()))
         self.register_buffer("scale", torch.from_numpy(scale.copy()))
         self.action_space: Any = subject.decoder.space
-        for name, array in affine(self.action_space).items():
+        for name, array in get_action_affine(self.action_space).items():
             self.register_buffer(name, torch.from_numpy(array))
 
     def forward(self, *arrays: Tensor) -> tuple[Tensor, ...]:
-        """One step of `B` rows."""
+        """Compute one step for a batch of `B` observations."""
         inputs = list(arrays)
         for i in (i for i, shifted in enumerate(self.shifted) if shifted):
             inputs[i] = ((inputs[i].double() - getattr(self, f"offset_{i}")) * getattr(self, f"factor_{i}")).float()
@@ -205,7 +207,7 @@ class Standalone(nn.Module):
         return chosen.to(kind).reshape(-1, *self.action_space.shape)
 
 
-def dueling_layer(net: Any) -> nn.Linear:
+def fold_dueling_layer(net: Any) -> nn.Linear:
     """V + A - mean A as one layer."""
     layer = nn.Linear(net.pi.in_features, net.pi.out_features).requires_grad_(False)
     for out, a, v in ((layer.weight, net.pi.weight, net.v.weight), (layer.bias, net.pi.bias, net.v.bias)):
@@ -213,7 +215,7 @@ def dueling_layer(net: Any) -> nn.Linear:
     return layer
 
 
-def affine(space: Space) -> dict[str, Array]:
+def get_action_affine(space: Space) -> dict[str, Array]:
     """The mapping from a raw action to the environment's.
 
     Discrete actions add `start`. Continuous actions are clip(middle + stretch * raw, low, high), as in `Actions`;
@@ -226,8 +228,8 @@ def affine(space: Space) -> dict[str, Array]:
     assert isinstance(space, spaces.Box)
     kind = np.promote_types(space.dtype, np.float32)  # bounds stay exactly those of the space
     low, high = space.low.ravel().astype(kind), space.high.ravel().astype(kind)
-    finite = bounded(space)
-    first, last = (bound.ravel().astype(kind) / 2 for bound in reach(space))
+    finite = find_bounded_components(space)
+    first, last = (bound.ravel().astype(kind) / 2 for bound in get_action_range(space))
     with np.errstate(invalid="ignore"):
         middle, stretch = np.where(finite, first + last, 0), np.where(finite, last - first, 1)
     return {"middle": middle.astype(kind), "stretch": stretch.astype(kind), "low": low, "high": high}

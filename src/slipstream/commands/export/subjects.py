@@ -1,4 +1,4 @@
-"""What one exported file holds: a single agent's policy, or one of a team's networks without the rest of the team."""
+"""The subject of an exported file: a single agent's policy, or one network of a team."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.envs.core.spaces import Actions, Observations, observations
+from slipstream.envs.core.spaces import Actions, Observations, make_observation_encoder
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.rollout import Array
@@ -41,22 +41,24 @@ class Subject:
     columns: Array | slice = field(default_factory=lambda: slice(None))
 
 
-def subjects(policy: Policy) -> list[Subject]:
-    """One for each network of a policy."""
+def list_subjects(policy: Policy) -> list[Subject]:
+    """List one export subject for each network of a policy."""
     env, normalizer = policy.env, policy.normalizer
     if policy.description.team is None:
         statistics = (normalizer.mean, normalizer.scale) if normalizer.obs else None
         return [Subject(copy.deepcopy(policy.network), env.encoder, env.decoder, env.head, statistics)]
-    return [_of_team(policy, g) for g in range(len(env.parts))]
+    return [_make_team_subject(policy, g) for g in range(len(env.parts))]
 
 
-def _of_team(policy: Policy, g: int) -> Subject:
+def _make_team_subject(policy: Policy, g: int) -> Subject:
     env, team, part = policy.env, policy.network, policy.env.parts[g]
     agents = {i: env.names[i] for i in np.flatnonzero(env.network == g).tolist()}
     first, several = next(iter(agents)), isinstance(team, MultiPolicy)
     encoder, network = env.encoders[first], copy.deepcopy(team.each[g] if several else team)
     if env.seen.agent_id:  # encoded as the team does it: the observation, then a one-hot index
-        encoder = observations(spaces.Dict([("own", encoder.space), ("agent", spaces.Discrete(env.agents))]))
+        encoder = make_observation_encoder(
+            spaces.Dict([("own", encoder.space), ("agent", spaces.Discrete(env.agents))])
+        )
     if env.seen.central:
         network.own, network.value_torso = None, None
         network.v = network.pi.__class__(network.pi.in_features, 1)
@@ -71,5 +73,5 @@ def _of_team(policy: Policy, g: int) -> Subject:
         has_value=not env.seen.central,
         name=part.name if several else "",
         agents=agents,
-        columns=team.places(team.each[g], part.head.parameters) if several else slice(None),
+        columns=team.locate_outputs(team.each[g], part.head.parameters) if several else slice(None),
     )

@@ -10,19 +10,19 @@ from dataclasses import dataclass
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.commands.export.standalone import Standalone, affines, apart
+from slipstream.commands.export.standalone import Standalone, apart, list_input_affines
 from slipstream.commands.export.subjects import Subject
 from slipstream.config.run import UserObjects
-from slipstream.envs.core.spaces import decoded, nested
+from slipstream.envs.core.spaces import decode_observations, nest_values
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import by_value
-from slipstream.training.trained.policy import Policy, opened
+from slipstream.training.assembly.architecture import is_value_based
+from slipstream.training.trained.policy import Policy, open_environments
 
 COPIES = 4
-LONGEST = 60  # episodes are truncated here, so that the data contains resets
+MAX_EPISODE_STEPS = 60  # episodes are truncated here, so that the data contains resets
 
 
 @dataclass(frozen=True)
@@ -35,16 +35,16 @@ class Experience:
     present: Array  # [T, B], False where an agent is absent
 
 
-def experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
-    """At least `steps` observations, collected with sampled actions across resets."""
-    rows = opened(policy, policy.run, objects, COPIES)
+def collect_experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
+    """Collect at least `steps` observations with sampled actions, across resets."""
+    rows = open_environments(policy, policy.run, objects, COPIES)
     seen, masks, starts, present = [], [], [], []
     copies = rows.copies * rows.agents
-    begins, length = np.ones(copies, bool), np.arange(copies) // rows.agents * (LONGEST // rows.copies)
+    begins, length = np.ones(copies, bool), np.arange(copies) // rows.agents * (MAX_EPISODE_STEPS // rows.copies)
     with closing(rows):
         policy.reset()
         obs, mask = rows.reset()
-        for _ in range(max(-(-steps // copies), LONGEST + 2 if rows.agents > 1 else 0)):
+        for _ in range(max(-(-steps // copies), MAX_EPISODE_STEPS + 2 if rows.agents > 1 else 0)):
             seen.append(obs.copy())
             masks.append(mask)
             starts.append(begins)
@@ -55,14 +55,14 @@ def experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
             for b in range(copies):
                 if begins[b]:
                     policy.reset(b)
-                elif length[b] == LONGEST:
+                elif length[b] == MAX_EPISODE_STEPS:
                     rows.replace(b)
     known = next((m for m in masks if m is not None), None)  # the first one need not come with the reset
     allowed = None if known is None else np.stack([np.ones_like(known) if m is None else m for m in masks])
     return Experience(np.stack(seen), allowed, np.stack(starts), np.stack(present))
 
 
-def of_subject(e: Experience, subject: Subject, agents: int) -> Experience:
+def select_agent_columns(e: Experience, subject: Subject, agents: int) -> Experience:
     """The columns of a network's agents; an absent agent, whose row is no observation, gets another one's."""
     if not subject.agents:
         return e
@@ -77,11 +77,11 @@ def of_subject(e: Experience, subject: Subject, agents: int) -> Experience:
 Outputs = dict[str, Array]  # by name, each [T, B, ...]
 
 
-def _stacked(steps: list[dict[str, Array]]) -> Outputs:
+def _stack_steps(steps: list[dict[str, Array]]) -> Outputs:
     return {name: np.stack([step[name] for step in steps]) for name in steps[0]}
 
 
-def original(policy: Policy, subject: Subject, e: Experience) -> Outputs:
+def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outputs:
     """Parameters, values, actions and states, by the code that acts in training and evaluation."""
     state = np.zeros((e.starts.shape[1], policy.state_size), np.float32)
     made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
@@ -94,20 +94,22 @@ def original(policy: Policy, subject: Subject, e: Experience) -> Outputs:
         v, _ = policy.value(seen, state, starts)
         params, state = policy.forward(seen, state, starts)
         params = params[:, subject.columns]
-        action = subject.decoder.decode(distributions.mode(subject.head, params, mask))
-        if by_value(policy.run) and policy.run.dueling:
+        action = subject.decoder.decode(distributions.compute_mode(subject.head, params, mask))
+        if is_value_based(policy.run) and policy.run.dueling:
             params = v[:, None] + params - params.mean(-1, keepdims=True)
         if mask is not None:
             params = np.where(mask, params, distributions.MASKED)
-        value, after = params.max(-1) if by_value(policy.run) else v, state[:, : subject.network.state_size]
+        value, after = params.max(-1) if is_value_based(policy.run) else v, state[:, : subject.network.state_size]
         made.append({"parameters": params, "value": value, "action": action, "state_after": after})
-    return _stacked(made)
+    return _stack_steps(made)
 
 
-def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[Array]], e: Experience) -> Outputs:
-    """The same by an exported policy, which is given what the environment observed and its own state."""
+def run_exported_policy(
+    standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[Array]], e: Experience
+) -> Outputs:
+    """Compute an exported policy's outputs from the raw observations and its own recurrent state."""
     (T, B), shape = e.starts.shape, standalone.shape
-    parts = raw(standalone, e.obs.reshape(T * B, -1)[:, : math.prod(shape)].reshape(-1, *shape))
+    parts = decode_to_raw_inputs(standalone, e.obs.reshape(T * B, -1)[:, : math.prod(shape)].reshape(-1, *shape))
     parts = [p.reshape(T, B, *p.shape[1:]) for p in parts]
     memory = next((i.shape[0] for i in standalone.inputs if i.name == "state"), 0)
     state = np.full((B, memory), np.nan, np.float32)  # the state must be ignored at an episode's start
@@ -120,10 +122,10 @@ def exported(standalone: Standalone, run: Callable[[Sequence[Array]], Sequence[A
             arrays += [state, e.starts[t]]
         made.append(dict(zip(standalone.outputs, run(arrays), strict=True)))
         state = made[-1].get("state_after", state)
-    return _stacked(made)
+    return _stack_steps(made)
 
 
-def raw(standalone: Standalone, encoded: Array) -> list[Array]:
+def decode_to_raw_inputs(standalone: Standalone, encoded: Array) -> list[Array]:
     """Decode stored observations `[N, ...]` to the environment's raw form.
 
     Raises:
@@ -131,19 +133,19 @@ def raw(standalone: Standalone, encoded: Array) -> list[Array]:
     """
     space, types = standalone.space, [i.dtype for i in standalone.inputs]
     encoder = standalone.encoder
-    arrays = decoded(space, encoded) if encoder.parts is None else apart(encoder, encoded)
+    arrays = decode_observations(space, encoded) if encoder.parts is None else apart(encoder, encoded)
     if isinstance(space, spaces.Box):
         arrays = iter([encoded.reshape(-1, *space.shape)])
-    restored = (p if a is None else p / a[1] + a[0] for p, a in zip(arrays, affines(encoder), strict=True))
+    restored = (p if a is None else p / a[1] + a[0] for p, a in zip(arrays, list_input_affines(encoder), strict=True))
     parts = [p.astype(dtype) for p, dtype in zip(restored, types, strict=False)]
     if isinstance(space, spaces.Box) or encoder.offset:  # nothing to tell apart, or not exactly
         return parts
-    if not np.array_equal(encoder.encode(nested(space, iter(parts)), (len(encoded),)), encoded):
+    if not np.array_equal(encoder.encode(nest_values(space, iter(parts)), (len(encoded),)), encoded):
         raise RunFailed(f"observations of {space} could not be told from what the policy sees of them")
     return parts
 
 
-def differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[str, float]:
+def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[str, float]:
     """The largest difference of each output, relative where numbers are larger than 1.
 
     Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
@@ -155,7 +157,7 @@ def differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[
         if a.shape != b.shape or (name == "action" and a.dtype != b.dtype):
             largest[name] = float("inf")
         elif name == "action" and head.choices:
-            largest[name] = _preference(head, one["parameters"], a != b)
+            largest[name] = _measure_choice_margin(head, one["parameters"], a != b)
         elif name == "action" and a.dtype.kind != "f":  # rounding differs only on the boundary between two integers
             apart = np.abs(a.astype(np.int64) - b.astype(np.int64))
             largest[name] = 0.0 if apart.max(initial=0) <= 1 and apart.sum() <= 1 + 0.01 * apart.size else float("inf")
@@ -165,7 +167,7 @@ def differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[
     return largest
 
 
-def _preference(head: distributions.Head, params: Array, differ: Array) -> float:
+def _measure_choice_margin(head: distributions.Head, params: Array, differ: Array) -> float:
     """The most by which a best choice is better than the second, among those that `differ`."""
     differ = differ.reshape(*params.shape[:-1], -1)
     most = 0.0

@@ -18,9 +18,9 @@ from slipstream.commands.federate.flower import (
     MetricRecord,
     RecordDict,
 )
-from slipstream.commands.federate.settings import read, yaml_value
+from slipstream.commands.federate.settings import parse_yaml_value, read
 from slipstream.config.run import Run, UserObjects
-from slipstream.training.assembly.user_objects import EnvFactory, user_objects_of
+from slipstream.training.assembly.user_objects import EnvFactory, collect_user_objects
 
 OPTIMIZER = "slipstream-optimizer"  # the device's optimizer state between rounds
 
@@ -32,23 +32,28 @@ def client_app(env: EnvFactory | None = None, *, mods: list[Any] | None = None) 
         env: makes the device's own environment, in place of the one that the server names.
         mods: Flower's message middleware, such as `flwr.clientapp.mod.LocalDpMod`.
     """
-    return app_of(user_objects_of(env, None), mods)
+    return make_client_app(collect_user_objects(env, None), mods)
 
 
-def app_of(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
+def make_client_app(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
     """As `client_app`, with the user's Python objects."""
     made = ClientApp(mods=mods)
 
     @made.train()  # type: ignore[untyped-decorator]
     def train(message: Message, context: Context) -> Message:
-        """One round."""
-        run, config = _asked(message, context)
+        """Train locally for one round."""
+        run, config = _read_server_config(message, context)
         kept = context.state.array_records.get(OPTIMIZER, {})
         done = local_learner.learn(
-            run, own, numpy(message.content["arrays"]), numpy(kept), int(config["local-steps"]),
-            device=_number(context), turn=int(config["server-round"]) - 1,
+            run,
+            own,
+            record_to_arrays(message.content["arrays"]),
+            record_to_arrays(kept),
+            int(config["local-steps"]),
+            device=_get_device_number(context),
+            turn=int(config["server-round"]) - 1,
             proximal=float(config.get("proximal-mu", 0.0)),
-        )  # fmt: skip
+        )
         context.state[OPTIMIZER] = record(done.optimizer)
         last = done.returns[-100:]
         told = {"steps": done.steps, "episodes": len(done.returns), "return": float(np.mean(last)) if last else np.nan}
@@ -57,26 +62,26 @@ def app_of(own: UserObjects, mods: list[Any] | None = None) -> ClientApp:
     @made.evaluate()  # type: ignore[untyped-decorator]
     def evaluate(message: Message, context: Context) -> Message:
         """Evaluate the global policy on this device."""
-        run, config = _asked(message, context)
-        returns = local_learner.evaluate(run, own, numpy(message.content["arrays"]), int(config["episodes"]))
-        told = {"steps": len(returns), "return": float(np.mean(returns)), "device": _number(context)}
+        run, config = _read_server_config(message, context)
+        returns = local_learner.evaluate(run, own, record_to_arrays(message.content["arrays"]), int(config["episodes"]))
+        told = {"steps": len(returns), "return": float(np.mean(returns)), "device": _get_device_number(context)}
         return Message(RecordDict({"metrics": MetricRecord(told)}), reply_to=message)
 
     return made
 
 
-def _asked(message: Message, context: Context) -> tuple[Run, ConfigRecord]:
+def _read_server_config(message: Message, context: Context) -> tuple[Run, ConfigRecord]:
     """The server's configuration, with this device's environment."""
     config: Any = message.content["config"]
-    run, number = read(str(config["run"])), _number(context)
-    each = yaml_value("client-env-kwargs", str(config["client-env-kwargs"]), list)
-    own = yaml_value("env-kwargs", context.node_config.get("env-kwargs", ""), dict)
+    run, number = read(str(config["run"])), _get_device_number(context)
+    each = parse_yaml_value("client-env-kwargs", str(config["client-env-kwargs"]), list)
+    own = parse_yaml_value("env-kwargs", context.node_config.get("env-kwargs", ""), dict)
     kwargs = {**run.env_kwargs, **(each[number % len(each)] if each else {}), **own}
-    return local_learner.local(dataclasses.replace(run, env_kwargs=kwargs)), config
+    return local_learner.make_local_run(dataclasses.replace(run, env_kwargs=kwargs)), config
 
 
-def _number(context: Context) -> int:
-    """Which device this is: as its `--node-config partition-id=N` says, else by Flower's number for it."""
+def _get_device_number(context: Context) -> int:
+    """Return the device's `partition-id` from its `--node-config`, or else derive it from Flower's node id."""
     return int(context.node_config.get("partition-id", context.node_id % 2**31))
 
 
@@ -85,6 +90,6 @@ def record(arrays: local_learner.Arrays) -> ArrayRecord:
     return ArrayRecord({name: Array(value) for name, value in arrays.items()})
 
 
-def numpy(found: Any) -> local_learner.Arrays:
+def record_to_arrays(found: Any) -> local_learner.Arrays:
     """The reverse of `record`."""
     return {name: value.numpy() for name, value in found.items()}

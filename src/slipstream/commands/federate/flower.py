@@ -19,6 +19,18 @@ except ImportError as e:
     raise ConfigError(f"federated learning: {e}. Install it with: pip install 'slipstream-rl[federated]'") from None
 
 __all__ = [
-    "Array", "ArrayRecord", "ClientApp", "ConfigRecord", "Context", "FedAvg", "FedProx", "Grid", "Message",
-    "MessageType", "MetricRecord", "RecordDict", "ServerApp", "run_simulation",
-]  # fmt: skip
+    "Array",
+    "ArrayRecord",
+    "ClientApp",
+    "ConfigRecord",
+    "Context",
+    "FedAvg",
+    "FedProx",
+    "Grid",
+    "Message",
+    "MessageType",
+    "MetricRecord",
+    "RecordDict",
+    "ServerApp",
+    "run_simulation",
+]

@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from slipstream.config.checks import check_run
-from slipstream.config.machine import single_threaded
+from slipstream.config.machine import limit_to_one_thread
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -52,7 +52,7 @@ class Learned:
     returns: list[float] = field(default_factory=list)
 
 
-def local(run: Run) -> Run:
+def make_local_run(run: Run) -> Run:
     """The run as one device carries it out.
 
     Raises:
@@ -72,15 +72,15 @@ def local(run: Run) -> Run:
 
 
 @contextmanager
-def opened(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, Json]]:
+def open_store(run: Run, objects: UserObjects) -> Iterator[tuple[Store, Arrays, Json]]:
     """A parameter store of the run's network, the arrays a federation begins with, and a description of the parts."""
-    layout, weights, parts = store_contents.layout(run, objects)
+    layout, weights, parts = store_contents.plan_store(run, objects)
     room = Path(tempfile.mkdtemp(prefix="slipstream-"))
-    segment = Segment.create(layout.regions()[1], [str(room)], nameless=False)
+    segment = Segment.create(layout.locate_regions()[1], [str(room)], nameless=False)
     try:
         initialize(segment.path, layout, weights)
         with closing(Store(segment.path, 0)) as store:
-            moments = averageable(store_contents.first_moments(run, parts), parts["moment_sizes"])
+            moments = to_averageable_moments(store_contents.make_initial_moments(run, parts), parts["moment_sizes"])
             arrays: Arrays = {"weights": weights, "moments": moments}
             yield store, arrays, parts
     finally:
@@ -102,7 +102,7 @@ def learn(
     """Learn for `steps` environment steps.
 
     Args:
-        run: as `local` makes it; its `total_steps` are those of the whole federation on this device.
+        run: as `make_local_run` makes it; its `total_steps` are those of the whole federation on this device.
         objects: Python objects that override names in `run`.
         arrays: the global weights and moments.
         optimizer: what this device kept of its last round; may be empty.
@@ -111,15 +111,17 @@ def learn(
         turn: number of this round, from 0.
         proximal: FedProx's mu.
     """
-    single_threaded()
+    limit_to_one_thread()
     returns: list[float] = []
-    with opened(run, objects) as (store, _, parts), tempfile.TemporaryDirectory(prefix="slipstream-") as room:
+    with open_store(run, objects) as (store, _, parts), tempfile.TemporaryDirectory(prefix="slipstream-") as room:
         begin(store, arrays, parts["moment_sizes"], {Header.STEPS: turn * steps})
         slot = store.current
         for name, value in optimizer.items():
             if name in slot.optimizer and slot.optimizer[name].shape == value.shape:
                 slot.optimizer[name][:] = value
-        context = WorkerContext(run, objects, device, incarnation=turn, row=store.row, log=_quiet, directory=Path(room))
+        context = WorkerContext(
+            run, objects, device, incarnation=turn, row=store.row, log=_suppress_logging, directory=Path(room)
+        )
         with closing(Worker(context)) as worker:
             rule = make_rule(run, store, worker.actor.env)
             snapshot = worker.policy.snapshot
@@ -132,7 +134,10 @@ def learn(
                     contribution.gradient += np.float32(proximal) * (snapshot.weights - arrays["weights"])
                 rule.push(contribution)
         slot = store.current
-        made: Arrays = {"weights": slot.weights.copy(), "moments": averageable(slot.moments, parts["moment_sizes"])}
+        made: Arrays = {
+            "weights": slot.weights.copy(),
+            "moments": to_averageable_moments(slot.moments, parts["moment_sizes"]),
+        }
         kept = {name: np.array(value) for name, value in slot.optimizer.items()}
         return Learned(made, kept, slot.steps - turn * steps, returns)
 
@@ -141,7 +146,7 @@ def begin(store: Store, arrays: Arrays, sizes: tuple[int, ...], header: dict[Hea
     """Write the global weights to a private store as its current version."""
     with store.update() as slot:
         slot.weights[:] = arrays["weights"]
-        slot.moments[:] = mergeable(arrays["moments"], sizes)
+        slot.moments[:] = to_mergeable_moments(arrays["moments"], sizes)
         if "target" in slot.optimizer:
             slot.optimizer["target"][:] = slot.weights
         for place, value in header.items():
@@ -150,35 +155,35 @@ def begin(store: Store, arrays: Arrays, sizes: tuple[int, ...], header: dict[Hea
 
 def evaluate(run: Run, objects: UserObjects, arrays: Arrays, episodes: int) -> list[float]:
     """Returns of the global policy in this device's environment."""
-    sizes = store_contents.layout(run, objects)[2]["moment_sizes"]
-    held = {"weights": arrays["weights"], "moments": mergeable(arrays["moments"], sizes)}
+    sizes = store_contents.plan_store(run, objects)[2]["moment_sizes"]
+    held = {"weights": arrays["weights"], "moments": to_mergeable_moments(arrays["moments"], sizes)}
     loaded: Any = SimpleNamespace(path=Path("federation"), state={"steps": 0, "version": 0}, arrays=held)
     return measure(Policy(run, objects, loaded), run, episodes).returns
 
 
-def averageable(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> NDArray[np.float64]:
+def to_averageable_moments(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> NDArray[np.float64]:
     """Running statistics as counts, means and mean squares: their averages are those of all rows together."""
     made = moments.copy()
-    for part, d in _parts(made, sizes):
+    for part, d in _split_moments(made, sizes):
         if part[0]:
             part[1 + d :] = part[1 + d :] / part[0] + part[1 : 1 + d] ** 2
     return made
 
 
-def mergeable(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> NDArray[np.float64]:
-    """The reverse of `averageable`."""
+def to_mergeable_moments(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> NDArray[np.float64]:
+    """The reverse of `to_averageable_moments`."""
     made = np.array(moments, np.float64)
-    for part, d in _parts(made, sizes):
+    for part, d in _split_moments(made, sizes):
         part[1 + d :] = np.maximum(part[1 + d :] - part[1 : 1 + d] ** 2, 0) * part[0]
     return made
 
 
-def _parts(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> Iterator[tuple[NDArray[np.float64], int]]:
+def _split_moments(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> Iterator[tuple[NDArray[np.float64], int]]:
     at = 0
     for size in sizes:
         yield moments[at : at + size], (size - 1) // 2
         at += size
 
 
-def _quiet(level: str, text: str, **more: object) -> None:
+def _suppress_logging(level: str, text: str, **more: object) -> None:
     """Suppress logging: a device reports an error by failing its round."""

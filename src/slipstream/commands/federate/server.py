@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.commands.federate import local_learner
-from slipstream.commands.federate.client import numpy, record
+from slipstream.commands.federate.client import record, record_to_arrays
 from slipstream.commands.federate.flower import (
     ArrayRecord,
     ConfigRecord,
@@ -25,16 +25,16 @@ from slipstream.commands.federate.flower import (
     RecordDict,
     ServerApp,
 )
-from slipstream.commands.federate.settings import Federation, from_flower, written
+from slipstream.commands.federate.settings import Federation, from_flower, serialize_config
 from slipstream.config.files import run_to_dict, save_config
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import RunFailed
 from slipstream.store import checkpoint
-from slipstream.store.layout import Header, checksum
-from slipstream.training.assembly.user_objects import EnvFactory, user_objects_of, write_user_objects
+from slipstream.store.layout import Header, compute_checksum
+from slipstream.training.assembly.user_objects import EnvFactory, collect_user_objects, write_user_objects
 from slipstream.training.session.run_directory import make_directory
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 from slipstream.watch.log import Log
 from slipstream.watch.writer import Writer
 
@@ -42,7 +42,7 @@ Say = Callable[[str], None]
 
 
 def server_app(env: EnvFactory | None = None) -> ServerApp:
-    """The app of the server; what it does is in the app's `run-config` (see `settings.from_flower`).
+    """Build the server's Flower app, which reads its settings from `run-config` (see `settings.from_flower`).
 
     `env` makes an environment like those of the devices, where these have their own.
     """
@@ -50,9 +50,9 @@ def server_app(env: EnvFactory | None = None) -> ServerApp:
 
     @made.main()  # type: ignore[untyped-decorator]
     def main(grid: Grid, context: Context) -> None:
-        """All rounds."""
+        """Run all rounds."""
         run, federation = from_flower(dict(context.run_config))
-        directory, provided = make_directory(run, None), user_objects_of(env, None)
+        directory, provided = make_directory(run, None), collect_user_objects(env, None)
         write_user_objects(directory, provided)
         print(f"run {directory.absolute()}", flush=True)
         Rounds(run, provided, federation, directory, print).play(grid)
@@ -76,25 +76,32 @@ class Rounds:
         Raises:
             RunFailed: no device has answered.
         """
-        f, run = self.federation, local_learner.local(self.run)
-        with local_learner.opened(run, self.objects) as (store, first, parts):
+        f, run = self.federation, local_learner.make_local_run(self.run)
+        with local_learner.open_store(run, self.objects) as (store, first, parts):
             self.store, self.parts, self.begun = store, parts, time.perf_counter()
             self.writer = Writer(self.directory, self.run.watch, parts["pieces"], None, self.log)
             while len(list(grid.get_node_ids())) < f.clients:
                 self.say(f"waiting for devices: {len(list(grid.get_node_ids()))} of {f.clients} are there")
                 time.sleep(3)
             options: Json = {
-                "fraction_train": f.fraction, "fraction_evaluate": 0.0, "min_train_nodes": 1, "min_evaluate_nodes": 0,
-                "min_available_nodes": 1, "weighted_by_key": "steps", "train_metrics_aggr_fn": self._together,
-            }  # fmt: skip
+                "fraction_train": f.fraction,
+                "fraction_evaluate": 0.0,
+                "min_train_nodes": 1,
+                "min_evaluate_nodes": 0,
+                "min_available_nodes": 1,
+                "weighted_by_key": "steps",
+                "train_metrics_aggr_fn": self._aggregate_metrics,
+            }
             strategy = FedProx(**options, proximal_mu=f.proximal) if f.proximal else FedAvg(**options)
             told = {
-                "run": written(self.run), "client-env-kwargs": json.dumps(f.client_env_kwargs),
-                "local-steps": f.local_steps, "episodes": f.evaluate,
-            }  # fmt: skip
+                "run": serialize_config(self.run),
+                "client-env-kwargs": json.dumps(f.client_env_kwargs),
+                "local-steps": f.local_steps,
+                "episodes": f.evaluate,
+            }
             try:
                 result = strategy.start(
-                    grid, record(first), f.rounds, f.timeout, ConfigRecord(told), evaluate_fn=self._after
+                    grid, record(first), f.rounds, f.timeout, ConfigRecord(told), evaluate_fn=self._finish_round
                 )
                 if not self.steps:
                     raise RunFailed("no device has learned anything; what went wrong there is in their logs")
@@ -104,11 +111,16 @@ class Rounds:
                 self.log.close()
         seconds = time.perf_counter() - self.begun
         return {
-            "run": str(self.directory), "rounds": self.round, "steps": self.steps, "seconds": seconds,
-            "bytes": self.bytes, "mean_return": self.returns[-1] if self.returns else None, "devices": devices,
-        }  # fmt: skip
+            "run": str(self.directory),
+            "rounds": self.round,
+            "steps": self.steps,
+            "seconds": seconds,
+            "bytes": self.bytes,
+            "mean_return": self.returns[-1] if self.returns else None,
+            "devices": devices,
+        }
 
-    def _together(self, replies: list[RecordDict], weight: str) -> MetricRecord:
+    def _aggregate_metrics(self, replies: list[RecordDict], weight: str) -> MetricRecord:
         """Aggregate the devices' metrics of a round."""
         each: list[Any] = [next(iter(r.metric_records.values())) for r in replies]
         self.steps += sum(int(m["steps"]) for m in each)
@@ -121,30 +133,40 @@ class Rounds:
         worst = min((float(r) for r, _ in ended), default=np.nan)
         return MetricRecord({"devices": len(each), "least": worst, "steps": self.steps})
 
-    def _after(self, number: int, arrays: ArrayRecord) -> None:
+    def _finish_round(self, number: int, arrays: ArrayRecord) -> None:
         """Checkpoint the global weights and report progress."""
         if not number:
             return
-        held, store = numpy(arrays), self.store
+        held, store = record_to_arrays(arrays), self.store
         self.round = number
         counts = {Header.STEPS: self.steps, Header.VERSION: number}
         local_learner.begin(store, held, self.parts["moment_sizes"], counts)
         seconds = time.perf_counter() - self.begun
         mean = self.returns[-1] if self.returns else float("nan")
         metrics = {  # by the names that they have in any run; an update is a round
-            "steps": self.steps, "updates": number, "wall": seconds, "return": mean, "episodes": self.episodes,
-            "steps_per_second": self.steps / seconds, "bytes_network": self.bytes,
-        }  # fmt: skip
+            "steps": self.steps,
+            "updates": number,
+            "wall": seconds,
+            "return": mean,
+            "episodes": self.episodes,
+            "steps_per_second": self.steps / seconds,
+            "bytes_network": self.bytes,
+        }
         self.writer.write(metrics, store)
         slot = store.current
         state = {
-            "config": run_to_dict(self.run), "parts": self.parts, "incarnations": {}, "episodes": self.episodes,
-            "weights_checksum": checksum(slot.weights), "returns": self.returns[-100:], "lengths": [],
+            "config": run_to_dict(self.run),
+            "parts": self.parts,
+            "incarnations": {},
+            "episodes": self.episodes,
+            "weights_checksum": compute_checksum(slot.weights),
+            "returns": self.returns[-100:],
+            "lengths": [],
             "solved_at": None,
-        }  # fmt: skip
+        }
         checkpoint.save_checkpoint(self.directory, slot, state, [], self.run.watch.keep_checkpoints or 1)
         self.say(
-            f"round {number}/{self.federation.rounds}  steps {self.steps:,}  return {figure(mean)}  "
+            f"round {number}/{self.federation.rounds}  steps {self.steps:,}  return {format_figure(mean)}  "
             f"sent {self.bytes / 2**20:,.1f} MiB  {seconds:.0f} s"
         )
 

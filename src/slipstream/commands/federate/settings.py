@@ -1,4 +1,4 @@
-"""What a federation is asked to do, on the command line or in the `run-config` of a Flower app."""
+"""The settings of a federation, from the command line or from the `run-config` of a Flower app."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.presets import preset_under
-from slipstream.config.registry import spelled_out
+from slipstream.config.presets import find_preset_for_options
+from slipstream.config.registry import expand_a2c
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.config.yaml_files import parse_yaml
@@ -60,21 +60,21 @@ def from_flower(config: Json) -> tuple[Run, Federation]:
     """
     provided = {str(name).replace("-", "_"): value for name, value in config.items()}
     env, algorithm = str(provided.pop("env", "CartPole-v1")), provided.pop("algorithm", None)
-    options = yaml_value("options", provided.pop("options", ""), dict)
+    options = parse_yaml_value("options", provided.pop("options", ""), dict)
     if algorithm is not None:
-        options = spelled_out({"algorithm": algorithm, **options})
+        options = expand_a2c({"algorithm": algorithm, **options})
     if "client_env_kwargs" in provided:
-        provided["client_env_kwargs"] = yaml_value("client-env-kwargs", provided["client_env_kwargs"], list)
+        provided["client_env_kwargs"] = parse_yaml_value("client-env-kwargs", provided["client_env_kwargs"], list)
     for name in provided:
         if name not in Federation.__dataclass_fields__:
             raise unknown("run-config", name, [*Federation.__dataclass_fields__, "env", "algorithm", "options"])
     made = Federation(**provided)
     made.check()
-    base = run_from_dict({"env": env, **preset_under(env, options.get("algorithm"), options)})
+    base = run_from_dict({"env": env, **find_preset_for_options(env, options.get("algorithm"), options)})
     return run_from_dict(options, base).as_new(), made
 
 
-def yaml_value(name: str, text: object, kind: type) -> Any:
+def parse_yaml_value(name: str, text: object, kind: type) -> Any:
     """A mapping or list that was written as YAML; an empty one for no text.
 
     Raises:
@@ -88,11 +88,11 @@ def yaml_value(name: str, text: object, kind: type) -> Any:
     return value
 
 
-def written(run: Run) -> str:
+def serialize_config(run: Run) -> str:
     """Serialize a configuration for the devices."""
     return json.dumps(run_to_dict(run))
 
 
 def read(text: str) -> Run:
-    """The reverse of `written`."""
+    """The reverse of `serialize_config`."""
     return run_from_dict(json.loads(text))

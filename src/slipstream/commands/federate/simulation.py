@@ -10,7 +10,7 @@ from typing import Any
 
 from slipstream.commands.federate.settings import Federation
 from slipstream.config.facts import Access
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.request import expand_aliases
 from slipstream.config.resolver import draft_run, is_derived
 from slipstream.config.run import Run, UserObjects
@@ -45,11 +45,22 @@ class Federated:
 
 
 def federate(
-    env: str | Callable[..., Any], *, clients: int = 8, rounds: int = 20, local_steps: int = 5_000,
-    fraction: float = 1.0, proximal: float = 0.0, client_env_kwargs: list[dict[str, Any]] | None = None,
-    evaluate: int = 20, timeout: float = 3600.0, run: str | os.PathLike[str] | None = None, options: Run | None = None,
-    say: Callable[[str], None] = print, preset: bool = True, **settings: object,
-) -> Federated:  # fmt: skip
+    env: str | Callable[..., Any],
+    *,
+    clients: int = 8,
+    rounds: int = 20,
+    local_steps: int = 5_000,
+    fraction: float = 1.0,
+    proximal: float = 0.0,
+    client_env_kwargs: list[dict[str, Any]] | None = None,
+    evaluate: int = 20,
+    timeout: float = 3600.0,
+    run: str | os.PathLike[str] | None = None,
+    options: Run | None = None,
+    say: Callable[[str], None] = print,
+    preset: bool = True,
+    **settings: object,
+) -> Federated:
     """Train one policy on many simulated devices by federated learning.
 
     Args:
@@ -94,12 +105,12 @@ def federate(
         raise ConfigError("time_budget: is not for federated learning, which ends after its rounds")
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     os.environ.setdefault("RAY_worker_niceness", "0")  # Ray's default of 15 starves the devices on a busy machine
-    from slipstream.commands.federate.client import app_of
+    from slipstream.commands.federate.client import make_client_app
     from slipstream.commands.federate.flower import ServerApp, run_simulation
-    from slipstream.commands.federate.local_learner import local
+    from slipstream.commands.federate.local_learner import make_local_run
     from slipstream.commands.federate.server import Rounds
 
-    local(made)
+    make_local_run(made)
     directory = make_directory(made, run)
     write_user_objects(directory, objects, made)
     server, outcome = ServerApp(), {}
@@ -111,19 +122,24 @@ def federate(
         except SlipstreamError as e:
             outcome["error"] = e
 
-    cores = usable_cores()
+    cores = count_usable_cores()
     say(f"run {directory}")
     logging.getLogger("flwr").setLevel(logging.ERROR)
     run_simulation(
-        server, app_of(objects), clients,
+        server,
+        make_client_app(objects),
+        clients,
         backend_config={
             "client_resources": {"num_cpus": 1, "num_gpus": 0.0},
             "init_args": {
-                "address": "local", "num_cpus": cores, "logging_level": logging.ERROR, "log_to_driver": False,
+                "address": "local",
+                "num_cpus": cores,
+                "logging_level": logging.ERROR,
+                "log_to_driver": False,
                 "_node_ip_address": "127.0.0.1",
             },
         },
-    )  # fmt: skip
+    )
     if "error" in outcome:
         raise outcome["error"]
     if not outcome:

@@ -12,7 +12,7 @@ from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
 from slipstream.config.values import Json
-from slipstream.errors import shell_word
+from slipstream.errors import quote_shell_word
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ def replay_command(arguments: list[str]) -> int:
         put(r.to_dict())
         return 0
     if r.looked_at is not None:
-        _tell(r.looked_at, r.files)
+        _print_worker_state(r.looked_at, r.files)
         return 0
     taken = f", {r.rollouts:,} rollouts of actors" if r.rollouts else ""
     marks = f" and {r.checkpoints} checkpoint{'s' * (r.checkpoints > 1)}" if r.checkpoints else ""
@@ -72,14 +72,14 @@ def replay_command(arguments: list[str]) -> int:
         print(
             f"{r.not_finite:,} gradient{'s were' if r.not_finite > 1 else ' was'} not finite and "
             f"{'were' if r.not_finite > 1 else 'was'} dropped. To look at the first:\n"
-            f"  slipstream replay {shell_word(a.run)} --until-update {u} --worker {w} --dump not-finite\n"
-            f"  slipstream replay {shell_word(a.run)} --until-update {u} --worker {w} --pdb"
+            f"  slipstream replay {quote_shell_word(a.run)} --until-update {u} --worker {w} --dump not-finite\n"
+            f"  slipstream replay {quote_shell_word(a.run)} --until-update {u} --worker {w} --pdb"
         )
     return 0
 
 
-def _tell(t: Json, files: str | None) -> None:
-    """What a worker was computing."""
+def _print_worker_state(t: Json, files: str | None) -> None:
+    """Print the computation at which the replay has stopped."""
     came = t["computed_from"]
     print(
         f"worker {t['worker']} (start {t['start']}), its rollout {t['rollout']}, computed from update {came['update']} "
@@ -110,7 +110,7 @@ class DiffOptions:
     """Print one JSON object."""
 
 
-def diff_command(arguments: list[str]) -> int:
+def run_diff_command(arguments: list[str]) -> int:
     """`slipstream diff`; returns the exit code."""
     a = parse_options(DiffOptions, arguments, "slipstream diff")
     from slipstream.commands.replay.diff import diff
@@ -148,7 +148,7 @@ def diff_command(arguments: list[str]) -> int:
     )
     for run, update in zip((a.a, a.b), cause.updates, strict=True):
         print(
-            f"  slipstream replay {shell_word(run)} --until-update {update} --worker {cause.worker} "
-            f"--dump {shell_word(f'{run}/difference')}"
+            f"  slipstream replay {quote_shell_word(run)} --until-update {update} --worker {cause.worker} "
+            f"--dump {quote_shell_word(f'{run}/difference')}"
         )
     return 1

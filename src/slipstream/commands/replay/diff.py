@@ -16,23 +16,28 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.config.files import differences, run_from_dict
+from slipstream.config.files import list_differences, run_from_dict
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store import recording
-from slipstream.store.recording import Kind, plain
+from slipstream.store.recording import Kind, to_strict_json
 
 Entries = NDArray[np.void]
 ORDER = ("tick", "worker", "incarnation", "rollout", "pulled")
 RESULTS = {  # in causal order
-    "fingerprint": "what was done and seen", "kind": "whether its gradient was finite", "loss": "loss",
-    "norm": "gradient norm", "version": "version", "steps": "steps", "checksum": "weights",
-}  # fmt: skip
+    "fingerprint": "what was done and seen",
+    "kind": "whether its gradient was finite",
+    "loss": "loss",
+    "norm": "gradient norm",
+    "version": "version",
+    "steps": "steps",
+    "checksum": "weights",
+}
 
 
 @dataclass(frozen=True)
 class Event:
-    """An event in which two runs differ: what `a` and `b` have at its place.
+    """An event in which two runs differ; `a` and `b` are their values.
 
     Attributes:
         quantity: `order` (another worker's turn, or from other weights), `end` (one run ends here), or what differs.
@@ -51,7 +56,7 @@ class Event:
 
 @dataclass(frozen=True)
 class Diff:
-    """How two runs differ. `first` is the first event, `cause` the first that timing does not explain."""
+    """The differences of two runs. `first` is the first event, and `cause` the first that timing does not explain."""
 
     a: str
     b: str
@@ -62,7 +67,7 @@ class Diff:
     configuration: list[str]
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -78,13 +83,13 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
             raise ConfigError(f"{run}: not a run directory")
     parts = [json.loads((run / "parts.json").read_text(encoding="utf-8")) for run in runs]
     one, two = (recording.read(run / "schedule.bin") for run in runs)
-    same = _same(one, two)
+    same = _count_equal_events(one, two)
     first = cause = None
     if same < max(len(one), len(two)):
-        first = _event(one, two, same, runs, parts[0][0]["parts"]["pieces"])
-        cause = first if first.quantity not in ("order", "end") else _cause(one, two, same)
+        first = _describe_difference(one, two, same, runs, parts[0][0]["parts"]["pieces"])
+        cause = first if first.quantity not in ("order", "end") else _find_cause(one, two, same)
     old, new = (run_from_dict(p[-1]["config"]) for p in parts)
-    changed = differences(old, new)
+    changed = list_differences(old, new)
     return Diff(
         a=str(a),
         b=str(b),
@@ -96,50 +101,50 @@ def diff(a: str | os.PathLike[str], b: str | os.PathLike[str]) -> Diff:
     )
 
 
-def _unlike(one: Entries, two: Entries, name: str) -> NDArray[np.bool_]:
-    """Where a field differs; NaN equals NaN."""
+def _find_unequal(one: Entries, two: Entries, name: str) -> NDArray[np.bool_]:
+    """Mark the entries in which a field differs; NaN equals NaN."""
     x, y = one[name], two[name]
     return np.asarray((x != y) & ((x == x) | (y == y)))
 
 
-def _same(one: Entries, two: Entries) -> int:
-    """How many events at the beginning are the same in both."""
+def _count_equal_events(one: Entries, two: Entries) -> int:
+    """Count the leading events that are equal in both recordings."""
     n = min(len(one), len(two))
     unlike = np.zeros(n, bool)
     for name in (*ORDER, *RESULTS):
-        unlike |= _unlike(one[:n], two[:n], name)
+        unlike |= _find_unequal(one[:n], two[:n], name)
     return int(unlike.argmax()) if unlike.any() else n
 
 
-def _event(one: Entries, two: Entries, at: int, runs: list[Path], pieces: list[Any]) -> Event:
-    """What differs at a place."""
+def _describe_difference(one: Entries, two: Entries, at: int, runs: list[Path], pieces: list[Any]) -> Event:
+    """Describe the difference between two recordings at an index."""
     if at >= min(len(one), len(two)):
         longer = one if len(one) > len(two) else two
-        return _named("end", longer[at], longer[at], len(one), len(two))
+        return _make_event("end", longer[at], longer[at], len(one), len(two))
     x, y = one[at : at + 1], two[at : at + 1]
     kinds = {bool(e["kind"] == Kind.TAKEN) for e in (x[0], y[0])}
-    if len(kinds) > 1 or any(_unlike(x, y, name)[0] for name in ORDER):
-        return _named("order", x[0], y[0], _turn(x[0]), _turn(y[0]))
-    name = next(name for name in RESULTS if _unlike(x, y, name)[0])
+    if len(kinds) > 1 or any(_find_unequal(x, y, name)[0] for name in ORDER):
+        return _make_event("order", x[0], y[0], _describe_entry(x[0]), _describe_entry(y[0]))
+    name = next(name for name in RESULTS if _find_unequal(x, y, name)[0])
     names: tuple[str, ...] = ()
     if name == "checksum":
         sums = [recording.read_pieces(run / "schedule.bin", int(x["version"][0]) // 100, len(pieces)) for run in runs]
         if sums[0] is not None and sums[1] is not None:
             names = tuple(str(pieces[i][0]) for i in np.flatnonzero(sums[0] != sums[1]))
-    return _named(RESULTS[name], x[0], y[0], x[name][0].item(), y[name][0].item(), names)
+    return _make_event(RESULTS[name], x[0], y[0], x[name][0].item(), y[name][0].item(), names)
 
 
-def _named(quantity: str, one: Any, two: Any, a: Any, b: Any, parameters: tuple[str, ...] = ()) -> Event:
+def _make_event(quantity: str, one: Any, two: Any, a: Any, b: Any, parameters: tuple[str, ...] = ()) -> Event:
     updates = int(one["version"]), int(two["version"])
-    return Event(quantity, updates, *_key(one), plain(a), plain(b), parameters)
+    return Event(quantity, updates, *_identify_rollout(one), to_strict_json(a), to_strict_json(b), parameters)
 
 
-def _turn(e: np.void) -> str:
+def _describe_entry(e: np.void) -> str:
     what = "taken up" if e["kind"] == Kind.TAKEN else "learned from"
     return f"worker {e['worker']}, its rollout {e['rollout']} {what}, from tick {e['pulled']}"
 
 
-def _cause(one: Entries, two: Entries, same: int) -> Event | None:
+def _find_cause(one: Entries, two: Entries, same: int) -> Event | None:
     """The first result that differs although the worker has had the same weights throughout.
 
     A learner's results are not compared: its batches depend on the actors' order.
@@ -149,10 +154,10 @@ def _cause(one: Entries, two: Entries, same: int) -> Event | None:
         one, two = (entries[entries["kind"] == Kind.TAKEN] for entries in (one, two))
     theirs: dict[tuple[int, int, int], list[Any]] = defaultdict(list)
     for e in two[two["pulled"] <= ticks]:
-        theirs[_key(e)].append(e)
+        theirs[_identify_rollout(e)].append(e)
     parted: set[int] = set()
     for e in one[one["pulled"] <= ticks]:
-        counterpart = theirs.get(_key(e))
+        counterpart = theirs.get(_identify_rollout(e))
         other = counterpart.pop(0) if counterpart else None
         if other is None or other["pulled"] != e["pulled"]:
             parted.add(int(e["worker"]))  # from here on it had other weights
@@ -161,9 +166,9 @@ def _cause(one: Entries, two: Entries, same: int) -> Event | None:
         for name in ("fingerprint", "kind", "loss", "norm"):
             was, now = e[name].item(), other[name].item()
             if was != now and (was == was or now == now):
-                return _named(RESULTS[name], e, other, was, now)
+                return _make_event(RESULTS[name], e, other, was, now)
     return None
 
 
-def _key(e: np.void) -> tuple[int, int, int]:
+def _identify_rollout(e: np.void) -> tuple[int, int, int]:
     return int(e["worker"]), int(e["incarnation"]), int(e["rollout"])

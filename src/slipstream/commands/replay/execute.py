@@ -24,28 +24,28 @@ from numpy.typing import NDArray
 from slipstream.commands.replay import one_update
 from slipstream.commands.replay.workers import Workers
 from slipstream.config.files import read_config, run_from_dict
-from slipstream.config.machine import one_thread, this_machine
+from slipstream.config.machine import describe_machine, use_one_thread
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
-from slipstream.errors import ConfigError, RunFailed, shell_word
+from slipstream.errors import ConfigError, RunFailed, quote_shell_word
 from slipstream.experience.replay_buffer.buffer import apart, refill
 from slipstream.nets.kernels import library
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
 from slipstream.store.contribution import Contribution
-from slipstream.store.layout import Header, Slot, checksum
+from slipstream.store.layout import Header, Slot, compute_checksum
 from slipstream.store.parameters import CHECKSUM_EVERY as EVERY
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.store.recording import Kind, piecewise, plain, source_of
+from slipstream.store.recording import Kind, checksum_parameters, read_source, to_strict_json
 from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.environment import description_of
-from slipstream.training.assembly.normalization import moment_sizes, relabels
-from slipstream.training.assembly.updates import exchanged_sums, make_optimizer
-from slipstream.training.assembly.user_objects import remembered, stored_user_objects, with_arguments
-from slipstream.training.workers.lifecycle import state_of
+from slipstream.training.assembly.environment import get_description
+from slipstream.training.assembly.normalization import get_moment_sizes, uses_hindsight
+from slipstream.training.assembly.updates import count_exchanged_sums, make_optimizer
+from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, restore_callables
+from slipstream.training.workers.lifecycle import get_worker_state
 
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
 ARITHMETIC = (
@@ -89,7 +89,7 @@ class Replay:
     files: str | None = None
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return asdict(self)
 
 
@@ -106,7 +106,7 @@ class Differs(RunFailed):
 
 @dataclass(frozen=True)
 class Aim:
-    """One computation to inspect, and how."""
+    """The computation that a replay is to inspect."""
 
     entry: int
     poll: one_update.Look
@@ -114,10 +114,17 @@ class Aim:
 
 
 def replay(
-    run: str | os.PathLike[str], *, until_update: int | None = None, begin: str | os.PathLike[str] | None = None,
-    worker: int | None = None, debug: bool = False, dump: str | os.PathLike[str] | None = None,
-    env: object = None, torso: Callable[..., Any] | None = None, env_kwargs: dict[str, Any] | None = None,
-) -> Replay:  # fmt: skip
+    run: str | os.PathLike[str],
+    *,
+    until_update: int | None = None,
+    begin: str | os.PathLike[str] | None = None,
+    worker: int | None = None,
+    debug: bool = False,
+    dump: str | os.PathLike[str] | None = None,
+    env: object = None,
+    torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+) -> Replay:
     """Re-execute a recorded run deterministically, and verify it.
 
     Args:
@@ -140,19 +147,19 @@ def replay(
     directory = Path(run)
     if worker is None and (debug or dump is not None):
         raise ConfigError(f"{'pdb' if debug else 'dump'}: of which worker? Give worker, and until_update")
-    parts = _parts(directory)
-    objects = stored_user_objects(run, env, torso, bool(parts[-1]["config"].get("exclusive")))
+    parts = _list_segments(directory)
+    objects = load_user_objects(run, env, torso, bool(parts[-1]["config"].get("exclusive")))
     for part in parts:
-        options = with_arguments(run_from_dict(part["config"]), objects, directory)
-    with_arguments(options, objects, directory, env_kwargs)
+        options = override_env_kwargs(run_from_dict(part["config"]), objects, directory)
+    override_env_kwargs(options, objects, directory, env_kwargs)
     made = 0
     with suppress(ConfigError):  # a run that was killed early has no checkpoint
-        made = checkpoint.newest(directory).state["entries"]
+        made = checkpoint.load_newest(directory).state["entries"]
     recording.read(directory / "schedule.bin", made)  # rejects one that has been cut off
     entries = recording.read(directory / "schedule.bin")
     while len(entries) and entries["kind"][-1] == Kind.TAKEN:  # its learner was killed as it wrote
         entries = entries[:-1]
-    first = None if begin is None else checkpoint.Loaded(_checkpoint(directory, begin))
+    first = None if begin is None else checkpoint.Loaded(_find_checkpoint(directory, begin))
     if first is not None and run_from_dict(first.state["config"]).processes.is_scheduled:
         first = None  # it has neither the rollouts in flight nor the earlier weights that the actors had
     aim = None
@@ -163,12 +170,12 @@ def replay(
         aim = Aim(entry, one_update.Look(entries[entry], debug), None if dump is None else Path(dump))
     begun, spent = time.perf_counter(), time.process_time()
     compiled = all(part["parts"].get("compiled") for part in parts)
-    with one_thread(needs_torch=not compiled), tempfile.TemporaryDirectory() as scratch:
+    with use_one_thread(needs_torch=not compiled), tempfile.TemporaryDirectory() as scratch:
         done = _Replayer(directory, parts, objects, Path(scratch), entries).execute(until_update, first, aim)
     return replace(done, seconds=time.perf_counter() - begun, cpu_seconds=time.process_time() - spent)
 
 
-def _parts(directory: Path) -> list[Json]:
+def _list_segments(directory: Path) -> list[Json]:
     """The run segments that can be replayed.
 
     Raises:
@@ -184,9 +191,9 @@ def _parts(directory: Path) -> list[Json]:
     return parts
 
 
-def _checkpoint(directory: Path, name: str | os.PathLike[str]) -> Path:
+def _find_checkpoint(directory: Path, name: str | os.PathLike[str]) -> Path:
     """The checkpoint of a run that is meant by its name or path."""
-    there = checkpoint.found(directory)
+    there = checkpoint.list_checkpoints(directory)
     for path in there:
         if str(name) == path.name or Path(name).resolve() == path.resolve() or str(name) == path.name.lstrip("0"):
             return path
@@ -195,7 +202,7 @@ def _checkpoint(directory: Path, name: str | os.PathLike[str]) -> Path:
     )
 
 
-def _with_recorded_kernels(run: Run, parts: Json) -> Run:
+def _apply_recorded_kernels(run: Run, parts: Json) -> Run:
     """The options of a segment, without the kernels if its machine had none.
 
     Raises:
@@ -230,20 +237,20 @@ class _Replayer:
         self.pieces: list[Any] = parts[0]["parts"]["pieces"]
 
     def execute(self, until: int | None, first: checkpoint.Loaded | None, aim: Aim | None) -> Replay:
-        """Everything, in the recorded order."""
+        """Execute the recorded computations in their order."""
         entries = self.entries
-        pulls, due = self._due()
+        pulls, due = self._group_by_pull()
         begun = at = 0 if first is None else int(first.state["entries"])
         part = max(i for i, p in enumerate(self.parts) if p["entry"] <= at) if at else 0
         self._open(part, first)
         ends = [*(int(p["entry"]) for p in self.parts[1:]), len(entries)]
-        marks = checkpoint.marks(self.directory)
+        marks = checkpoint.index_by_record_length(self.directory)
         final = looked = None
         try:
             while at < len(entries):
                 while at >= ends[part]:
                     part += 1
-                    self._next_part(part)
+                    self._begin_next_segment(part)
                 for i in pulls.get(self.store.tick, ()):
                     if at <= i < ends[part]:
                         self.workers.pull(entries[i])
@@ -259,11 +266,11 @@ class _Replayer:
                     self._compare(final)
                 if until is not None and aim is None and self.store.current.version >= until:
                     break
-            return self._result(begun, at, final is not None, looked)
+            return self._build_result(begun, at, final is not None, looked)
         finally:
             self._close()
 
-    def _due(self) -> tuple[dict[int, list[int]], dict[int, list[int]]]:
+    def _group_by_pull(self) -> tuple[dict[int, list[int]], dict[int, list[int]]]:
         """The entries, grouped by the tick that they pulled.
 
         With several learners, one may consume a rollout collected with newer weights than its own. Such an entry
@@ -283,7 +290,7 @@ class _Replayer:
             newest = -1
         return pulls, due
 
-    def _result(self, begun: int, at: int, compared: bool, looked: Json | None) -> Replay:
+    def _build_result(self, begun: int, at: int, compared: bool, looked: Json | None) -> Replay:
         done = self.entries[begun:at]
         offered = done[done["kind"] != Kind.TAKEN]
         bad = offered[offered["kind"] == Kind.DROPPED]
@@ -296,7 +303,7 @@ class _Replayer:
             contributions=len(offered),
             checksums=self.checksums,
             workers=len(set(done["worker"].tolist())),
-            final_checksum=checksum(self.store.current.weights),
+            final_checksum=compute_checksum(self.store.current.weights),
             compared_with_checkpoint=compared,
             steps=steps,
             seconds=0.0,
@@ -315,15 +322,15 @@ class _Replayer:
     def _enter(self, index: int) -> Run:
         """Switch to a segment's options and environment, which a resume may have replaced."""
         part, self.part = self.parts[index], index
-        run, env = _with_recorded_kernels(run_from_dict(part["config"]), part["parts"]), self.newest.env
+        run, env = _apply_recorded_kernels(run_from_dict(part["config"]), part["parts"]), self.newest.env
         place, newest = (p.get("given", {}).get("env") for p in (part, self.parts[-1]))
         if "env" not in part.get("callables", ()) and newest is not None:
             with suppress(ConfigError):  # if the id no longer exists, the user's object replaces it
                 registry.find(run.env)
                 env = None
         elif place is not None and place != newest and place["import"]:
-            env = remembered(self.directory, "env", place)
-        self.objects = replace(self.newest, env=env, description=description.stored(part["parts"]))
+            env = restore_callables(self.directory, "env", place)
+        self.objects = replace(self.newest, env=env, description=description.read_description(part["parts"]))
         return run
 
     def _open(self, part: int, loaded: checkpoint.Loaded | None) -> None:
@@ -331,14 +338,16 @@ class _Replayer:
         self._close()
         self.collected.clear()
         run = self._enter(part)
-        layout, weights, described = store_contents.layout(run, self.objects, self.directory)
-        self.objects = replace(self.objects, description=description.stored(described))
-        if run.exclusive and run.processes.has_learner and relabels(run) and described["environment"]["relabels"]:
-            self.objects = replace(self.objects, reward_model=store_contents.reward_model(run, self.objects))
-        later = (exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
+        layout, weights, described = store_contents.plan_store(run, self.objects, self.directory)
+        self.objects = replace(self.objects, description=description.read_description(described))
+        if run.exclusive and run.processes.has_learner and uses_hindsight(run) and described["environment"]["relabels"]:
+            self.objects = replace(self.objects, reward_model=store_contents.copy_reward_model(run, self.objects))
+        later = (count_exchanged_sums(run_from_dict(p["config"]), len(layout.networks) or 1) for p in self.parts[part:])
         layout = replace(layout, sums=max(later))  # the following segments may continue in this store
-        self.segment = Segment.create(layout.regions()[1], [tempfile.gettempdir()])
-        initialize(self.segment.path, layout, weights, store_contents.first_moments(run, described, self.directory))
+        self.segment = Segment.create(layout.locate_regions()[1], [tempfile.gettempdir()])
+        initialize(
+            self.segment.path, layout, weights, store_contents.make_initial_moments(run, described, self.directory)
+        )
         self.store = Store(self.segment.path)
         self.store.slots[0].header[Header.STEPS] = run.cloning_steps
         others = run.replay.learners - 1 if run.has_replay else 0
@@ -379,19 +388,21 @@ class _Replayer:
         algorithm = find_algorithm(run.algorithm)
         self.learner = run.processes.has_learner
         self.rate = lambda steps: algorithm.learning_rate(run.algo, steps, run.total_steps)
-        self.optimizer = make_optimizer(run, self.store, moment_sizes(run, description_of(run, self.objects)))
+        self.optimizer = make_optimizer(run, self.store, get_moment_sizes(run, get_description(run, self.objects)))
         self.workers = Workers(run, self.objects, self.stores, self.scratch, self.directory / "pool", states)
 
-    def _next_part(self, index: int) -> None:
+    def _begin_next_segment(self, index: int) -> None:
         """The run was resumed here: workers continue from their saved state under the new configuration."""
         part = self.parts[index]
         if "checkpoint" in part:  # only the checkpoint knows the actors' rollouts in flight
-            loaded = checkpoint.Loaded(_checkpoint(self.directory, part["checkpoint"]))
+            loaded = checkpoint.Loaded(_find_checkpoint(self.directory, part["checkpoint"]))
             self._compare(loaded.path)
             self._open(index, loaded)
             return
         continuing = {} if part.get("episodes_restart") else self.workers.now
-        states = {number: (worker.context.incarnation, state_of(worker)) for number, worker in continuing.items()}
+        states = {
+            number: (worker.context.incarnation, get_worker_state(worker)) for number, worker in continuing.items()
+        }
         self.workers.close()  # first: the environment may exist once
         self._use(self._enter(index), {})
         for number, (incarnation, state) in states.items():
@@ -406,17 +417,17 @@ class _Replayer:
         for i in [i for i in due if entries["kind"][i] == taken] + [i for i in due if entries["kind"][i] != taken]:
             e, poll = entries[i], aim.poll if aim is not None and aim.entry == i else None
             if e["kind"] == taken:
-                s = source_of(e)
+                s = read_source(e)
                 if s[:3] in self.collected:  # by a learner before, too, that was killed
                     continue
                 self.collected.add(s[:3])
                 collected = self.workers.collect(s, poll)
                 c = None
             elif self.learner:
-                sources = self._sources(i)
+                sources = self._list_sources(i)
                 for s in sources:
                     if s[:3] not in self.collected:
-                        raise self._impossible(i, f"taken up rollout {s.rollout} of worker {s.worker}")
+                        raise self._make_damaged_record_error(i, f"taken up rollout {s.rollout} of worker {s.worker}")
                 before = int(np.searchsorted(entries["tick"], e["tick"])) - 1
                 drawn = e["kind"] == Kind.DROPPED or e["version"] > (entries["version"][before] if before >= 0 else 0)
                 c = self.workers.learn(e, sources, drawn, poll)
@@ -428,38 +439,38 @@ class _Replayer:
                 place = None if aim.place is None else str(one_update.write(aim.place, arrays, told))
                 return {**told, "files": place}
             if c is None:
-                self._same_rollout(e, collected)
+                self._check_rollout(e, collected)
             else:
                 self.ready[i] = c
-                self._same(e, c)
+                self._check_contribution(e, c)
         return None
 
-    def _sources(self, i: int) -> list[Source]:
+    def _list_sources(self, i: int) -> list[Source]:
         """The rollouts that the learner consumed for entry `i`."""
         begin = i
         while begin and self.entries["kind"][begin - 1] == Kind.TAKEN:
             begin -= 1
-        return [source_of(e) for e in self.entries[begin:i]]
+        return [read_source(e) for e in self.entries[begin:i]]
 
-    def _same_rollout(self, e: np.void, s: Source) -> None:
+    def _check_rollout(self, e: np.void, s: Source) -> None:
         """Whether an actor's rollout is the recorded one."""
         for name, was, now in (
             ("number", int(e["rollout"]), s.rollout),
             ("content", int(e["fingerprint"]), s.fingerprint),
         ):
             if was != now:
-                raise self._differs(
+                raise self._make_difference_error(
                     f"the {name} of a rollout",
                     e,
                     was,
                     now,
-                    f"of actor {_who(e)}, taken up for update {e['version']}",
+                    f"of actor {_describe_worker(e)}, taken up for update {e['version']}",
                     ENVIRONMENT,
                 )
 
-    def _same(self, e: np.void, c: Contribution) -> None:
+    def _check_contribution(self, e: np.void, c: Contribution) -> None:
         """Whether a contribution is the recorded one."""
-        where = f"of {_who(e)}, computed from tick {c.tick} for update {int(e['version'])}"
+        where = f"of {_describe_worker(e)}, computed from tick {c.tick} for update {int(e['version'])}"
         for name, was, now, cause in (
             ("rollout", int(e["rollout"]), c.rollout, "a damaged record"),
             # not in records of older versions
@@ -470,32 +481,40 @@ class _Replayer:
         ):
             if was != now and not (was != was and now != now):
                 ratio = f" ({was / now:.6g} times as much)" if name == "gradient norm" and now else ""
-                raise self._differs(name, e, was, now=now, where=where, cause=cause, ratio=ratio)
+                raise self._make_difference_error(name, e, was, now=now, where=where, cause=cause, ratio=ratio)
 
-    def _differs(
+    def _make_difference_error(
         self, name: str, e: np.void, was: Any, now: Any, where: str, cause: str, ratio: str = "", **more: Any
     ) -> Differs:
         """The error for the first difference, with a command to inspect it."""
         worker, update = int(e["worker"]), int(e["version"])
         since = f"weights were last found the same at update {self.verified}. " if self.verified else ""
         return Differs(
-            f"{self._machines()}the replay differs first in {name} {where}: recorded {was!r}{ratio}, now {now!r}. "
-            f"{since}Possible causes: {self._causes(cause)}, or a damaged record. To look at it as it is now:\n"
-            f"  slipstream replay {shell_word(self.directory)} --until-update {update} --worker {worker} "
+            f"{self._compare_machines()}the replay differs first in {name} {where}: recorded "
+            f"{was!r}{ratio}, now {now!r}. "
+            f"{since}Possible causes: {self._list_causes(cause)}, or a damaged record. To look at it as it is now:\n"
+            f"  slipstream replay {quote_shell_word(self.directory)} --until-update {update} --worker {worker} "
             "--dump difference",
-            quantity=name, worker=worker, start=int(e["incarnation"]), rollout=int(e["rollout"]), update=update,
-            tick=int(e["tick"]), recorded=plain(was), now=plain(now), **more,
-        )  # fmt: skip
+            quantity=name,
+            worker=worker,
+            start=int(e["incarnation"]),
+            rollout=int(e["rollout"]),
+            update=update,
+            tick=int(e["tick"]),
+            recorded=to_strict_json(was),
+            now=to_strict_json(now),
+            **more,
+        )
 
-    def _machines(self) -> str:
-        """How this machine differs from the one that recorded the run, as the start of a sentence; else empty."""
-        then, now = self.parts[self.part].get("machine", {}), this_machine()
+    def _compare_machines(self) -> str:
+        """Begin a sentence on how this machine differs from the recording's; the text is empty if it does not."""
+        then, now = self.parts[self.part].get("machine", {}), describe_machine()
         other = [f"{name} {was} (here: {now.get(name, 'none')})" for name, was in then.items() if was != now.get(name)]
         return f"the run was recorded with {', '.join(other)}, which can change its arithmetic: " if other else ""
 
-    def _causes(self, cause: str) -> str:
+    def _list_causes(self, cause: str) -> str:
         """The causes of a difference, the machine first unless it is known to be the same."""
-        if self._machines():
+        if self._compare_machines():
             return f"these differences; otherwise {cause}"
         if "machine" in self.parts[self.part]:
             return cause
@@ -508,16 +527,16 @@ class _Replayer:
             if e["kind"] == Kind.TAKEN:
                 continue
             if i not in self.ready:
-                raise self._impossible(i, f"pulled tick {e['pulled']}")
+                raise self._make_damaged_record_error(i, f"pulled tick {e['pulled']}")
             offered.append(self.ready.pop(i))
         e = entries[end - 1]
         with self.store.transaction() as slot:
             self.optimizer.apply(slot, offered, self.rate)
             self._check(e, slot, offered)
         if self.learner:
-            self.workers.published(int(e["worker"]))
+            self.workers.release_batch(int(e["worker"]))
 
-    def _impossible(self, i: int, what: str) -> Differs:
+    def _make_damaged_record_error(self, i: int, what: str) -> Differs:
         e = self.entries[i]
         return Differs(
             f"the record is damaged, or this was in flight when the checkpoint was made: worker {e['worker']} "
@@ -532,30 +551,34 @@ class _Replayer:
             ("steps", int(e["steps"]), slot.steps),
         ]:
             if was != now:
-                raise self._differs(
+                raise self._make_difference_error(
                     name, e, was, now, f"at update {int(e['version'])} of worker {who}", "a changed setting"
                 )
         if not e["checksum"]:
             return
         self.checksums += 1
-        now = checksum(slot.weights)
+        now = compute_checksum(slot.weights)
         if now != int(e["checksum"]):
-            names = self._parameters(slot)
+            names = self._list_differing_parameters(slot)
             which = f" ({', '.join(names)})" if names else ""
-            raise self._differs(
-                f"the weights{which}", e, f"{int(e['checksum']):016x}", f"{now:016x}",
+            raise self._make_difference_error(
+                f"the weights{which}",
+                e,
+                f"{int(e['checksum']):016x}",
+                f"{now:016x}",
                 f"at update {slot.version}, applied by worker {who}; all gradients up to here had the same norm",
-                "other versions of torch, another kind of CPU, or a changed optimizer", parameters=names,
-            )  # fmt: skip
+                "other versions of torch, another kind of CPU, or a changed optimizer",
+                parameters=names,
+            )
         self.verified = slot.version
 
-    def _parameters(self, slot: Slot) -> list[str]:
+    def _list_differing_parameters(self, slot: Slot) -> list[str]:
         """Names of the parameters that are not those of the record."""
         begins = self.store.layout.pieces
         was = recording.read_pieces(self.directory / "schedule.bin", slot.version // EVERY, len(begins))
         if was is None:
             return []
-        now = np.frombuffer(piecewise(slot.weights, begins), "<u4")
+        now = np.frombuffer(checksum_parameters(slot.weights, begins), "<u4")
         return [str(self.pieces[i][0]) for i in np.flatnonzero(was != now)]
 
     def _compare(self, path: Path) -> None:
@@ -563,16 +586,19 @@ class _Replayer:
         loaded, ours = checkpoint.Loaded(path), self.store.current.weights
         self.checkpoints += 1
         apart = np.abs(loaded.arrays["weights"] - ours)
-        if loaded.state["weights_checksum"] != checksum(ours):
+        if loaded.state["weights_checksum"] != compute_checksum(ours):
             at = int(np.nanargmax(apart))
             name = next(n for n, _, offset in reversed(self.pieces) if offset <= at)
             raise Differs(
-                f"{self._machines()}the weights at update {self.store.current.version} are not those of {path}: {name} "
+                f"{self._compare_machines()}the weights at update {self.store.current.version} are "
+                f"not those of {path}: {name} "
                 f"differs most, by {apart[at]:.3g}",
-                quantity="weights", update=self.store.current.version, parameters=[name],
-            )  # fmt: skip
+                quantity="weights",
+                update=self.store.current.version,
+                parameters=[name],
+            )
         self.verified = self.store.current.version
 
 
-def _who(e: np.void) -> str:
+def _describe_worker(e: np.void) -> str:
     return f"worker {int(e['worker'])} (start {int(e['incarnation'])}), its rollout {int(e['rollout'])}"

@@ -23,7 +23,7 @@ from slipstream.errors import ConfigError
 from slipstream.experience.collector import Collector
 from slipstream.rollout import Array
 from slipstream.store.contribution import Contribution
-from slipstream.store.recording import Kind, plain
+from slipstream.store.recording import Kind, to_strict_json
 from slipstream.training.workers.actor import Actor
 from slipstream.training.workers.worker import Worker
 
@@ -63,13 +63,15 @@ class Look:
         if not isinstance(worker, Actor):
             learning = worker.gradients.learning
             own = {n: f for n in ("loss", "differentiate") if (f := getattr(learning.algorithm, n)) is not None}
-            learning.algorithm = replace(learning.algorithm, **{n: partial(self._loss, f) for n, f in own.items()})
+            learning.algorithm = replace(
+                learning.algorithm, **{n: partial(self._compute_loss, f) for n, f in own.items()}
+            )
         no_loss = e["kind"] == Kind.TAKEN or (e["kind"] == Kind.DROPPED and e["loss"] == e["norm"] == 0)
         if actor is not None and no_loss:
-            actor.finite = partial(self._stop, actor.finite)  # type: ignore[method-assign]
+            actor.check_finite = partial(self._stop, actor.check_finite)  # type: ignore[method-assign]
         return call()  # nothing is done with this worker afterwards
 
-    def _loss(self, function: Callable[..., Any], *arguments: object) -> Any:
+    def _compute_loss(self, function: Callable[..., Any], *arguments: object) -> Any:
         returned = self._stop(function, *arguments)
         self.terms = (
             returned if isinstance(returned, dict) else returned[1]
@@ -105,24 +107,29 @@ class Look:
 
 
 def describe(poll: Look, arrays: dict[str, Array], c: Contribution | None, why: str) -> Json:
-    """The same in words and numbers, as JSON holds them."""
+    """Describe an inspected computation as JSON-compatible values."""
     e, w = poll.entry, poll.worker
     assert w is not None
     snapshot = w.policy.snapshot
     norms = {k[9:]: float(np.linalg.norm(v)) for k, v in arrays.items() if k.startswith("gradient.")}
     told: Json = {
-        "worker": w.context.index, "start": w.context.incarnation, "rollout": int(e["rollout"]),
+        "worker": w.context.index,
+        "start": w.context.incarnation,
+        "rollout": int(e["rollout"]),
         "update": int(e["version"]),
         "computed_from": {"tick": snapshot.tick, "update": snapshot.version, "steps": snapshot.steps},
-        "finite": bool(e["kind"] != Kind.DROPPED), "not_finite": why, "loss": poll.terms,
-    }  # fmt: skip
+        "finite": bool(e["kind"] != Kind.DROPPED),
+        "not_finite": why,
+        "loss": poll.terms,
+    }
     if c is not None:
         told |= {
-            "gradient_norm": c.norm, "gradient_norm_by_parameter": dict(sorted(norms.items(), key=lambda i: -i[1])),
+            "gradient_norm": c.norm,
+            "gradient_norm_by_parameter": dict(sorted(norms.items(), key=lambda i: -i[1])),
             "recorded": {"loss": float(e["loss"]), "gradient_norm": float(e["norm"])},
             "rollouts": [dict(zip(("worker", "start", "rollout", "tick"), s[:4], strict=True)) for s in c.sources],
-        }  # fmt: skip
-    return plain(told)  # type: ignore[no-any-return]
+        }
+    return to_strict_json(told)  # type: ignore[no-any-return]
 
 
 def write(place: Path, arrays: dict[str, Array], told: Json) -> Path:

@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.config.machine import torch_threads
+from slipstream.config.machine import set_torch_threads
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -41,9 +41,14 @@ class Workers:
     """Workers, actors and learners, created on first use and restarted as recorded."""
 
     def __init__(
-        self, run: Run, objects: UserObjects, stores: list[Store], scratch: Path, pool: Path,
+        self,
+        run: Run,
+        objects: UserObjects,
+        stores: list[Store],
+        scratch: Path,
+        pool: Path,
         states: dict[int, Path] | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`stores`: the store, or with a replay buffer each learner's view of it. `states`: saved worker states."""
         self.run, self.objects, self.stores, self.scratch, self.pool = run, objects, stores, scratch, pool
         self.store = stores[0]
@@ -120,26 +125,26 @@ class Workers:
             again.close()
 
     def close(self) -> None:
-        """Release what their environments hold."""
+        """Close the workers' environments."""
         for member in self.now.values():
             member.close()
 
     # -- joined workers ----------------------------------------------------------------------------
 
     def compute(self, e: np.void, poll: Look | None = None) -> Contribution:
-        """What the worker of entry `e` computed from the version that is current now."""
+        """Recompute the contribution of entry `e` from the current weights."""
         worker = self.worker(int(e["worker"]), int(e["incarnation"]), int(e["rollout"]))
         if self.store.layout.replicas:
             self.store.follow(worker.context.index)
         self.store.read(worker.policy.snapshot)
         done = poll(worker, worker.compute) if poll is not None else worker.compute()
         assert done is not None
-        return _kept(worker.gradients, done[0])
+        return _copy_contribution(worker.gradients, done[0])
 
     # -- actors and a learner ----------------------------------------------------------------------
 
     def collect(self, s: Source, poll: Look | None = None) -> Source:
-        """Have an actor collect the rollout `s` with the version that is current now; returns what it is now."""
+        """Collect the rollout `s` again with the current weights, and return its new identity."""
         key = s[:3]
         actor = self.worker(*key)
         if s.worker not in self.outboxes:
@@ -149,7 +154,7 @@ class Workers:
         outbox, waiting = self.outboxes[s.worker][0], self.waiting[s.worker]
         if not waiting:
             self.store.read(actor.policy.snapshot)
-            rollouts = [outbox.free(i) for i in range(len(actor.collectors))]
+            rollouts = [outbox.get_free_rollout(i) for i in range(len(actor.collectors))]
             act = partial(self._act, actor, rollouts)
             _ = poll(actor, act) if poll is not None else act()
             waiting += rollouts
@@ -172,13 +177,13 @@ class Workers:
             actor.screen(collector)
 
     def pull(self, e: np.void) -> None:
-        """Have the learner of entry `e` take the version that is current now, to learn later."""
+        """Pull the current weights into the learner of entry `e`, which learns from them later."""
         learner = self.worker(int(e["worker"]), int(e["incarnation"]), int(e["rollout"]))
         self.store.read(learner.policy.snapshot)
         self.pulled.add(int(e["worker"]))
 
     def learn(self, e: np.void, sources: list[Source], drawn: bool, poll: Look | None = None) -> Contribution:
-        """What the learner of entry `e` computed from the version it pulled and the rollouts `sources`.
+        """Recompute the contribution of entry `e` from the learner's pulled weights and the rollouts `sources`.
 
         A learner that has not pulled uses the current version. `drawn`: it sampled a batch, rather than only counting
         steps.
@@ -197,19 +202,21 @@ class Workers:
                         self._show(int(e["worker"]) - self.run.worker_count, s)
                 if early:
                     source.release()
-            source.collect = lambda version, stopped: _drawn(source, version) if drawn else _passed(source)
+            source.collect = lambda version, stopped: (
+                _sample_recorded_batch(source, version) if drawn else _count_steps_without_batch(source)
+            )
         elif not learner.gradients.left:
             source.queue = [(learner.policy.snapshot.version, s.worker, self.sent[s[:3]]) for s in sources]
             source.collect = lambda version, stopped: source.take(version, len(sources))
         # only the learner sets threads: changing them discards the cached convolution kernels
         threads = self.run.split.threads
         if threads > 1:
-            torch_threads(threads)
+            set_torch_threads(threads)
         c = poll(learner, learner.compute) if poll is not None else learner.compute()
         if threads > 1:
-            torch_threads(1)
+            set_torch_threads(1)
         assert c is not None
-        return _kept(learner.gradients, c)
+        return _copy_contribution(learner.gradients, c)
 
     def _show(self, learner: int, s: Source) -> None:
         """Make an actor's rollouts up to `s` visible to a learner; a restarted learner names one that already is."""
@@ -217,14 +224,14 @@ class Workers:
         while s[:3] in unseen:
             self.outboxes[s.worker][learner].send(unseen.pop(next(iter(unseen))))
 
-    def published(self, index: int) -> None:
+    def release_batch(self, index: int) -> None:
         """The learner's gradient was applied: release the batch if this was its last update."""
         learner = self.now[index]
         if isinstance(learner.source, RolloutQueue) and not learner.gradients.left:
             learner.source.release()
 
 
-def _drawn(recall: ReplayBatches, version: int) -> Any:
+def _sample_recorded_batch(recall: ReplayBatches, version: int) -> Any:
     """The batch that the learner sampled when it had polled the transitions that are present now."""
     recall.poll()
     if not recall.draw(version):
@@ -232,13 +239,13 @@ def _drawn(recall: ReplayBatches, version: int) -> Any:
     return recall.count()
 
 
-def _passed(recall: ReplayBatches) -> Any:
-    """No batch: steps that were only counted."""
+def _count_steps_without_batch(recall: ReplayBatches) -> Any:
+    """Count the steps of an entry for which the learner sampled no batch."""
     recall.poll()
     return recall.pass_by()
 
 
-def _kept(gradients: Gradients, c: Contribution) -> Contribution:
+def _copy_contribution(gradients: Gradients, c: Contribution) -> Contribution:
     """A copy of a contribution that the worker's next one does not overwrite."""
     gradient = c.gradient.copy()
     if c.payload is not None and gradients.compressor is not None:

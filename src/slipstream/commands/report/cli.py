@@ -62,15 +62,18 @@ class DashboardOptions:
     """Print one JSON object: url, token, host, port."""
 
 
-def dashboard_command(arguments: list[str]) -> int:
+def run_dashboard_command(arguments: list[str]) -> int:
     """`slipstream dashboard [RUNS_DIR]`; returns the exit code, or continues until it is stopped."""
     a = parse_options(DashboardOptions, arguments, "slipstream dashboard")
     from slipstream.commands.report.server import start
 
     with start(Path(a.runs), a.host, a.port) as dashboard:
         if dashboard.open_to_all:
-            print(f"slipstream: {a.host} is open to other machines: anyone with the address below sees the runs "
-                  "and can stop them, and it is sent unencrypted", file=sys.stderr)  # fmt: skip
+            print(
+                f"slipstream: {a.host} is open to other machines: anyone with the address below sees the runs "
+                "and can stop them, and it is sent unencrypted",
+                file=sys.stderr,
+            )
         said = {"url": dashboard.url, "token": dashboard.token, "host": a.host, "port": dashboard.server_port}
         if not a.once:
             if a.json:
@@ -80,8 +83,9 @@ def dashboard_command(arguments: list[str]) -> int:
             dashboard.serve_forever()
         threading.Thread(target=dashboard.serve_forever, daemon=True).start()
         host = f"[{a.host}]" if ":" in a.host else a.host
-        request = urllib.request.Request(f"http://{host}:{dashboard.server_port}/",
-                                         headers={"X-Slipstream-Token": dashboard.token})  # fmt: skip
+        request = urllib.request.Request(
+            f"http://{host}:{dashboard.server_port}/", headers={"X-Slipstream-Token": dashboard.token}
+        )
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as reply:
             size = len(reply.read())
         dashboard.shutdown()

@@ -7,12 +7,12 @@ from pathlib import Path
 
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import ask
-from slipstream.store.run_lock import handles_sigterm, trainer
+from slipstream.store.run_lock import find_trainer, handles_sigterm
 from slipstream.system.signals import send_signal
 
 
-def _required(directory: Path) -> int:
-    pid = trainer(directory)
+def _require_trainer(directory: Path) -> int:
+    pid = find_trainer(directory)
     if pid is None:
         raise ConfigError(f"{directory}: no process trains there")
     return pid
@@ -24,11 +24,11 @@ def stop(directory: Path) -> int:
     Raises:
         ConfigError: no process trains there, or it belongs to somebody else.
     """
-    pid = _required(directory)
+    pid = _require_trainer(directory)
     if not handles_sigterm(directory, pid):
         raise ConfigError(f"{directory}: process {pid} is a program that SIGTERM would end at once; stop the run there")
     try:
-        send_signal(pid, signal.SIGTERM, is_same=lambda: trainer(directory) == pid)
+        send_signal(pid, signal.SIGTERM, is_same=lambda: find_trainer(directory) == pid)
     except ProcessLookupError:
         raise ConfigError(f"{directory}: the run has just ended") from None
     except PermissionError:
@@ -42,7 +42,7 @@ def save(directory: Path) -> int:
     Raises:
         ConfigError: no process trains there, or the directory cannot be written.
     """
-    pid = _required(directory)
+    pid = _require_trainer(directory)
     try:
         ask(directory)
     except OSError as e:

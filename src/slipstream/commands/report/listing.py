@@ -11,16 +11,16 @@ from urllib.parse import quote
 import numpy as np
 
 from slipstream.commands.compare.one_run import read_json
-from slipstream.commands.report.metrics_file import number as as_number
 from slipstream.commands.report.metrics_file import sample
-from slipstream.commands.report.page import Content, e, number, part
-from slipstream.commands.report.run_files import is_run, log_end, state_of
+from slipstream.commands.report.metrics_file import to_number as as_number
+from slipstream.commands.report.page import Content, e, format_number, render_part
+from slipstream.commands.report.run_files import is_run, log_end, read_state
 from slipstream.config.files import read_config
 from slipstream.errors import ConfigError
-from slipstream.store.run_lock import trainer
+from slipstream.store.run_lock import find_trainer
 
-DEPTH = 3  # search depth below the root; comparisons nest their runs
-MOST = 200
+MAX_DEPTH = 3  # search depth below the root; comparisons nest their runs
+MAX_RUNS = 200
 FILES = ("config.yaml", "metrics.jsonl", "log.jsonl", "summary.json", "evaluation.json", "videos", "checkpoints")
 
 
@@ -32,12 +32,12 @@ def find(root: Path) -> list[Path]:
         if "config.yaml" in files and is_run(here):
             runs.append(here)
             rooms.clear()
-        elif len(here.relative_to(root).parts) >= DEPTH:
+        elif len(here.relative_to(root).parts) >= MAX_DEPTH:
             rooms.clear()
-    return sorted(runs, key=_begun, reverse=True)
+    return sorted(runs, key=_read_start_time, reverse=True)
 
 
-def _begun(directory: Path) -> float:
+def _read_start_time(directory: Path) -> float:
     with suppress(OSError):
         return (directory / "config.yaml").stat().st_mtime
     return 0.0
@@ -45,7 +45,7 @@ def _begun(directory: Path) -> float:
 
 def stamp(directory: Path) -> str:
     """Changes when anything that is shown of a run does."""
-    marks = [str(trainer(directory))]
+    marks = [str(find_trainer(directory))]
     for name in FILES:
         with suppress(OSError):
             status = (directory / name).stat()
@@ -59,23 +59,23 @@ class Rows:
     def __init__(self) -> None:
         self.known: dict[Path, tuple[str, str]] = {}
 
-    def content(self, root: Path, token: str) -> Content:
+    def render_content(self, root: Path, token: str) -> Content:
         """The list of the runs under `root`; its links carry the token."""
         runs, rows = find(root), []
-        for directory in runs[:MOST]:
+        for directory in runs[:MAX_RUNS]:
             mark = stamp(directory)
             if self.known.get(directory, ("", ""))[0] != mark:
-                self.known[directory] = mark, row(directory, str(directory.relative_to(root)), token)
+                self.known[directory] = mark, render_row(directory, str(directory.relative_to(root)), token)
             rows.append(self.known[directory][1])
         title = f"<h1>Runs</h1><p class=about>{e(str(root.resolve()))}</p>"
-        more = f"<p>{len(runs) - MOST:,} older runs are not shown.</p>" if len(runs) > MOST else ""
+        more = f"<p>{len(runs) - MAX_RUNS:,} older runs are not shown.</p>" if len(runs) > MAX_RUNS else ""
         none = "<p>No runs yet. <code>slipstream train CartPole-v1</code> makes one; it will appear here.</p>"
         body = f'<ul class="runs">{"".join(rows)}</ul>{more}' if rows else none
-        return Content("Runs - Slipstream", f'{title}<p id="answer" role="status"></p>{part("runs", body)}')
+        return Content("Runs - Slipstream", f'{title}<p id="answer" role="status"></p>{render_part("runs", body)}')
 
 
-def row(directory: Path, name: str, token: str) -> str:
-    """One run as an item of the list."""
+def render_row(directory: Path, name: str, token: str) -> str:
+    """Render one run as an item of the list."""
     try:
         options = read_config(directory / "config.yaml")
     except ConfigError:
@@ -84,19 +84,19 @@ def row(directory: Path, name: str, token: str) -> str:
     last = lines[-1] if lines else {}
     steps = as_number(last.get("steps"))
     summary = read_json(directory / "summary.json")
-    state, why = state_of(directory, log_end(directory), summary, steps if lines else None)
-    begun = time.strftime("%Y-%m-%d %H:%M", time.localtime(_begun(directory)))
+    state, why = read_state(directory, log_end(directory), summary, steps if lines else None)
+    begun = time.strftime("%Y-%m-%d %H:%M", time.localtime(_read_start_time(directory)))
     what = " · ".join(str(options[k]) for k in ("env", "algorithm", "update") if k in options)
     hint = f' <span class="why">{e(why.splitlines()[0][:120])}</span>' if state == "failed" and why else ""
     shown = name if name != "." else directory.resolve().name
     return (
         f'<li><div><a href="/run/{quote(name)}?token={token}">{e(shown)}</a><p class="about">{e(what)} · {begun}</p>'
-        f'<p><span class="state {state}">{state}</span> · {number(steps)} steps · return '
-        f"{number(last.get('return'))}{hint}</p></div>{spark(lines)}</li>"
+        f'<p><span class="state {state}">{state}</span> · {format_number(steps)} steps · return '
+        f"{format_number(last.get('return'))}{hint}</p></div>{draw_sparkline(lines)}</li>"
     )
 
 
-def spark(lines: list[dict[str, object]]) -> str:
+def draw_sparkline(lines: list[dict[str, object]]) -> str:
     """The return over a run, as a small curve."""
     points = np.array([(as_number(m.get("steps")), as_number(m.get("return"))) for m in lines]).reshape(-1, 2)
     points = points[np.isfinite(points).all(1)]

@@ -15,8 +15,8 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 
 Array = NDArray[np.float64]
-SAMPLES = 64  # lines that are enough for a small curve
-WHOLE = 2**18  # bytes up to which a file is read whole for it
+SPARKLINE_SAMPLES = 64  # lines that are enough for a small curve
+MAX_FULL_READ_BYTES = 2**18  # bytes up to which a file is read whole for it
 
 
 class Metrics:
@@ -31,7 +31,7 @@ class Metrics:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._forget()
-        self.more()
+        self.read_new_lines()
 
     def _forget(self) -> None:
         self.columns: dict[str, array[float]] = {"steps": array("d"), "elapsed": array("d")}
@@ -45,38 +45,38 @@ class Metrics:
         return len(self.columns["steps"])
 
     def __getitem__(self, name: str) -> Array:
-        """One metric; all NaN if no line has it. `elapsed` is training time over all segments of the run."""
+        """Return one metric, all NaN if no line has it. `elapsed` is the training time over all segments."""
         column = self.columns.get(name)
         return np.full(len(self), np.nan) if column is None else np.array(column)
 
     def has(self, name: str) -> bool:
         """Whether a metric has a finite number anywhere."""
-        return len(self.known(name)) > 0
+        return len(self.get_finite(name)) > 0
 
-    def known(self, name: str) -> Array:
+    def get_finite(self, name: str) -> Array:
         """The finite numbers of a metric."""
         values = self[name]
         return values[np.isfinite(values)]
 
-    def last(self, name: str) -> float | None:
+    def get_last(self, name: str) -> float | None:
         """The newest finite number of a metric."""
-        return float(self.known(name)[-1]) if self.has(name) else None
+        return float(self.get_finite(name)[-1]) if self.has(name) else None
 
-    def most(self, name: str) -> float | None:
+    def get_max(self, name: str) -> float | None:
         """The greatest."""
-        return float(self.known(name).max()) if self.has(name) else None
+        return float(self.get_finite(name).max()) if self.has(name) else None
 
     def mean(self, name: str) -> float | None:
-        """Their mean."""
-        return float(self.known(name).mean()) if self.has(name) else None
+        """Return the mean of a metric's finite values."""
+        return float(self.get_finite(name).mean()) if self.has(name) else None
 
     @property
     def speed(self) -> float | None:
         """Environment steps a second, over all segments of the run."""
-        steps, elapsed = self.last("steps"), self.last("elapsed")
+        steps, elapsed = self.get_last("steps"), self.get_last("elapsed")
         return steps / elapsed if steps is not None and elapsed else None
 
-    def more(self) -> None:
+    def read_new_lines(self) -> None:
         """Read the complete new lines; start again if a resumed run has truncated the file."""
         with suppress(OSError), self.path.open("rb") as file:
             file.seek(self.read - len(self.end))
@@ -87,12 +87,12 @@ class Metrics:
                 if not line.endswith(b"\n"):  # being written
                     break
                 self.read, self.end = self.read + len(line), line
-                self._add(parsed(line))
+                self._add(parse_line(line))
 
     def _add(self, line: Json | None) -> None:
         if line is None:
             return
-        wall = number(line.get("wall"))
+        wall = to_number(line.get("wall"))
         wall = self.wall if math.isnan(wall) else wall
         if wall < self.wall:  # a resumed run counts from 0
             self.before += self.wall
@@ -104,7 +104,7 @@ class Metrics:
                 self.columns[name] = array("d", [math.nan]) * count
         line["elapsed"] = self.before + wall
         for name, column in self.columns.items():
-            column.append(number(line.get(name)))
+            column.append(to_number(line.get(name)))
         _sum(self.worker_steps, line.get("worker_steps_per_second"), seconds)
         said = line.get("terms")
         self.terms += [t for t in said if isinstance(t, str) and t not in self.terms] if isinstance(said, list) else []
@@ -116,19 +116,19 @@ def _sum(total: list[float], values: object, weight: float) -> None:
     if isinstance(values, list):
         total += [0.0] * (len(values) - len(total))
         for i, v in enumerate(values):
-            total[i] += 0.0 if math.isnan(n := number(v)) else n * weight
+            total[i] += 0.0 if math.isnan(n := to_number(v)) else n * weight
 
 
-def number(value: object) -> float:
+def to_number(value: object) -> float:
     """A value of a line as a number, NaN if it is none."""
     return float(value) if isinstance(value, int | float) and not isinstance(value, bool) else math.nan
 
 
-def parsed(line: bytes) -> Json | None:
+def parse_line(line: bytes) -> Json | None:
     """A line of metrics, or None if it is damaged or of another kind."""
     with suppress(ValueError):
         metrics = json.loads(line)
-        if isinstance(metrics, dict) and not math.isnan(number(metrics.get("steps"))):
+        if isinstance(metrics, dict) and not math.isnan(to_number(metrics.get("steps"))):
             return metrics
     return None
 
@@ -138,13 +138,13 @@ def sample(path: Path) -> list[Json]:
     lines: list[Json | None] = []
     with suppress(OSError), path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
-        if size <= WHOLE:
-            lines = [parsed(line) for line in file]
+        if size <= MAX_FULL_READ_BYTES:
+            lines = [parse_line(line) for line in file]
         else:
-            for place in np.linspace(0, size - WHOLE // 8, SAMPLES).astype(int):
+            for place in np.linspace(0, size - MAX_FULL_READ_BYTES // 8, SPARKLINE_SAMPLES).astype(int):
                 file.seek(place)
                 if place:
                     file.readline()  # the rest of one
-                lines.append(parsed(file.readline()))
-            lines += [parsed(line) for line in file]
+                lines.append(parse_line(file.readline()))
+            lines += [parse_line(line) for line in file]
     return [line for line in lines if line is not None]

@@ -17,8 +17,8 @@ from pathlib import Path
 from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report import charts
 from slipstream.commands.report.charts import Chart, Groups
-from slipstream.commands.report.family import family
-from slipstream.commands.report.run_files import RunFiles, commands, groups
+from slipstream.commands.report.family import draw_family_tree
+from slipstream.commands.report.run_files import RunFiles, group_runs, list_commands
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
 from slipstream.training.evaluation.intervals import Comparison
@@ -32,14 +32,14 @@ e = html.escape
 
 @dataclass
 class Content:
-    """What changes of a page while a run continues: `html` of its body, and charts by name."""
+    """The parts of a page that change during a run: the `html` of its body, and its charts by name."""
 
     title: str
     html: str = ""
     charts: dict[str, Chart] = field(default_factory=dict)
 
 
-def document(content: Content, live: str = "") -> str:
+def render_document(content: Content, live: str = "") -> str:
     """A self-contained page; `live` is the dashboard's path for its updates.
 
     Its content security policy blocks every other request, and every script but page.js.
@@ -62,7 +62,7 @@ def document(content: Content, live: str = "") -> str:
 # -- pieces ------------------------------------------------------------------------------------------
 
 
-def number(value: object, digits: int = 4) -> str:
+def format_number(value: object, digits: int = 4) -> str:
     """A number as people read it: 12,345 or 0.00123; a dash where there is none."""
     if not isinstance(value, int | float) or isinstance(value, bool) or not math.isfinite(value):
         return DASH
@@ -70,7 +70,7 @@ def number(value: object, digits: int = 4) -> str:
     return (f"{value:,.0f}" if plain else f"{value:.{digits}g}").replace("-", MINUS)
 
 
-def duration(seconds: float | None) -> str:
+def format_duration(seconds: float | None) -> str:
     """Time as people read it: 41 s, 12 min 30 s, 3 h 5 min."""
     if seconds is None or not math.isfinite(seconds):
         return DASH
@@ -80,17 +80,17 @@ def duration(seconds: float | None) -> str:
     return f"{minutes} min {rest} s" if minutes < 60 else f"{minutes // 60:,} h {minutes % 60} min"
 
 
-def percent(share: float | None) -> str:
+def format_percent(share: float | None) -> str:
     """A share as people read it."""
-    return DASH if share is None else f"{number(100 * share, 2)} %"
+    return DASH if share is None else f"{format_number(100 * share, 2)} %"
 
 
-def part(name: str, inner: str, tag: str = "div", more: str = "") -> str:
+def render_part(name: str, inner: str, tag: str = "div", more: str = "") -> str:
     """An element that the live page replaces by itself when it has changed."""
     return f'<{tag} id="{e(name)}" data-part {more}>{inner}</{tag}>'
 
 
-def table(head: Sequence[str], rows: Iterable[Sequence[str]], label: str) -> str:
+def render_table(head: Sequence[str], rows: Iterable[Sequence[str]], label: str) -> str:
     """A table of plain text that scrolls by itself where it is too wide; the first cell of a row is its heading."""
     top = "".join(f'<th scope="col">{e(x)}</th>' for x in head)
     body = "".join(
@@ -102,124 +102,143 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]], label: str) -> str
     )
 
 
-def section(name: str, title: str, inner: str) -> str:
+def render_section(name: str, title: str, inner: str) -> str:
     """A section with its heading."""
     return f'<section id="{name}" aria-labelledby="{name}-title"><h2 id="{name}-title">{e(title)}</h2>{inner}</section>'
 
 
-def badge(left: RunFiles) -> str:
+def render_badge(left: RunFiles) -> str:
     """The state of a run in a word."""
     return f'<span class="state {left.state}">{left.state}</span>'
 
 
-def figure(chart: Chart) -> str:
+def render_figure(chart: Chart) -> str:
     """Frame of a chart, and the same in words; its numbers are shown as a table on demand."""
     name = e(chart["name"])
     about = f'<p class="about">{e(chart["about"])}</p>' if chart["about"] else ""
     return (
         f'<figure data-chart="{name}" class="{chart["kind"]}">'
         f"<figcaption><h3>{e(chart['title'])}</h3>{about}</figcaption>"
-        f'<div class="plot"></div><details>{part(f"said-{name}", e(said(chart)), "summary")}'
+        f'<div class="plot"></div><details>{render_part(f"said-{name}", e(describe_chart(chart)), "summary")}'
         '<div class="numbers"></div></details></figure>'
     )
 
 
-def said(chart: Chart) -> str:
+def describe_chart(chart: Chart) -> str:
     """A chart's text alternative."""
     series = [s for s in chart["series"] if not s.get("faint")]
     y, many, unit = series[0]["y"], len(series) > 1, chart["unit"]
     if chart["kind"] == "stack":
-        return "; ".join(f"{s['name']} {number(s['y'][0], 2)} %" for s in series if s["y"][0] >= 0.5)
+        return "; ".join(f"{s['name']} {format_number(s['y'][0], 2)} %" for s in series if s["y"][0] >= 0.5)
     if chart["kind"] == "bars":
         what = "" if " " in chart["x"] else f"{chart['x']} "
         if len(y) <= 4 and not many:
-            every = (f"{what}{label}: {number(v)}" for label, v in zip(chart["labels"], y, strict=True))
+            every = (f"{what}{label}: {format_number(v)}" for label, v in zip(chart["labels"], y, strict=True))
             return f"{', '.join(every)} {unit}"
         tops = [(s["name"], max(s["y"]), chart["labels"][s["y"].index(max(s["y"]))]) for s in series]
-        return "; ".join(f"{f'{n}: m' if many else 'M'}ost at {what}{at}, {number(v)} {unit}" for n, v, at in tops)
+        return "; ".join(
+            f"{f'{n}: m' if many else 'M'}ost at {what}{at}, {format_number(v)} {unit}" for n, v, at in tops
+        )
     if len(series) > 4:
         highest = max(series, key=lambda s: float(s["y"][-1]))
-        return f"Highest at the end: {highest['name']}, {number(highest['y'][-1])}"
+        return f"Highest at the end: {highest['name']}, {format_number(highest['y'][-1])}"
     if chart.get("extremes"):
-        return "; ".join(f"{s['name']}: {number(min(s['y']), 3)} to {number(max(s['y']), 3)}" for s in series)
+        return "; ".join(
+            f"{s['name']}: {format_number(min(s['y']), 3)} to {format_number(max(s['y']), 3)}" for s in series
+        )
     if many:
-        return "At the end: " + ", ".join(f"{s['name']} {number(s['y'][-1])}" for s in series)
+        return "At the end: " + ", ".join(f"{s['name']} {format_number(s['y'][-1])}" for s in series)
     text = (
         "The mean: " * str(chart["title"]).startswith("Mean ")
-        + f"{number(y[0], 3)} at first, {number(y[-1], 3)} at the end"
+        + f"{format_number(y[0], 3)} at first, {format_number(y[-1], 3)} at the end"
     )
-    return text + (f"; between {number(min(y), 3)} and {number(max(y), 3)}" if len(y) > 2 else "")
+    return text + (f"; between {format_number(min(y), 3)} and {format_number(max(y), 3)}" if len(y) > 2 else "")
 
 
 # -- sections ----------------------------------------------------------------------------------------
 
 
-def content(runs: list[RunFiles], above: str = "") -> Content:
+def render_content(runs: list[RunFiles], above: str = "") -> Content:
     """The page of runs; those of one configuration are shown as one curve with an interval. `above`: HTML before it."""
-    by_group = groups(runs)
+    by_group = group_runs(runs)
     first = runs[0]
-    title = first.name if len(runs) == 1 else _several(runs)
+    title = first.name if len(runs) == 1 else _format_group_title(runs)
     page = Content(f"{title} - Slipstream")
     sections: dict[str, str] = {}
     pieces: list[str] = []
 
     def add(name: str, heading: str, inner: str) -> None:
         sections[name] = heading
-        pieces.append(section(name, heading, inner))
+        pieces.append(render_section(name, heading, inner))
 
-    def shown(name: str, heading: str, found: Iterable[Chart | None], before: str = "") -> None:
+    def add_chart_section(name: str, heading: str, found: Iterable[Chart | None], before: str = "") -> None:
         drawn = [c for c in found if c is not None]
         page.charts.update({c["name"]: c for c in drawn})
         if drawn or before:
-            inner = f'<div class="charts">{"".join(map(figure, drawn))}</div>' if drawn else ""
+            inner = f'<div class="charts">{"".join(map(render_figure, drawn))}</div>' if drawn else ""
             add(name, heading, before + inner)
 
-    def lines(specs: Sequence[charts.Lines]) -> list[Chart | None]:
-        return [charts.lines(spec, by_group) for spec in specs]
+    def make_line_charts(specs: Sequence[charts.Lines]) -> list[Chart | None]:
+        return [charts.make_line_chart(spec, by_group) for spec in specs]
 
-    terms, said_in_info = charts.named(runs)
-    shown("learning", "Learning", lines(charts.LEARNING))
-    if len(runs) == 1 and (tree := family(first.directory)):
-        add("population", "Population", part("family", tree))
+    terms, said_in_info = charts.list_run_specific_charts(runs)
+    add_chart_section("learning", "Learning", make_line_charts(charts.LEARNING))
+    if len(runs) == 1 and (tree := draw_family_tree(first.directory)):
+        add("population", "Population", render_part("family", tree))
     if len(runs) == 1:
-        shown("attempts", "Attempts", [], _list_attempts(first))
-        shown("episode", "One episode", charts.plot_episode(first))
-    shown("environment", "Means of the environment's info", lines(said_in_info))
-    shown("evaluation", "Evaluation", [charts.evaluation(by_group)], _evaluation(runs))
-    shown("self-play", "Self-play", [*lines(charts.SELF_PLAY), charts.scores(by_group)])
-    if len(runs) == 1 and (video := _video(first)):
+        add_chart_section("attempts", "Attempts", [], _list_attempts(first))
+        add_chart_section("episode", "One episode", charts.plot_episode(first))
+    add_chart_section("environment", "Means of the environment's info", make_line_charts(said_in_info))
+    add_chart_section("evaluation", "Evaluation", [charts.make_evaluation_chart(by_group)], _render_evaluation(runs))
+    add_chart_section(
+        "self-play", "Self-play", [*make_line_charts(charts.SELF_PLAY), charts.make_score_chart(by_group)]
+    )
+    if len(runs) == 1 and (video := _render_video(first)):
         add("video", "The policy at play", video)
-    shown("losses", "Losses", lines([*charts.LOSSES, *terms]))
-    early = [charts.phases(by_group), charts.staleness(by_group)]
-    shown("asynchrony", "Asynchrony", [*early, *lines(charts.ASYNCHRONY)])
-    shown("machine", "Machine", [*lines(charts.MACHINE), charts.workers(by_group)], _gpu(runs))
-    add("configuration", "Configuration", part("options", _options(by_group)))
-    add("log", "Log", part("lines", _log(runs)))
-    add("again", "Do it again", part("commands", _again(by_group)))
+    add_chart_section("losses", "Losses", make_line_charts([*charts.LOSSES, *terms]))
+    early = [charts.make_phase_chart(by_group), charts.make_staleness_chart(by_group)]
+    add_chart_section("asynchrony", "Asynchrony", [*early, *make_line_charts(charts.ASYNCHRONY)])
+    add_chart_section(
+        "machine",
+        "Machine",
+        [*make_line_charts(charts.MACHINE), charts.make_worker_chart(by_group)],
+        _render_gpu_figures(runs),
+    )
+    add("configuration", "Configuration", render_part("options", _render_options(by_group)))
+    add("log", "Log", render_part("lines", _log(runs)))
+    add("again", "Do it again", render_part("commands", _render_commands(by_group)))
     links = "".join(f'<a href="#{name}">{e(heading)}</a>' for name, heading in sections.items())
-    top = part("figures", _show_verdict(first) + _figures(first) if len(runs) == 1 else _runs(runs))
+    top = render_part(
+        "figures", _show_verdict(first) + _render_headline_figures(first) if len(runs) == 1 else _render_runs(runs)
+    )
     contents = f'<nav class="contents" aria-label="Contents">{links}</nav>'
-    page.html = "\n".join([above, _head(runs, by_group), top, contents, *pieces])
+    page.html = "\n".join([above, _render_head(runs, by_group), top, contents, *pieces])
     return page
 
 
-def _several(runs: list[RunFiles]) -> str:
-    env_names = {r.option("env") for r in runs}
+def _format_group_title(runs: list[RunFiles]) -> str:
+    env_names = {r.format_option("env") for r in runs}
     return f"{len(runs)} runs of {env_names.pop() if len(env_names) == 1 else f'{len(env_names)} environments'}"
 
 
-def _head(runs: list[RunFiles], by_group: Groups) -> str:
+def _render_head(runs: list[RunFiles], by_group: Groups) -> str:
     first = runs[0]
-    about = [first.option("env"), first.option("algorithm"), f"rule {first.option('update')}",
-             f"workers {first.option('workers')}, copies {first.option('copies')}"]  # fmt: skip
+    about = [
+        first.format_option("env"),
+        first.format_option("algorithm"),
+        f"rule {first.format_option('update')}",
+        f"workers {first.format_option('workers')}, copies {first.format_option('copies')}",
+    ]
     if len(runs) == 1:
-        title, about = first.name, [*about, f"seed {first.option('seed')}"]
-        state = badge(first) + (f' <span class="why">{e(first.why[:300])}</span>' if first.why else "")
+        title, about = first.name, [*about, f"seed {first.format_option('seed')}"]
+        state = render_badge(first) + (f' <span class="why">{e(first.why[:300])}</span>' if first.why else "")
     else:
-        title = _several(runs)
+        title = _format_group_title(runs)
         about = [f"{name} ({len(g)})" for name, g in by_group.items()]
         state = "Curves are interquartile means over seeds with their 95 % bootstrap intervals."
-    return part("head", f'<h1>{e(title)}</h1><p class="about">{e(" · ".join(about))}</p><p>{state}</p>', "header")
+    return render_part(
+        "head", f'<h1>{e(title)}</h1><p class="about">{e(" · ".join(about))}</p><p>{state}</p>', "header"
+    )
 
 
 def _show_verdict(left: RunFiles) -> str:
@@ -234,13 +253,17 @@ def _list_attempts(left: RunFiles) -> str:
     rows = [
         [
             f"{attempt['number']}: {attempt['name']}" + " (delivered)" * (attempt["number"] == state["best"]),
-            number(attempt["steps"]),
-            duration(attempt["seconds"]),
-            attempt["failure"] or number(attempt["score"]),
+            format_number(attempt["steps"]),
+            format_duration(attempt["seconds"]),
+            attempt["failure"] or format_number(attempt["score"]),
         ]
         for attempt in state.get("attempts", [])
     ]
-    return part("tried", table(["attempt", "steps", "time", "validation return"], rows, "Attempts")) if rows else ""
+    return (
+        render_part("tried", render_table(["attempt", "steps", "time", "validation return"], rows, "Attempts"))
+        if rows
+        else ""
+    )
 
 
 def _show_evaluation_details(evaluation: Json) -> str:
@@ -249,33 +272,33 @@ def _show_evaluation_details(evaluation: Json) -> str:
     text = f"<p>The policy is {e(str(Comparison(**against)))}.</p>" if against else ""
     sides |= {f", of {against['name']}": evaluation["against_info_ranges"]} if against else {}
     rows = [
-        [f"{name}{side}", *(number(ranges[name][key]) for key in ("min", "mean", "max"))]
+        [f"{name}{side}", *(format_number(ranges[name][key]) for key in ("min", "mean", "max"))]
         for name in sides[""]
         for side, ranges in sides.items()
         if name in ranges
     ]
-    return text + (table(["info, over all steps", "minimum", "mean", "maximum"], rows, "Info") if rows else "")
+    return text + (render_table(["info, over all steps", "minimum", "mean", "maximum"], rows, "Info") if rows else "")
 
 
-def _figures(left: RunFiles) -> str:
+def _render_headline_figures(left: RunFiles) -> str:
     """The headline figures."""
     m, s = left.metrics, left.summary
-    budget, elapsed = left.options.get("total_steps"), m.last("elapsed")
-    episodes = m.last("return_episodes")
-    solved = f"; solved at step {number(s['solved_at'])}" if s.get("solved_at") is not None else ""
-    over = f"mean of {number(episodes)} episodes{solved}" if episodes else "no episode has ended yet"
+    budget, elapsed = left.options.get("total_steps"), m.get_last("elapsed")
+    episodes = m.get_last("return_episodes")
+    solved = f"; solved at step {format_number(s['solved_at'])}" if s.get("solved_at") is not None else ""
+    over = f"mean of {format_number(episodes)} episodes{solved}" if episodes else "no episode has ended yet"
     shown = [
-        ("Return in training", number(m.last("return")), over),
-        ("Steps", number(m.last("steps")), f"of {number(budget)}"),
-        ("Training time", duration(elapsed), f"{number(m.last('updates'))} updates"),
-        ("Speed", number(m.speed), "steps a second"),
-        ("Waiting", percent(m.mean("wait_share")), "of the workers' time"),
-        ("Memory", f"{number(m.most('memory_mib'))} MiB", "at most"),
+        ("Return in training", format_number(m.get_last("return")), over),
+        ("Steps", format_number(m.get_last("steps")), f"of {format_number(budget)}"),
+        ("Training time", format_duration(elapsed), f"{format_number(m.get_last('updates'))} updates"),
+        ("Speed", format_number(m.speed), "steps a second"),
+        ("Waiting", format_percent(m.mean("wait_share")), "of the workers' time"),
+        ("Memory", f"{format_number(m.get_max('memory_mib'))} MiB", "at most"),
     ]
     if saved := left.checkpoints:
-        shown.append(("Checkpoint", number(float(saved[-1].name)), f"newest of {len(saved)}"))
-    restarts = m.last("restarts")
-    shown += [("Restarts", number(restarts), "workers that were replaced")] if restarts else []
+        shown.append(("Checkpoint", format_number(float(saved[-1].name)), f"newest of {len(saved)}"))
+    restarts = m.get_last("restarts")
+    shown += [("Restarts", format_number(restarts), "workers that were replaced")] if restarts else []
     return (
         '<dl class="figures">'
         + "".join(f"<div><dt>{a}</dt><dd><b>{b}</b><span>{c}</span></dd></div>" for a, b, c in shown)
@@ -283,40 +306,59 @@ def _figures(left: RunFiles) -> str:
     )
 
 
-def _runs(runs: list[RunFiles]) -> str:
+def _render_runs(runs: list[RunFiles]) -> str:
     rows = []
     for r in runs:
         m = r.metrics
-        rows.append([r.name, r.option("seed"), r.state, number(m.last("steps")), number(m.last("return")),
-                     number(m.most("return")), duration(m.last("elapsed")), number(m.speed),
-                     percent(m.mean("wait_share")), number(m.mean("staleness_mean"), 3)])  # fmt: skip
+        rows.append(
+            [
+                r.name,
+                r.format_option("seed"),
+                r.state,
+                format_number(m.get_last("steps")),
+                format_number(m.get_last("return")),
+                format_number(m.get_max("return")),
+                format_duration(m.get_last("elapsed")),
+                format_number(m.speed),
+                format_percent(m.mean("wait_share")),
+                format_number(m.mean("staleness_mean"), 3),
+            ]
+        )
     head = ["run", "seed", "state", "steps", "return", "best", "time", "steps/s", "waiting", "staleness"]
-    return table(head, rows, "Runs")
+    return render_table(head, rows, "Runs")
 
 
-def _evaluation(runs: list[RunFiles]) -> str:
+def _render_evaluation(runs: list[RunFiles]) -> str:
     rows = []
     for r in runs:
         if x := r.evaluation:
-            ends = f"{number(x.get('iqm_low'))} to {number(x.get('iqm_high'))}"
-            rows.append([r.name, number(x.get("steps")), number(x.get("episodes")), number(x.get("mean")),
-                         number(x.get("std")), f"{number(x.get('iqm'))} ({ends})",
-                         f"{number(x.get('minimum'))} to {number(x.get('maximum'))}",
-                         "deterministic" if x.get("deterministic") else "sampled"])  # fmt: skip
+            ends = f"{format_number(x.get('iqm_low'))} to {format_number(x.get('iqm_high'))}"
+            rows.append(
+                [
+                    r.name,
+                    format_number(x.get("steps")),
+                    format_number(x.get("episodes")),
+                    format_number(x.get("mean")),
+                    format_number(x.get("std")),
+                    f"{format_number(x.get('iqm'))} ({ends})",
+                    f"{format_number(x.get('minimum'))} to {format_number(x.get('maximum'))}",
+                    "deterministic" if x.get("deterministic") else "sampled",
+                ]
+            )
     head = ["run", "at step", "episodes", "mean", "std", "IQM (95 % interval)", "range", "actions"]
     if len(runs) == 1:  # whose name is known
         head, rows = head[1:], [row[1:] for row in rows]
     details = _show_evaluation_details(runs[0].evaluation) if len(runs) == 1 else ""
-    return part("evaluated", table(head, rows, "Evaluation") + details) if rows else ""
+    return render_part("evaluated", render_table(head, rows, "Evaluation") + details) if rows else ""
 
 
-def _gpu(runs: list[RunFiles]) -> str:
-    """What a comparison has measured of GPUs."""
+def _render_gpu_figures(runs: list[RunFiles]) -> str:
+    """Render the GPU measurements of a comparison."""
     measured = [(r, g) for r in runs if isinstance(g := read_json(r.directory / "compare.json").get("gpu"), float)]
     return "".join(f'<p class="about">{e(r.name)}: GPU busy {100 * g:.0f} % of the time</p>' for r, g in measured)
 
 
-def _video(left: RunFiles) -> str:
+def _render_video(left: RunFiles) -> str:
     """A run's newest video, embedded if it is small and the page is not live."""
     videos = [f for f in (left.directory / "videos").glob("*") if f.suffix in (".mp4", ".gif")]
     if not videos:
@@ -331,63 +373,75 @@ def _video(left: RunFiles) -> str:
     return f'<video controls muted playsinline aria-label="{what}" src="{data}"></video>'
 
 
-def _text(value: object) -> str:
+def _format_option(value: object) -> str:
     return json.dumps(value) if isinstance(value, dict | list | tuple | bool) or value is None else str(value)
 
 
-def _options(by_group: Groups) -> str:
-    """How a configuration differs from what was known to work and from the defaults; or groups from each other."""
+def _render_options(by_group: Groups) -> str:
+    """Render the options that differ from the preset and the defaults, or between groups."""
     firsts = {name: members[0] for name, members in by_group.items()}
     names = list(dict.fromkeys(k for r in firsts.values() for k in r.options))
-    rows = {n: [_text(r.options.get(n, "")) for r in firsts.values()] for n in names}
+    rows = {n: [_format_option(r.options.get(n, "")) for r in firsts.values()] for n in names}
     if len(firsts) > 1:
         differ = [[n, *values] for n, values in rows.items() if len(set(values)) > 1 and n != "seed"]
-        top = f"<p>In what they differ:</p>{table(['option', *firsts], differ, 'Options that differ')}"
+        top = f"<p>In what they differ:</p>{render_table(['option', *firsts], differ, 'Options that differ')}"
     else:
         (left,) = firsts.values()
         preset, default = left.standard
-        differ = [[n, _text(v), _text(preset.get(n)), _text(default.get(n))] for n, v in left.options.items()
-                  if n != "env" and default and (v != default.get(n) or v != preset.get(n))]  # fmt: skip
+        differ = [
+            [n, _format_option(v), _format_option(preset.get(n)), _format_option(default.get(n))]
+            for n, v in left.options.items()
+            if n != "env" and default and (v != default.get(n) or v != preset.get(n))
+        ]
         own = sum(row[1] != row[2] for row in differ)
         top = "<p>Every option has its default.</p>" if default else "<p>This version does not know its options.</p>"
         if differ:
             top = f"<p>{own} of {len(rows)} options were chosen for this run; preset or defaults gave the rest.</p>"
-            top += table(["option", "this run", "preset", "default"], differ, "Options that are not the defaults")
+            top += render_table(
+                ["option", "this run", "preset", "default"], differ, "Options that are not the defaults"
+            )
     head = ["option", *(firsts if len(firsts) > 1 else ["value"])]
-    every = table(head, ([n, *v] for n, v in rows.items()), "Options")
+    every = render_table(head, ([n, *v] for n, v in rows.items()), "Options")
     return f"{top}<details><summary>All {len(rows)} options</summary>{every}</details>"
 
 
 def _log(runs: list[RunFiles]) -> str:
     """Warnings and errors, and of a single run its last lines."""
     many = len(runs) > 1
-    rows = [([r.name] if many else []) + _line(line) for r in runs for line in r.log if line.get("level") != "info"]
+    rows = [
+        ([r.name] if many else []) + _format_log_row(line)
+        for r in runs
+        for line in r.log
+        if line.get("level") != "info"
+    ]
     head = (["run"] if many else []) + ["time", "who", "level", "message"]
-    top = table(head, rows[-LOG_LINES:], "Warnings and errors") if rows else "<p>No warnings and no errors.</p>"
+    top = render_table(head, rows[-LOG_LINES:], "Warnings and errors") if rows else "<p>No warnings and no errors.</p>"
     if many or not runs[0].log:
         return top
-    end = table(head, map(_line, runs[0].log[-LOG_LINES:]), "The end of the log")
+    end = render_table(head, map(_format_log_row, runs[0].log[-LOG_LINES:]), "The end of the log")
     return f"{top}<details><summary>The last {min(LOG_LINES, len(runs[0].log))} lines</summary>{end}</details>"
 
 
-def _line(line: Json) -> list[str]:
+def _format_log_row(line: Json) -> list[str]:
     when = line.get("time")
     clock = time.strftime("%H:%M:%S", time.localtime(when)) if isinstance(when, int | float) else ""
     who = "parent" if line.get("worker") is None else f"worker {line['worker']}"
     return [clock, who, str(line.get("level", "")), hide_folders(line["message"][-2000:])]
 
 
-def _words(line: str) -> str:
+def _render_command(line: str) -> str:
     """A command that is broken between its words, not at the hyphens in them."""
     return " ".join(f"<span>{e(word)}</span>" for word in line.split(" "))
 
 
-def _again(by_group: Groups) -> str:
+def _render_commands(by_group: Groups) -> str:
     firsts = [members[0] for members in by_group.values()]
     out = []
     for left in firsts:
         title = f"<h3>{e(left.name)}</h3>" if len(firsts) > 1 else ""
-        rows = "".join(f"<dt>{e(what)}</dt><dd><code>{_words(line)}</code></dd>" for what, line in commands(left))
+        rows = "".join(
+            f"<dt>{e(what)}</dt><dd><code>{_render_command(line)}</code></dd>" for what, line in list_commands(left)
+        )
         provided = (
             f"<p>Its {e(' and '.join(left.callables))} came from Python: only that program can train the same.</p>"
         )

@@ -14,13 +14,13 @@ from slipstream.commands.compare.one_run import read_json
 from slipstream.commands.report.metrics_file import Metrics
 from slipstream.config import registry
 from slipstream.config.files import read_config, run_from_dict, run_to_dict
-from slipstream.config.presets import has_preset, preset_for, preset_under
+from slipstream.config.presets import find_preset, find_preset_for_options, has_preset
 from slipstream.config.run import Run
 from slipstream.config.source_files import hide_folder
-from slipstream.config.values import KWARGS, Json, flat, nested
+from slipstream.config.values import KWARGS, Json, flatten_options, nest_options
 from slipstream.errors import ConfigError, nearest
 from slipstream.store import checkpoint
-from slipstream.store.run_lock import trainer
+from slipstream.store.run_lock import find_trainer
 from slipstream.system.desktop import join_command
 
 LOG_END = 2**18  # bytes of the log that are read
@@ -31,7 +31,7 @@ Options = dict[str, Any]
 
 @dataclass
 class RunFiles:
-    """One run.
+    """The contents of one run directory.
 
     Attributes:
         options: every option, as config.yaml has them.
@@ -58,14 +58,14 @@ class RunFiles:
         """The directory's own name."""
         return self.directory.name or self.directory.resolve().name
 
-    def option(self, name: str) -> str:
+    def format_option(self, name: str) -> str:
         """An option as text, empty where unknown."""
         return str(self.options.get(name, ""))
 
     @property
     def checkpoints(self) -> list[Path]:
         """Newest last."""
-        return checkpoint.found(self.directory)
+        return checkpoint.list_checkpoints(self.directory)
 
 
 def is_run(directory: Path) -> bool:
@@ -73,7 +73,7 @@ def is_run(directory: Path) -> bool:
     return (directory / "config.yaml").is_file()
 
 
-def near(directory: Path) -> str:
+def suggest_run(directory: Path) -> str:
     """A hint at a run, for a directory that is none: one in it, else that of the nearest name beside it."""
     for room, cutoff in ((directory, 0.0), (directory.parent, 0.5), (Path("runs"), 0.5)):
         there = [str(p) for p in room.iterdir() if is_run(p)] if room.is_dir() else []
@@ -83,29 +83,29 @@ def near(directory: Path) -> str:
 
 
 def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
-    """Everything that a run's page shows; `metrics` continues an earlier read.
+    """Read everything that a run's page shows; `metrics` continues an earlier read.
 
     Raises:
         ConfigError: there is no run.
     """
     if not is_run(directory):
-        raise ConfigError(f"{directory}: no run there{near(directory)}")
+        raise ConfigError(f"{directory}: no run there{suggest_run(directory)}")
     try:
-        options = flat(read_config(directory / "config.yaml"))
+        options = flatten_options(read_config(directory / "config.yaml"))
         options = {name: hide_folder(value) if isinstance(value, str) else value for name, value in options.items()}
     except ConfigError:  # being written, or damaged
         options = {}
     if metrics is None:
         metrics = Metrics(directory / "metrics.jsonl")
     else:
-        metrics.more()
+        metrics.read_new_lines()
     summary, log = read_json(directory / "summary.json"), log_end(directory)
-    state, why = state_of(directory, log, summary, metrics.last("steps"))
+    state, why = read_state(directory, log, summary, metrics.get_last("steps"))
     return RunFiles(
         directory=directory,
         options=options,
-        standard=standard(options),
-        callables=_callables(directory),
+        standard=get_default_options(options),
+        callables=_list_callables(directory),
         metrics=metrics,
         summary=summary,
         log=log,
@@ -115,38 +115,38 @@ def read_run(directory: Path, metrics: Metrics | None = None) -> RunFiles:
     )
 
 
-def _callables(directory: Path) -> list[str]:
+def _list_callables(directory: Path) -> list[str]:
     with suppress(OSError, ValueError, LookupError, TypeError):
         return list(json.loads((directory / "parts.json").read_text(encoding="utf-8"))[-1]["callables"])
     return []
 
 
-def built_in(option: str, name: object) -> bool:
+def is_built_in(option: str, name: object) -> bool:
     """Whether an algorithm or update rule is Slipstream's own. Reports import no other: that would run a run's code."""
     return name in registry.names(option)
 
 
-def outline(left: RunFiles) -> Run:
+def read_options_without_imports(left: RunFiles) -> Run:
     """A run's options, with a built-in algorithm or rule that has the same processes in the place of a custom one."""
     options = {name: value for name, value in left.options.items() if name not in KWARGS}
-    if not built_in("algorithm", options.get("algorithm")):
+    if not is_built_in("algorithm", options.get("algorithm")):
         options = {name: value for name, value in options.items() if not name.startswith("algo.")}
-        replay, learner = (left.metrics.last(name) is not None for name in ("replay_size", "policy_lag_mean"))
+        replay, learner = (left.metrics.get_last(name) is not None for name in ("replay_size", "policy_lag_mean"))
         options["algorithm"] = "dqn" if replay else "impala" if learner else "a3c"
-    if not built_in("update", options.get("update")):
-        options["update"] = "lock" if left.metrics.last("memory_server_mib") is None else "server"
-    return run_from_dict(nested(options))
+    if not is_built_in("update", options.get("update")):
+        options["update"] = "lock" if left.metrics.get_last("memory_server_mib") is None else "server"
+    return run_from_dict(nest_options(options))
 
 
-def standard(options: Options) -> tuple[Options, Options]:
-    """What a run would be by its preset, and by the defaults of its algorithm; both empty if it is not known here."""
+def get_default_options(options: Options) -> tuple[Options, Options]:
+    """Return the options of a run's preset and of its algorithm's defaults; both are empty if they are unknown."""
     env, algorithm = str(options.get("env")), str(options.get("algorithm"))
-    if not built_in("algorithm", algorithm):
+    if not is_built_in("algorithm", algorithm):
         return {}, {}
     try:
         provided, default = (
-            flat(run_to_dict(run_from_dict({**base, "env": env, "algorithm": algorithm}).as_new()))
-            for base in (preset_under(env, algorithm, options), {})
+            flatten_options(run_to_dict(run_from_dict({**base, "env": env, "algorithm": algorithm}).as_new()))
+            for base in (find_preset_for_options(env, algorithm, options), {})
         )
     except ConfigError:
         return {}, {}
@@ -169,9 +169,9 @@ def log_end(directory: Path) -> list[Json]:
     return lines
 
 
-def state_of(directory: Path, log: list[Json], summary: Json, steps: float | None) -> tuple[str, str]:
+def read_state(directory: Path, log: list[Json], summary: Json, steps: float | None) -> tuple[str, str]:
     """A run's state (running, finished, interrupted or failed) and the reason; `steps` is from its latest metrics."""
-    pid = trainer(directory)
+    pid = find_trainer(directory)
     if pid is not None:
         return "running", f"process {pid}"
     for line in reversed([line for line in log if line.get("worker") is None]):  # those of the parent
@@ -191,12 +191,12 @@ def state_of(directory: Path, log: list[Json], summary: Json, steps: float | Non
 # -- how to do it again ------------------------------------------------------------------------------
 
 
-def commands(left: RunFiles) -> list[tuple[str, str]]:
-    """What each command does, and the command: first the one that trains the same again."""
+def list_commands(left: RunFiles) -> list[tuple[str, str]]:
+    """List (purpose, command) pairs for a run, beginning with the command that repeats its training."""
     d = str(left.directory)
     again = []
     if not left.callables:  # a command line cannot hold Python objects
-        preset = left.standard[0] and has_preset(left.option("env"), left.option("algorithm"))
+        preset = left.standard[0] and has_preset(left.format_option("env"), left.format_option("algorithm"))
         if preset and not left.options.get("unit_invariant"):
             again.append(("Train the same again", train_command(left)))  # a derived one depends on the machine
         again.append(("The same from its file", join_command(["slipstream", "train", "--config", f"{d}/config.yaml"])))
@@ -204,37 +204,42 @@ def commands(left: RunFiles) -> list[tuple[str, str]]:
         again.append(("Execute this run again, bit for bit", join_command(["slipstream", "replay", d])))
     if left.checkpoints:
         again.append(("Measure its policy", join_command(["slipstream", "eval", d])))
-        again.append(("Go on with it", join_command(["slipstream", "resume", d, "--total-steps", str(_further(left))])))
+        again.append(
+            (
+                "Go on with it",
+                join_command(["slipstream", "resume", d, "--total-steps", str(_choose_resumed_budget(left))]),
+            )
+        )
     return again
 
 
-def _further(left: RunFiles) -> int:
+def _choose_resumed_budget(left: RunFiles) -> int:
     budget = int(left.options.get("total_steps") or 0)
     return budget if left.state in ("interrupted", "failed") else 2 * budget
 
 
 def train_command(left: RunFiles) -> str:
     """`slipstream train` with every option that the preset does not have."""
-    env, algorithm, preset = left.option("env"), left.option("algorithm"), left.standard[0]
+    env, algorithm, preset = left.format_option("env"), left.format_option("algorithm"), left.standard[0]
     words = ["slipstream", "train", env]
-    if algorithm != preset_for(env).get("algorithm", Run.algorithm):
+    if algorithm != find_preset(env).get("algorithm", Run.algorithm):
         words += ["--algorithm", algorithm]
     for name, value in left.options.items():
         if name in ("env", "algorithm") or preset.get(name, math.nan) == value:
             continue
         words.append(f"--{name.replace('_', '-')}")
-        words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _many(value) else [value])
+        words += [json.dumps(value)] if isinstance(value, dict) else map(str, value if _is_sequence(value) else [value])
     return join_command(words)
 
 
-def _many(value: object) -> bool:
+def _is_sequence(value: object) -> bool:
     return isinstance(value, list | tuple)
 
 
 # -- the same configuration --------------------------------------------------------------------------
 
 
-def groups(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
+def group_runs(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
     """Runs of one configuration together, whatever their seeds; named by the options in which they differ."""
     grouped: dict[str, list[RunFiles]] = {}
     for left in runs:

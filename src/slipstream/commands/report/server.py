@@ -19,16 +19,18 @@ from urllib.parse import parse_qs, quote, unquote, urlsplit
 
 from slipstream.commands.report import control, listing
 from slipstream.commands.report.metrics_file import Metrics
-from slipstream.commands.report.page import Content, content, document, e, part
+from slipstream.commands.report.page import Content, e, render_content, render_document, render_part
 from slipstream.commands.report.run_files import is_run, read_run
 from slipstream.errors import ConfigError
 
 PORTS = range(6007, 6027)  # the first that is free, unless another is asked for
 SAFE = {
-    "Cache-Control": "no-store", "Referrer-Policy": "no-referrer", "X-Content-Type-Options": "nosniff",
+    "Cache-Control": "no-store",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
-}  # fmt: skip
-KEPT = 32  # runs whose metrics are cached, so that only new lines are read
+}
+MAX_CACHED_RUNS = 32  # runs whose metrics are cached, so that only new lines are read
 ORDERS: dict[str, tuple[Callable[[Path], int], str]] = {
     "stop": (control.stop, "Asked process {} to stop: it saves a checkpoint first."),
     "checkpoint": (control.save, "Asked process {} for a checkpoint: the log will name it."),
@@ -70,7 +72,7 @@ class Dashboard(ThreadingHTTPServer):
         if not isinstance(error, ConnectionError | TimeoutError):
             print(f"slipstream: dashboard: {type(error).__name__}: {error}", file=sys.stderr)
 
-    def answers_to(self, host: str) -> bool:
+    def accepts_host(self, host: str) -> bool:
         """Whether a `Host` header names this server; guards against DNS rebinding."""
         name = urlsplit(f"//{host}").hostname or ""
         names = {"localhost", self.host.lower()}
@@ -90,22 +92,24 @@ class Dashboard(ThreadingHTTPServer):
             raise ConfigError(f"there is no run {name!r} here")
         return directory
 
-    def page(self, name: str) -> Content:
+    def render_page(self, name: str) -> Content:
         """The page of one run as it is now."""
         directory = self.run(name)
         with self.guard:
             known = self.metrics.pop(directory, None) or Metrics(directory / "metrics.jsonl")
             self.metrics[directory] = known
-            while len(self.metrics) > KEPT:
+            while len(self.metrics) > MAX_CACHED_RUNS:
                 self.metrics.pop(next(iter(self.metrics)))
             left = read_run(directory, known)
             buttons = ""
             if left.state == "running":
-                buttons = ('<button type="button" data-do="checkpoint">Checkpoint now</button>'
-                           '<button type="button" data-do="stop">Stop</button>')  # fmt: skip
+                buttons = (
+                    '<button type="button" data-do="checkpoint">Checkpoint now</button>'
+                    '<button type="button" data-do="stop">Stop</button>'
+                )
             back = f'<a href="/?token={self.token}">← all runs</a>'
-            bar = part("bar", back + buttons, "nav", 'class="bar-top"') + '<p id="answer" role="status"></p>'
-            return content([left], bar)
+            bar = render_part("bar", back + buttons, "nav", 'class="bar-top"') + '<p id="answer" role="status"></p>'
+            return render_content([left], bar)
 
 
 def _is_address(host: str, kind: str) -> bool:
@@ -116,7 +120,7 @@ def _is_address(host: str, kind: str) -> bool:
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One request."""
+    """The handler of one HTTP request."""
 
     server: Dashboard
     timeout = 30
@@ -126,43 +130,43 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         """Serve a page, or under `/live` its current content unless that is unchanged."""
-        if not self._allowed():
+        if not self._authorize_request():
             return
         path = unquote(urlsplit(self.path).path)
         live, path = path.startswith("/live/"), path.removeprefix("/live")
         try:
-            mark, build = self._page(path)
+            mark, build = self._route_page(path)
             if live and mark and self.headers.get("If-None-Match") == mark:
                 self._send(304, "")
                 return
             content = build()
         except ConfigError as error:
-            self._say(404, str(error))
+            self._send_error_page(404, str(error))
         except Exception as error:  # an unexpected file must not break the other pages
-            self._say(500, f"This page cannot be made: {type(error).__name__}: {error}")
+            self._send_error_page(500, f"This page cannot be made: {type(error).__name__}: {error}")
         else:
             if live:
                 data = {"title": content.title, "html": content.html, "charts": content.charts}
                 self._send(200, json.dumps(data, allow_nan=False), "application/json", {"ETag": mark})
             else:
-                self._send(200, document(content, f"/live{quote(path)}"))
+                self._send(200, render_document(content, f"/live{quote(path)}"))
 
-    def _page(self, path: str) -> tuple[str, Callable[[], Content]]:
-        """What changes when a page does (empty: unknown), and what makes it.
+    def _route_page(self, path: str) -> tuple[str, Callable[[], Content]]:
+        """Return a tag that changes with a page (empty if unknown), and the function that renders the page.
 
         Raises:
             ConfigError: there is no such page.
         """
         dashboard, name = self.server, path.removeprefix("/run/")
         if path == "/":
-            return "", partial(dashboard.rows.content, dashboard.root, dashboard.token)
+            return "", partial(dashboard.rows.render_content, dashboard.root, dashboard.token)
         if name == path:
             raise ConfigError(f"There is no page {path!r} here.")
-        return f'"{listing.stamp(dashboard.run(name))}"', partial(dashboard.page, name)
+        return f'"{listing.stamp(dashboard.run(name))}"', partial(dashboard.render_page, name)
 
     def do_POST(self) -> None:
         """Send a command to a run."""
-        if not self._allowed():
+        if not self._authorize_request():
             return
         name, _, order = unquote(urlsplit(self.path).path).removeprefix("/run/").rpartition("/")
         try:
@@ -174,30 +178,32 @@ class Handler(BaseHTTPRequestHandler):
             code, message = 409, str(error)
         self._send(code, json.dumps({"message": message}), "application/json")
 
-    def _allowed(self) -> bool:
+    def _authorize_request(self) -> bool:
         """Check a request's host, origin and token (for a POST, in its header), and reject it if one is wrong."""
         host, origin = self.headers.get("Host", ""), self.headers.get("Origin")
-        if not self.server.answers_to(host):
-            self._say(403, f"This dashboard is not {host!r}.")
+        if not self.server.accepts_host(host):
+            self._send_error_page(403, f"This dashboard is not {host!r}.")
             return False
         foreign = self.headers.get("Sec-Fetch-Site") == "cross-site" and self.command == "POST"  # a link may lead here
         if foreign or (origin is not None and origin != f"http://{host}"):
-            self._say(403, "Cross-site requests are not allowed.")
+            self._send_error_page(403, "Cross-site requests are not allowed.")
             return False
         provided = self.headers.get("X-Slipstream-Token")
         if provided is None and self.command == "GET":
             provided = parse_qs(urlsplit(self.path).query).get("token", [""])[0]
         if not hmac.compare_digest((provided or "").encode(), self.server.token.encode()):
-            self._say(403, "Open the address that `slipstream dashboard` has printed: it ends with a token.")
+            self._send_error_page(
+                403, "Open the address that `slipstream dashboard` has printed: it ends with a token."
+            )
             return False
         return True
 
-    def _say(self, code: int, text: str) -> None:
+    def _send_error_page(self, code: int, text: str) -> None:
         """Send an error as a page, or as JSON to a script."""
         if self.headers.get("X-Slipstream-Token") is not None:
             self._send(code, json.dumps({"message": text}), "application/json")
             return
-        self._send(code, document(Content("Slipstream", f"<h1>Slipstream</h1><p>{e(text)}</p>")))
+        self._send(code, render_document(Content("Slipstream", f"<h1>Slipstream</h1><p>{e(text)}</p>")))
 
     def _send(self, code: int, text: str, kind: str = "text/html", more: dict[str, str] | None = None) -> None:
         data = text.encode(errors="replace")
@@ -228,6 +234,7 @@ def start(root: Path, host: str, port: int | None) -> Dashboard:
             why = error.strerror or str(error)
             if not isinstance(error, socket.gaierror) and number != wanted[-1]:
                 continue
-            raise ConfigError(f"dashboard: cannot listen at {host}:{number}: {os.fsdecode(why)}; "
-                              "--port 0 takes any free port") from None  # fmt: skip
+            raise ConfigError(
+                f"dashboard: cannot listen at {host}:{number}: {os.fsdecode(why)}; --port 0 takes any free port"
+            ) from None
     raise AssertionError("there is always a port to try")

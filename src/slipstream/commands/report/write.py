@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from slipstream.commands.report.page import content, document
+from slipstream.commands.report.page import render_content, render_document
 from slipstream.commands.report.run_files import read_run
 from slipstream.errors import ConfigError
 from slipstream.store.checkpoint import write_file
@@ -24,7 +24,7 @@ def report(runs: Sequence[str | os.PathLike[str]], out: str | os.PathLike[str] |
     """
     if not runs:
         raise ConfigError("report: which run? For example: slipstream report runs/CartPole-v1-a3c-…")
-    page = document(content([read_run(Path(run)) for run in dict.fromkeys(map(str, runs))]))
+    page = render_document(render_content([read_run(Path(run)) for run in dict.fromkeys(map(str, runs))]))
     file = Path(out) if out else Path(runs[0]) / "report.html"
     try:
         write_file(file, page.encode(errors="replace"))

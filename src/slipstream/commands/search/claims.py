@@ -1,4 +1,4 @@
-"""Which trials of a search are running now, in any process: each holds a file lock, which a kill releases too."""
+"""Tracks the running trials of a search across processes. Each holds a file lock, which a kill releases too."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ class Claims:
         self.folder.mkdir(parents=True, exist_ok=True)
 
     @contextmanager
-    def exclusive(self) -> Iterator[None]:
-        """While no other process starts a trial."""
+    def hold_lock(self) -> Iterator[None]:
+        """Hold the lock that keeps other processes from starting a trial."""
         with (self.folder / "search").open("ab") as file:
             if not lock_file(file.fileno()):
                 raise ConfigError(f"out: the file system of {self.folder.parent} has no locks; choose another --out")
@@ -32,7 +32,7 @@ class Claims:
         lock_file(file.fileno())
         return file
 
-    def running(self, trial: int) -> bool:
+    def is_running(self, trial: int) -> bool:
         """Whether a living process has claimed a trial."""
         with (self.folder / str(trial)).open("ab") as file:
             try:

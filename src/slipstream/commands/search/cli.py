@@ -14,17 +14,17 @@ from slipstream.commands.arguments import EnvName
 from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
 from slipstream.commands.search import results
-from slipstream.commands.search.metrics import metric_of
+from slipstream.commands.search.metrics import parse_metric
 from slipstream.commands.search.study import Search, open_study
 from slipstream.commands.train_options import Mapping, train_options
 from slipstream.config.checks import check_run
-from slipstream.config.machine import usable_cores
-from slipstream.config.registry import short_name
+from slipstream.config.machine import count_usable_cores
+from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
-from slipstream.config.search_ranges import ranges_of
+from slipstream.config.search_ranges import get_search_space
 from slipstream.config.values import Json
-from slipstream.errors import ConfigError, Interrupted, shell_word
-from slipstream.training.trials.on_cluster import capacity
+from slipstream.errors import ConfigError, Interrupted, quote_shell_word
+from slipstream.training.trials.on_cluster import measure_capacity
 from slipstream.training.trials.runner import TrialRunner
 
 
@@ -106,28 +106,39 @@ def search_command(arguments: list[str]) -> int:
 
 def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Json:
     """Search, check the best on fresh seeds, write them; returns the figures."""
-    metric, save = metric_of(options.metric), Path(options.save)
-    results.may_write(save)
+    metric, save = parse_metric(options.metric), Path(options.save)
+    results.check_overwrite(save)
     asked = ["--algo", options.algo] if options.algo else []
     budget = ["--total-steps", str(options.total_steps)] if options.total_steps else []
     provided, _ = train_options([options.env, *asked, *more, *budget])
     cluster = provided.cluster
     provided = dataclasses.replace(provided, cluster="")  # trials are distributed, not their workers
     base = dataclasses.replace(
-        provided, target_return=metric.score, seed=options.seed,
-        record=False, watch=dataclasses.replace(provided.watch, tensorboard=False, checkpoint_every=0.0),
-    )  # fmt: skip
+        provided,
+        target_return=metric.score,
+        seed=options.seed,
+        record=False,
+        watch=dataclasses.replace(provided.watch, tensorboard=False, checkpoint_every=0.0),
+    )
     check_run(base)
-    ranges = ranges_of(base, options.ranges)
-    name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{base.env.split(':')[-1]}-{short_name(base.algorithm)}")
+    ranges = get_search_space(base, options.ranges)
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", f"search-{base.env.split(':')[-1]}-{shorten_name(base.algorithm)}")
     directory = Path(options.out) if options.out else Path("runs") / name
     same = {
-        "env": base.env, "algorithm": base.algorithm, "metric": options.metric, "total steps": base.total_steps,
-        "ranges": {n: list(vars(r).values()) for n, r in ranges.items()}, "options": more,
-    }  # fmt: skip
-    cores, largest, gpus = capacity(cluster, base.device) if cluster else (usable_cores(), usable_cores(), 0)
-    jobs = options.jobs or (1 if base.exclusive else max(1, cores // base.worker_count) if _joint(base) else cores)
-    one = _workers(base, max(1, min(largest, cores // jobs)))
+        "env": base.env,
+        "algorithm": base.algorithm,
+        "metric": options.metric,
+        "total steps": base.total_steps,
+        "ranges": {n: list(vars(r).values()) for n, r in ranges.items()},
+        "options": more,
+    }
+    cores, largest, gpus = (
+        measure_capacity(cluster, base.device) if cluster else (count_usable_cores(), count_usable_cores(), 0)
+    )
+    jobs = options.jobs or (
+        1 if base.exclusive else max(1, cores // base.worker_count) if _has_joint_batch(base) else cores
+    )
+    one = _choose_trial_workers(base, max(1, min(largest, cores // jobs)))
     study = open_study(directory, same, metric)
     work = Search(
         study,
@@ -139,11 +150,11 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
         cluster=bool(cluster),
         gpus=gpus and 1 / math.ceil(jobs / gpus),
     )
-    tell(f"{len(ranges)} options of {short_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
-    again = f"the same command resumes the search in {shell_word(directory)}"
+    tell(f"{len(ranges)} options of {shorten_name(base.algorithm)}, {jobs} trials at a time, in {directory}")
+    again = f"the same command resumes the search in {quote_shell_word(directory)}"
     try:
         work.carry_out(options.trials, jobs, options.max_seconds)
-        best = results.best_trials(study, ranges, metric)
+        best = results.rank_trials(study, ranges, metric)
         if not best:
             raise ConfigError(f"search: no trial came to its end; {again}, with more --trials or --max-seconds")
         candidates = best[: max(1, options.check)]
@@ -154,28 +165,31 @@ def search(options: Options, more: list[str], tell: Callable[[str], None]) -> Js
         raise Interrupted.by(e, f"; {again}") from None
     for file in {save, directory / "best.yaml"}:
         results.write_preset(file, provided, candidates[0], metric)
-    shares = results.importances(study)
+    shares = results.compute_importances(study)
     results.draw(directory / "options.png", study, ranges, metric, shares)
-    for line in ["", *results.table(candidates, shares, metric)]:
+    for line in ["", *results.format_table(candidates, shares, metric)]:
         tell(line)
     tell(f"\nbest settings: {save}\npicture: {directory / 'options.png'}")
-    tell(f"next:\n  slipstream train --config {shell_word(save)}")
+    tell(f"next:\n  slipstream train --config {quote_shell_word(save)}")
     return {
-        "directory": str(directory), "best": str(save), "trials": len(work.finished()), "importances": shares,
+        "directory": str(directory),
+        "best": str(save),
+        "trials": len(work.list_finished_trials()),
+        "importances": shares,
         "candidates": [dataclasses.asdict(c) for c in candidates],
-    }  # fmt: skip
+    }
 
 
-def _joint(base: Run) -> bool:
+def _has_joint_batch(base: Run) -> bool:
     """Whether the batch would change with the number of workers."""
     return base.workers not in (0, "auto") and (base.update_rule.meets or base.processes.is_scheduled)
 
 
-def _workers(base: Run, workers: int) -> Run:
+def _choose_trial_workers(base: Run, workers: int) -> Run:
     """A trial's fraction of the cores; it keeps the workers of a joint batch, and the actors of a learner."""
     base = base.with_learners(workers)
     return (
         base
-        if _joint(base) or (base.processes.has_learner and base.workers)
+        if _has_joint_batch(base) or (base.processes.has_learner and base.workers)
         else dataclasses.replace(base, workers=workers)
     )

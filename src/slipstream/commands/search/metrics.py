@@ -10,7 +10,7 @@ from typing import Literal
 from slipstream.errors import ConfigError, unknown
 from slipstream.training.session.result import Result
 
-LATE = 2.0  # a run that misses the score counts this multiple of its length, and more the farther it is off
+MISS_PENALTY = 2.0  # a run that misses the score counts this multiple of its length, and more the farther it is off
 
 
 @dataclass(frozen=True)
@@ -21,15 +21,15 @@ class Metric:
 
     @property
     def direction(self) -> Literal["minimize", "maximize"]:
-        """Which values are better, as Optuna calls it."""
+        """Optuna's name for the direction of optimization."""
         return "maximize" if self.score is None else "minimize"
 
     @property
     def unit(self) -> str:
-        """What a value is."""
+        """The unit of the metric."""
         return "mean return" if self.score is None else f"seconds to {self.score:g}"
 
-    def of(self, result: Result) -> float:
+    def score_run(self, result: Result) -> float:
         """The value of a whole run."""
         mean = result.mean_return if math.isfinite(result.mean_return) else -1e9
         if self.score is None:
@@ -38,18 +38,18 @@ class Metric:
         if reached is not None:
             return float(reached)
         missing = min(1.0, max(0.0, self.score - mean) / (abs(self.score) + abs(mean) + 1e-9))
-        return result.seconds * (LATE + missing)
+        return result.seconds * (MISS_PENALTY + missing)
 
     def on_the_way(self, mean_return: float) -> float:
         """The intermediate value that the pruner uses, in the same direction."""
         return mean_return if self.score is None else -mean_return
 
-    def better(self, a: float, b: float) -> bool:
+    def is_better(self, a: float, b: float) -> bool:
         """Whether `a` is better than `b`."""
         return a > b if self.score is None else a < b
 
 
-def metric_of(text: str) -> Metric:
+def parse_metric(text: str) -> Metric:
     """`return`, or `wall-time-to SCORE`.
 
     Raises:

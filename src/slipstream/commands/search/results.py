@@ -10,23 +10,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from slipstream.commands.search.metrics import Metric
-from slipstream.commands.search.study import Tell, shorter
+from slipstream.commands.search.study import Tell, format_value
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.request import SEARCH_HEADING
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
-from slipstream.config.values import Json, flat, nested
+from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.config.yaml_files import to_yaml
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.store.checkpoint import write_file
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 if TYPE_CHECKING:
     import optuna
 
-FRESH = 1000  # seeds from here on are those of the check
+FIRST_CHECK_SEED = 1000  # seeds from here on are those of the check
 
 
 @dataclass
@@ -40,11 +40,11 @@ class Checked:
 
     @property
     def median(self) -> float:
-        """Of the fresh seeds; of the trial where there are none."""
+        """The median over the fresh seeds, or the trial's own value if there are none."""
         return statistics.median(self.again) if self.again else self.value
 
 
-def best_trials(study: optuna.Study, ranges: dict[str, Range | Choice], metric: Metric) -> list[Checked]:
+def rank_trials(study: optuna.Study, ranges: dict[str, Range | Choice], metric: Metric) -> list[Checked]:
     """Whole trials, best first; settings that were tried twice count once."""
     from optuna.trial import TrialState
 
@@ -61,25 +61,25 @@ def check_again(
     candidates: list[Checked], base: Run, metric: Metric, seeds: int, directory: Path, tell: Tell, runner: TrialRunner
 ) -> None:
     """Run each on fresh seeds, with the workers that a run has, and put the best first; done ones are not run again."""
-    for seed in range(FRESH, FRESH + seeds):
+    for seed in range(FIRST_CHECK_SEED, FIRST_CHECK_SEED + seeds):
         for c in candidates:
             place = directory / "checks" / f"{c.number:04d}-{seed}"
             if (place / "value.json").exists():
                 c.again.append(json.loads((place / "value.json").read_text(encoding="utf-8")))
                 continue
-            options = run_from_dict({**nested(c.chosen), "seed": seed}, base)
+            options = run_from_dict({**nest_options(c.chosen), "seed": seed}, base)
             for n in range(2, 1000):  # an interrupted directory is left untouched
                 if not place.exists():
                     break
                 place = place.with_name(f"{c.number:04d}-{seed}.{n}")
-            c.again.append(metric.of(runner.train_one(Trial(f"trial {c.number}", options, place))))
+            c.again.append(metric.score_run(runner.train_one(Trial(f"trial {c.number}", options, place))))
             write_file(place / "value.json", json.dumps(c.again[-1]).encode())
             tell(f"trial {c.number} again, seed {seed}: {metric.unit} {c.again[-1]:.1f}")
     candidates.sort(key=lambda c: c.median, reverse=metric.direction == "maximize")
 
 
-def may_write(file: Path) -> None:
-    """Reject to overwrite what is not of a search.
+def check_overwrite(file: Path) -> None:
+    """Refuse to overwrite a file that no search has written.
 
     Raises:
         ConfigError: the file is somebody's.
@@ -92,20 +92,22 @@ def may_write(file: Path) -> None:
 
 def write_preset(file: Path, base: Run, best: Checked, metric: Metric) -> None:
     """The options that differ from the defaults, for `slipstream train --config`."""
-    run = run_from_dict(nested(best.chosen), base)
-    plain = flat(run_to_dict(run_from_dict({"algorithm": run.algorithm})))
+    run = run_from_dict(nest_options(best.chosen), base)
+    plain = flatten_options(run_to_dict(run_from_dict({"algorithm": run.algorithm})))
     values = {
-        n: v for n, v in flat(run_to_dict(run)).items() if v != plain[n] or n in ("env", "algorithm", *best.chosen)
+        n: v
+        for n, v in flatten_options(run_to_dict(run)).items()
+        if v != plain[n] or n in ("env", "algorithm", *best.chosen)
     }
-    again = f", on fresh seeds {', '.join(f'{figure(v)}' for v in best.again)}" if best.again else ""
-    head = f"{SEARCH_HEADING} {base.env}`: {metric.unit} {figure(best.value)}{again}.\n"
+    again = f", on fresh seeds {', '.join(f'{format_figure(v)}' for v in best.again)}" if best.again else ""
+    head = f"{SEARCH_HEADING} {base.env}`: {metric.unit} {format_figure(best.value)}{again}.\n"
     try:
-        write_file(file, (head + to_yaml(nested(values))).encode())
+        write_file(file, (head + to_yaml(nest_options(values))).encode())
     except OSError as e:
         raise RunFailed(f"{file}: {e.strerror}") from None
 
 
-def importances(study: optuna.Study) -> dict[str, float]:
+def compute_importances(study: optuna.Study) -> dict[str, float]:
     """Hyperparameter importances that sum to 1, largest first; empty with too few trials."""
     import optuna
 
@@ -119,8 +121,8 @@ def importances(study: optuna.Study) -> dict[str, float]:
     return {name: float(share) for name, share in weights.items()}
 
 
-def table(candidates: list[Checked], shares: dict[str, float], metric: Metric) -> list[str]:
-    """Lines for the terminal: the candidates, and what mattered."""
+def format_table(candidates: list[Checked], shares: dict[str, float], metric: Metric) -> list[str]:
+    """Format the candidates and the importance of each hyperparameter for the terminal."""
     names = list(candidates[0].chosen)
     head = [
         "trial",
@@ -130,11 +132,13 @@ def table(candidates: list[Checked], shares: dict[str, float], metric: Metric) -
     ]
     rows = [
         [
-            str(c.number), f"{figure(c.value)}", *([" ".join(f"{figure(v)}" for v in c.again)] if c.again else []),
-            *(shorter(c.chosen[n]) for n in names),
+            str(c.number),
+            f"{format_figure(c.value)}",
+            *([" ".join(f"{format_figure(v)}" for v in c.again)] if c.again else []),
+            *(format_value(c.chosen[n]) for n in names),
         ]
         for c in candidates
-    ]  # fmt: skip
+    ]
     widths = [max(len(row[i]) for row in [head, *rows]) for i in range(len(head))]
     lines = ["  ".join(word.ljust(w) for word, w in zip(row, widths, strict=True)).rstrip() for row in [head, *rows]]
     mattered = ", ".join(f"{n.rpartition('.')[2]} {100 * share:.0f} %" for n, share in shares.items())

@@ -17,18 +17,18 @@ from slipstream.commands.search.metrics import Metric
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.run import Run
 from slipstream.config.search_ranges import Choice, Range
-from slipstream.config.values import Json, flat, nested
+from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.errors import ConfigError, SlipstreamError
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 if TYPE_CHECKING:
     import optuna
 
 JOURNAL = "search.journal"
-LOOKS = 20  # intermediate reports per trial
-HOPELESS = 5  # a search ends if this many first trials all fail
+REPORTS_PER_TRIAL = 20  # intermediate reports per trial
+MAX_INITIAL_FAILURES = 5  # a search ends if this many first trials all fail
 Tell = Callable[[str], None]
 
 
@@ -53,13 +53,16 @@ def open_study(directory: Path, same: Json, metric: Metric) -> optuna.Study:
     warnings.filterwarnings("ignore", category=optuna.exceptions.ExperimentalWarning)
     file = directory / JOURNAL
     # An early return says little about the final one, so only the worst quarter is pruned, in the second half.
-    pruner = optuna.pruners.PercentilePruner(75.0, n_startup_trials=4, n_warmup_steps=LOOKS // 2)
+    pruner = optuna.pruners.PercentilePruner(75.0, n_startup_trials=4, n_warmup_steps=REPORTS_PER_TRIAL // 2)
     try:
         directory.mkdir(parents=True, exist_ok=True)
         study = optuna.create_study(
-            study_name="slipstream", storage=JournalStorage(JournalFileBackend(str(file))), load_if_exists=True,
-            direction=metric.direction, pruner=pruner,
-        )  # fmt: skip
+            study_name="slipstream",
+            storage=JournalStorage(JournalFileBackend(str(file))),
+            load_if_exists=True,
+            direction=metric.direction,
+            pruner=pruner,
+        )
     except OSError as e:
         raise ConfigError(f"{file}: {e.strerror}") from None
     except (ValueError, KeyError, RuntimeError) as e:
@@ -76,7 +79,7 @@ def open_study(directory: Path, same: Json, metric: Metric) -> optuna.Study:
     return study
 
 
-def sampler(seed: int, trial: int) -> optuna.samplers.BaseSampler:
+def make_sampler(seed: int, trial: int) -> optuna.samplers.BaseSampler:
     """The sampler of one trial. With one seed for a whole process, a resumed search would repeat its first trials."""
     import optuna
 
@@ -88,24 +91,35 @@ class Search:
     """Carries out trials, several at a time."""
 
     def __init__(
-        self, study: optuna.Study, base: Run, ranges: dict[str, Range | Choice], metric: Metric, directory: Path,
-        tell: Tell, cluster: bool = False, gpus: float = 0.0,
-    ) -> None:  # fmt: skip
+        self,
+        study: optuna.Study,
+        base: Run,
+        ranges: dict[str, Range | Choice],
+        metric: Metric,
+        directory: Path,
+        tell: Tell,
+        cluster: bool = False,
+        gpus: float = 0.0,
+    ) -> None:
         """`gpus`: the fraction of a GPU that a trial asks of the cluster."""
         self.study, self.base, self.ranges, self.metric = study, base, ranges, metric
         self.directory, self.tell, self.cluster = directory, tell, cluster
         self.claims, self.gpus, self.runner = Claims(directory), gpus, TrialRunner(warn=self._warn)
 
     def carry_out(self, trials: int, jobs: int, seconds: float) -> None:
-        """Try until there are so many trials, or for so long.
+        """Run trials until there are `trials` of them or `seconds` have passed.
 
         Raises:
             ConfigError: none of the first trials could be run; says why.
         """
         end = time.monotonic() + (seconds or float("inf"))
 
-        def work(_: int) -> None:
-            while not self.runner.stopping.is_set() and time.monotonic() < end and len(self.finished()) < trials:
+        def run_trials(_: int) -> None:
+            while (
+                not self.runner.stopping.is_set()
+                and time.monotonic() < end
+                and len(self.list_finished_trials()) < trials
+            ):
                 if started := self._start(trials):
                     trial, chosen, claim = started
                     with claim:
@@ -115,9 +129,9 @@ class Search:
 
         self.runner.jobs = jobs
         with self.runner:
-            self.runner.map(work, range(jobs))
+            self.runner.map(run_trials, range(jobs))
 
-    def finished(self) -> list[Any]:
+    def list_finished_trials(self) -> list[Any]:
         """Trials that have finished, been pruned or failed; interrupted ones do not count."""
         return [t for t in self.study.get_trials(deepcopy=False) if {"value", "error"} & set(t.user_attrs)]
 
@@ -125,19 +139,19 @@ class Search:
         """A new trial with its options and its claim; None if enough are finished or running in all processes."""
         from optuna.trial import TrialState
 
-        with self.claims.exclusive():
+        with self.claims.hold_lock():
             # a trial finishes before its claim ends: this order counts it at least once
             unfinished = self.study.get_trials(deepcopy=False, states=(TrialState.RUNNING,))
-            running = [t for t in unfinished if self.claims.running(t.number)]
-            counted = {t.number: t for t in [*running, *self.finished()]}
+            running = [t for t in unfinished if self.claims.is_running(t.number)]
+            counted = {t.number: t for t in [*running, *self.list_finished_trials()]}
             if len(counted) >= trials:
                 return None
             waiting = self.study.get_trials(deepcopy=False, states=(TrialState.WAITING,))
             if not any("known" in t.user_attrs for t in [*counted.values(), *waiting]):  # the preset is a candidate
-                now = flat(run_to_dict(self.base))
-                known = {name: range_.nearest(now[name]) for name, range_ in self.ranges.items()}
+                now = flatten_options(run_to_dict(self.base))
+                known = {name: range_.find_nearest(now[name]) for name, range_ in self.ranges.items()}
                 self.study.enqueue_trial(known, user_attrs={"known": True})
-            self.study.sampler = sampler(self.base.seed, len(self.study.get_trials(deepcopy=False)))
+            self.study.sampler = make_sampler(self.base.seed, len(self.study.get_trials(deepcopy=False)))
             trial = self.study.ask()
             chosen = {name: range_.suggest(trial, name) for name, range_ in self.ranges.items()}
             return trial, chosen, self.claims.claim(trial.number)
@@ -153,9 +167,9 @@ class Search:
             if self.runner.stopping.is_set() or time.monotonic() > end:
                 ended = "stopped"
                 return "the search ends"
-            due = steps * LOOKS >= (looks + 1) * self.base.total_steps
+            due = steps * REPORTS_PER_TRIAL >= (looks + 1) * self.base.total_steps
             if due and steps < self.base.total_steps and mean_return == mean_return:
-                looks = steps * LOOKS // self.base.total_steps
+                looks = steps * REPORTS_PER_TRIAL // self.base.total_steps
                 trial.report(self.metric.on_the_way(mean_return), looks)
                 if trial.should_prune() and "known" not in trial.user_attrs:  # what comes out is at least that
                     ended = "pruned"
@@ -163,7 +177,7 @@ class Search:
             return ""
 
         try:
-            options = run_from_dict(nested(chosen), self.base)
+            options = run_from_dict(nest_options(chosen), self.base)
             place = self.directory / "trials" / f"{trial.number:04d}"
             asked = Trial(f"trial {trial.number}", options, place, should_stop=should_stop)
             result = self.runner.train(asked, self.cluster, self.gpus)
@@ -173,7 +187,7 @@ class Search:
             self.tell(f"trial {trial.number}: failed: {str(e).splitlines()[0]}")
             self._give_up()
             return
-        value = self.metric.of(result)
+        value = self.metric.score_run(result)
         trial.set_user_attr("seconds", result.seconds)
         if ended == "stopped":
             self.study.tell(trial, state=optuna.trial.TrialState.FAIL)
@@ -181,8 +195,8 @@ class Search:
         trial.set_user_attr("value", value)
         state = optuna.trial.TrialState.PRUNED if ended else optuna.trial.TrialState.COMPLETE
         self.study.tell(trial, None if ended else value, state=state)
-        shown = ", ".join(f"{name.rpartition('.')[2]} {shorter(v)}" for name, v in chosen.items())
-        how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {figure(value)}"
+        shown = ", ".join(f"{name.rpartition('.')[2]} {format_value(v)}" for name, v in chosen.items())
+        how = f"pruned at step {result.steps:,}" if ended else f"{self.metric.unit} {format_figure(value)}"
         self.tell(f"trial {trial.number}: {how}  ({shown})")
 
     def _warn(self, trial: str, text: str) -> None:
@@ -191,13 +205,13 @@ class Search:
 
     def _give_up(self) -> None:
         """Raise ConfigError if nothing works."""
-        ended = self.finished()
+        ended = self.list_finished_trials()
         errors = [t.user_attrs["error"] for t in ended if "error" in t.user_attrs]
-        if len(errors) >= HOPELESS and len(errors) == len(ended):
+        if len(errors) >= MAX_INITIAL_FAILURES and len(errors) == len(ended):
             self.runner.stopping.set()
             raise ConfigError(f"search: all of the first {len(errors)} trials failed; the last: {errors[-1]}")
 
 
-def shorter(value: object) -> str:
+def format_value(value: object) -> str:
     """A value in a table."""
     return f"{value:.3g}" if isinstance(value, float) else str(value)

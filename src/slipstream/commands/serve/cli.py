@@ -10,7 +10,7 @@ from pathlib import Path
 
 from slipstream.commands.serve.server import Server, listen
 from slipstream.commands.serve.services import Acting, Learning
-from slipstream.commands.train_options import asked_for
+from slipstream.commands.train_options import parse_train_arguments
 from slipstream.config.run import EXTERNAL, Run
 from slipstream.errors import ConfigError, Interrupted
 from slipstream.training.external.agent import Agent
@@ -27,7 +27,7 @@ answer from that policy without learning. The protocol is one JSON object in eac
 'Simulators in other programs'."""
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("slipstream serve", "%(prog)s [POLICY] [options]", ABOUT, allow_abbrev=False)
     parser.add_argument("--port", type=int, default=5555, help="default: 5555; 0: a free one, which is printed")
     parser.add_argument("--host", default="127.0.0.1", help="any but loopback needs a token; nothing is encrypted")
@@ -39,7 +39,7 @@ def _parser() -> argparse.ArgumentParser:
 
 def main(arguments: list[str]) -> Result | None:
     """Serve until the run ends or a signal comes; returns the result of training."""
-    a, rest = _parser().parse_known_args(arguments)
+    a, rest = _build_parser().parse_known_args(arguments)
     token = a.token or os.environ.get("SLIPSTREAM_TOKEN", "")
     if rest and not rest[0].startswith("-"):
         if rest[1:] or a.wait:
@@ -50,7 +50,7 @@ def main(arguments: list[str]) -> Result | None:
         return None
     if a.sample:
         raise ConfigError("--sample: is for `slipstream serve POLICY`; training always samples its actions")
-    asked = asked_for([EXTERNAL, *rest], "slipstream serve")
+    asked = parse_train_arguments([EXTERNAL, *rest], "slipstream serve")
     parsed = asked.parsed
     own = {"run": parsed.run, "show": "json" if parsed.json else parsed.show, "notify": parsed.notify, "wait": a.wait}
     read_external_request(asked.settings, None)  # refuses bad options before a client connects

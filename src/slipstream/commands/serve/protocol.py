@@ -13,18 +13,18 @@ from slipstream.commands.serve.dialects import drop_empty, flatten_array, read_s
 from slipstream.commands.serve.spaces import read_space
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import Space
-from slipstream.errors import ArgumentError, ConfigError, brief, one_line, unknown
+from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, format_one_line, unknown
 from slipstream.training.external.episode import AgentEpisode
 
 VERSION = 1
-DEEPEST = 16  # levels of nesting
+MAX_DEPTH = 16  # levels of nesting
 GREETING = frozenset(("protocol", "observations", "actions", "token"))
 STEP = frozenset(("obs", "reward", "terminated", "truncated", "action_mask", "info"))
 ENCODER = json.JSONEncoder(default=lambda value: value.tolist())
 
 
 class Service(Protocol):
-    """What answers the clients: an agent that learns, or a trained policy."""
+    """The backend that answers clients: an agent that learns, or a trained policy."""
 
     learns: bool
 
@@ -55,12 +55,12 @@ class Conversation:
         self.episode: AgentEpisode | None = None
 
     def answer(self, line: bytes) -> bytes:
-        """The line in answer to a line. Raises only what has ended the run."""
+        """Answer one request line. Only an error that has ended the run is raised."""
         try:
             message = self._check_keys(_parse(line))
             return encode(self._step(message) if self.admitted else self._greet(message))
         except ArgumentError as e:
-            self.on_refusal(why := one_line(e, 600))
+            self.on_refusal(why := format_one_line(e, 600))
             return encode({"error": why})
 
     def _check_keys(self, message: Json) -> Json:
@@ -83,7 +83,9 @@ class Conversation:
         if self.token and not hmac.compare_digest(ascii(read_scalar(message.get("token"))), ascii(self.token)):
             raise ArgumentError("token: is missing or wrong")
         if read_scalar(message.get("protocol")) != VERSION:
-            raise ArgumentError(f"protocol: {brief(message.get('protocol'))}, but this server speaks {VERSION}")
+            raise ArgumentError(
+                f"protocol: {abbreviate_value(message.get('protocol'))}, but this server speaks {VERSION}"
+            )
         try:
             self.service.admit(*(read_space(message.get(name), name) for name in ("observations", "actions")))
         except ConfigError as e:
@@ -93,7 +95,7 @@ class Conversation:
 
     def _step(self, message: Json) -> Json:
         obs, reward, info = message.get("obs"), message.get("reward"), read_scalars(message.get("info"))
-        terminated, truncated = _flag(message, "terminated"), _flag(message, "truncated")
+        terminated, truncated = _parse_flag(message, "terminated"), _parse_flag(message, "truncated")
         episode = self.episode or self.service.episode()
         if terminated or truncated:
             episode.end(obs, reward, terminated=terminated, info=info)
@@ -101,7 +103,7 @@ class Conversation:
             return {"training": self.service.training}
         if obs is None:
             raise ArgumentError("obs: is missing")
-        action = episode.act(obs, reward, action_mask=_mask(message.get("action_mask")), info=info)
+        action = episode.act(obs, reward, action_mask=_parse_mask(message.get("action_mask")), info=info)
         self.episode = episode
         ended = self.service.learns and not self.service.training
         return {"action": action, "training": False} if ended else {"action": action}
@@ -115,38 +117,38 @@ def encode(answer: Json) -> bytes:
 def _parse(line: bytes) -> Json:
     try:
         message = json.loads(line.decode().lstrip("\ufeff"))
-        if line.count(b"[") + line.count(b"{") > DEEPEST and _too_deep(message):
+        if line.count(b"[") + line.count(b"{") > MAX_DEPTH and _is_too_deep(message):
             raise RecursionError
     except RecursionError:
-        raise ArgumentError(f"the line is nested deeper than the limit of {DEEPEST} levels") from None
+        raise ArgumentError(f"the line is nested deeper than the limit of {MAX_DEPTH} levels") from None
     except json.JSONDecodeError as e:
         before, after = e.doc[max(0, e.pos - 30) : e.pos], e.doc[e.pos : e.pos + 30]
         raise ArgumentError(f"the line is not JSON: {e.msg}, between {before!r} and {after!r}") from None
     except ValueError as e:
         raise ArgumentError(f"the line is not JSON: {e}") from None
     if not isinstance(message, dict):
-        raise ArgumentError(f"the line is not a JSON object: {brief(message)}")
+        raise ArgumentError(f"the line is not a JSON object: {abbreviate_value(message)}")
     return drop_empty(message)
 
 
-def _too_deep(message: object) -> bool:
+def _is_too_deep(message: object) -> bool:
     level: list[Any] = [[message]]
-    for _ in range(DEEPEST + 1):
+    for _ in range(MAX_DEPTH + 1):
         items = (item for each in level for item in (each.values() if type(each) is dict else each))
         level = [item for item in items if type(item) in (list, dict)]
     return bool(level)
 
 
-def _flag(message: Json, name: str) -> bool:
+def _parse_flag(message: Json, name: str) -> bool:
     if (value := read_scalar(message.get(name))) not in (None, True, False):
-        raise ArgumentError(f"{name}: {brief(value)} is neither true nor false")
+        raise ArgumentError(f"{name}: {abbreviate_value(value)} is neither true nor false")
     return bool(value)
 
 
-def _mask(mask: object) -> Any:
+def _parse_mask(mask: object) -> Any:
     if mask is None:
         return None
     flags = flatten_array(mask)
     if not all(flag in (True, False) for flag in flags):
-        raise ArgumentError(f"action_mask: {brief(mask)} is not an array of true and false, or of 1 and 0")
+        raise ArgumentError(f"action_mask: {abbreviate_value(mask)} is not an array of true and false, or of 1 and 0")
     return np.array(flags, bool)

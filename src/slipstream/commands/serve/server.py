@@ -16,7 +16,7 @@ from slipstream.commands.serve.protocol import Conversation, Service, encode
 from slipstream.errors import ConfigError
 
 LONGEST_LINE = 4 * 2**20  # bytes
-MOST_CLIENTS = 256
+MAX_CLIENTS = 256
 GREETING_SECONDS = 60.0  # within which a client must be admitted
 FAREWELL_SECONDS = 30.0  # for which clients may finish their episodes after training
 MAX_NOTICES = 30  # of connections, and of the kinds of refusal
@@ -32,7 +32,7 @@ def listen(host: str, port: int, token: str) -> socket.socket:
         family, *_, address = min(addresses, key=lambda entry: entry[0] != socket.AF_INET)
         if not (token or ipaddress.ip_address(address[0]).is_loopback):
             raise ConfigError(f"host: {host} is not loopback, so it needs a token: set SLIPSTREAM_TOKEN, or --token")
-        return socket.create_server(address, family=family, backlog=MOST_CLIENTS)
+        return socket.create_server(address, family=family, backlog=MAX_CLIENTS)
     except (OSError, UnicodeError) as e:
         raise ConfigError(f"port: cannot listen on {host}:{port}: {e}") from None
 
@@ -67,7 +67,7 @@ class Server:
         if host == "127.0.0.1":  # a client's localhost may be either address
             with suppress(OSError):
                 listeners.append(socket.create_server(("::1", port), family=socket.AF_INET6))
-        servers = [await loop.create_server(lambda: _Client(self), sock=s, backlog=MOST_CLIENTS) for s in listeners]
+        servers = [await loop.create_server(lambda: _Client(self), sock=s, backlog=MAX_CLIENTS) for s in listeners]
         print(f"listening on {host}:{port}", flush=True)
         try:
             while not (self.failure or stopped() or finished()):
@@ -96,8 +96,8 @@ class _Client(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
-        if len(self.server.clients) >= MOST_CLIENTS:
-            return self._dismiss(f"the limit of {MOST_CLIENTS} connections is reached")
+        if len(self.server.clients) >= MAX_CLIENTS:
+            return self._dismiss(f"the limit of {MAX_CLIENTS} connections is reached")
         self.server.clients.add(self)
         self.server.report_connection(self.number, "has joined")
         connection = transport.get_extra_info("socket")
@@ -123,9 +123,9 @@ class _Client(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self.received += data
         if b"\n" in data or len(self.received) > LONGEST_LINE:
-            self._next_line()
+            self._process_next_line()
 
-    def _next_line(self) -> None:
+    def _process_next_line(self) -> None:
         if self.transport.is_closing():
             return
         line, whole, rest = self.received.partition(b"\n")
@@ -136,7 +136,7 @@ class _Client(asyncio.Protocol):
         if self.blocked or b"\n" in rest:  # the other clients come first
             self.transport.pause_reading()
             if not self.blocked:
-                asyncio.get_running_loop().call_soon(self._next_line)
+                asyncio.get_running_loop().call_soon(self._process_next_line)
         else:
             self.transport.resume_reading()
 
@@ -157,7 +157,7 @@ class _Client(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self.blocked = False
-        asyncio.get_running_loop().call_soon(self._next_line)
+        asyncio.get_running_loop().call_soon(self._process_next_line)
 
     def eof_received(self) -> None:
         if self.received.strip():

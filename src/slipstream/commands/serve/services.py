@@ -1,4 +1,4 @@
-"""What `slipstream serve` answers with: an agent that learns, or a trained policy."""
+"""The backends of `slipstream serve`: an agent that learns, or a trained policy."""
 
 from __future__ import annotations
 

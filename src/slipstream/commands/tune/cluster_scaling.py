@@ -17,7 +17,7 @@ from slipstream.config.values import Json
 from slipstream.training.session.worker_trials import Trial
 
 SIZES = ((1, 1), (2, 2), (4, 2), (16, 4), (64, 8), (256, 16), (1024, 64))  # workers and nodes predicted
-LARGE = 1 << 24  # bytes of a message that shows the bandwidth
+BANDWIDTH_PROBE_BYTES = 1 << 24  # bytes of a message that shows the bandwidth
 
 
 @dataclass(frozen=True)
@@ -40,12 +40,12 @@ def measure_link(calls: int = 50) -> Link:
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    from slipstream.training.cluster.connection import cores
+    from slipstream.training.cluster.connection import count_node_cores
 
-    others = [node for node in cores() if node]
+    others = [node for node in count_node_cores() if node]
     if not others:
         return Link()
-    small, handling, rates, much = [], [], [], np.zeros(LARGE, np.uint8)
+    small, handling, rates, much = [], [], [], np.zeros(BANDWIDTH_PROBE_BYTES, np.uint8)
     for node in others:
         place = NodeAffinitySchedulingStrategy(node, soft=False)
         there: Any = ray.remote(Echo).options(num_cpus=0, scheduling_strategy=place).remote()
@@ -60,7 +60,7 @@ def measure_link(calls: int = 50) -> Link:
         for _ in range(3):
             at = time.perf_counter()
             ray.get(there.size.remote(much))
-            rates.append(LARGE / max(1e-6, time.perf_counter() - at - small[-1]))
+            rates.append(BANDWIDTH_PROBE_BYTES / max(1e-6, time.perf_counter() - at - small[-1]))
         ray.kill(there)
     return Link(median(small), median(handling), median(rates), len(others))
 
@@ -69,13 +69,13 @@ class Echo:
     """Answers on another node."""
 
     def size(self, message: Any) -> int:
-        """How much came."""
+        """Return the size of the received message."""
         return len(message)
 
 
 @dataclass(frozen=True)
 class Work:
-    """What the parts of a run cost, by each message: a rollout, or a gradient."""
+    """The costs of a run's processes per message, which is a rollout or a gradient."""
 
     samples: float
     """Environment steps."""
@@ -91,7 +91,7 @@ class Work:
     """Updates that are made of it."""
 
 
-def work_of(run: Run, trials: list[Trial]) -> Work:
+def estimate_costs(run: Run, trials: list[Trial]) -> Work:
     """Costs from the trials: the workers' from the smallest trial, the learner's from the busiest."""
     samples = float(run.copies * getattr(run.algo, "rollout_steps", 1))
     few = min(trials, key=lambda t: (t.workers, t.copies))
@@ -100,14 +100,18 @@ def work_of(run: Run, trials: list[Trial]) -> Work:
     hub = busy.shares.get("learner_busy_share", busy.shares.get("server_busy_share", 0.0)) / many
     up = busy.bytes_per_second / many
     return Work(
-        samples, few.workers * (1 - few.wait_share) / messages, hub, up, 4.0 * busy.parameters,
+        samples,
+        few.workers * (1 - few.wait_share) / messages,
+        hub,
+        up,
+        4.0 * busy.parameters,
         busy.updates_per_second / many,
-    )  # fmt: skip
+    )
 
 
 @dataclass(frozen=True)
 class Prediction:
-    """Of a run of so many workers on so many nodes."""
+    """The predicted speed for a number of workers and nodes."""
 
     workers: int
     nodes: int
@@ -120,8 +124,8 @@ class Prediction:
     """The bottleneck: workers, learning or network."""
 
 
-def under_way(run: Run, workers: int) -> int:
-    """Messages of each of so many workers that may have been sent and not learned from."""
+def count_messages_in_flight(run: Run, workers: int) -> int:
+    """Count the messages that each worker may have sent before they are learned from."""
     run = replace(run, workers=workers)
     if run.processes.has_learner and not run.has_replay:
         return max(1, run.slots_per_actor)
@@ -129,7 +133,7 @@ def under_way(run: Run, workers: int) -> int:
 
 
 def predict(work: Work, link: Link, workers: int, nodes: int, waiting: int = 1) -> Prediction:
-    """A run with a core for each worker; one of the nodes is this machine. `waiting`: see `under_way`."""
+    """Predict a run with a core per worker, this machine among its nodes. `waiting`: see `count_messages_in_flight`."""
     others, far = nodes - 1, 1 - 1 / nodes
     exchange = max(link.latency, others * link.handling) if others else 0.0  # seconds from one to the next of a node
     rates = {"workers": workers / work.turn, "learning": 1 / max(1e-9, work.hub)}
@@ -146,9 +150,9 @@ def predict(work: Work, link: Link, workers: int, nodes: int, waiting: int = 1) 
     return Prediction(workers, nodes, messages * work.samples, updates * age, sent * 3600 / 1e9, limit)
 
 
-def scaling(run: Run, trials: list[Trial], link: Link, tell: Callable[[str], None]) -> Json:
-    """Say what larger clusters would do; returns the same as values."""
-    work = work_of(run, trials)
+def predict_scaling(run: Run, trials: list[Trial], link: Link, tell: Callable[[str], None]) -> Json:
+    """Print the predicted speed of larger clusters, and return the same figures."""
+    work = estimate_costs(run, trials)
     asked = f"{link.nodes} other nodes" if link.nodes != 1 else "the other node"
     tell("")
     tell(
@@ -156,7 +160,9 @@ def scaling(run: Run, trials: list[Trial], link: Link, tell: Callable[[str], Non
         + (f"(measured, {asked})" if link.nodes else "(no other node to measure: usual numbers)")
     )
     tell(f"{'workers':>7} {'nodes':>5} {'steps/s':>11} {'staleness':>9} {'GB/hour':>8}  held back by")
-    predictions = [predict(work, link, workers, nodes, under_way(run, workers)) for workers, nodes in SIZES]
+    predictions = [
+        predict(work, link, workers, nodes, count_messages_in_flight(run, workers)) for workers, nodes in SIZES
+    ]
     for p in predictions:
         numbers = (
             f"{p.workers:>7,} {p.nodes:>5} {p.steps_per_second:>11,.0f} {p.staleness:>9.1f} {p.gb_per_hour:>8,.0f}"

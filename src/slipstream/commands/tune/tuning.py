@@ -16,27 +16,27 @@ from typing import Any
 
 from slipstream.commands.arguments import EnvName
 from slipstream.commands.parsing import parse_known_options
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training.assembly.user_objects import user_objects_of
+from slipstream.training.assembly.user_objects import collect_user_objects
 from slipstream.training.session.worker_trials import (
-    LENGTHENINGS,
+    DURATION_FACTORS,
     Trial,
-    critical_batch_of,
+    estimate_critical_batch,
+    list_worker_counts,
     measure_trial,
     recommend,
-    worker_counts,
 )
 from slipstream.training.trials import trial as trials
 
 COPIES = (1, 2, 4, 8, 16, 32)
 PROXY = "steps_per_second / (1 + samples_per_update * (1 + staleness) / critical_batch)"
-BAR = 40  # characters of the longest bar
+BAR_WIDTH = 40  # characters of the longest bar
 
 
-def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: float, env: object = None) -> Trial:
+def run_trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: float, env: object = None) -> Trial:
     """Train with the options of `run` for some seconds in a directory that is removed.
 
     Args:
@@ -49,13 +49,13 @@ def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: f
     Raises:
         ConfigError: the environment is so slow that a trial shows nothing.
     """
-    objects = user_objects_of(env or run.env, None)
+    objects = collect_user_objects(env or run.env, None)
     if measured := measure_trial(
         lambda options, place: train(trials.Trial("trial", options, place, objects)), run, seconds, critical_batch
     ):
         return measured
     raise ConfigError(
-        f"seconds: {seconds} is too short, even {LENGTHENINGS[-1]}-fold: {run.worker_count} workers with "
+        f"seconds: {seconds} is too short, even {DURATION_FACTORS[-1]}-fold: {run.worker_count} workers with "
         f"{run.copies} copies made no update that could be measured"
     )
 
@@ -63,7 +63,7 @@ def trial(train: Callable[..., Any], run: Run, seconds: float, critical_batch: f
 # -- the full form ---------------------------------------------------------------------------------
 
 
-def middle(trials: list[Trial]) -> Trial:
+def compute_median_trial(trials: list[Trial]) -> Trial:
     """The median of repeats of one setting, number by number."""
     first = trials[0]
     numbers = ("steps_per_second", "updates_per_second", "wait_share", "staleness", "bytes_per_second")
@@ -73,10 +73,17 @@ def middle(trials: list[Trial]) -> Trial:
 
 
 def tune(
-    train: Callable[..., Any], run: Run, *, workers: Iterable[int], copies: Iterable[int] = COPIES,
-    seconds: float = 2.0, repeats: int = 1, critical_batch: float | None = None,
-    said: Callable[[Trial], None] = lambda _: None, env: object = None,
-) -> list[Trial]:  # fmt: skip
+    train: Callable[..., Any],
+    run: Run,
+    *,
+    workers: Iterable[int],
+    copies: Iterable[int] = COPIES,
+    seconds: float = 2.0,
+    repeats: int = 1,
+    critical_batch: float | None = None,
+    said: Callable[[Trial], None] = lambda _: None,
+    env: object = None,
+) -> list[Trial]:
     """Try every combination of workers and parallel environments; `said` receives each result.
 
     Raises:
@@ -90,7 +97,7 @@ def tune(
             raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
     if not seconds > 0:
         raise ConfigError(f"seconds: {seconds} is not positive")
-    critical = critical_batch if critical_batch is not None else critical_batch_of(run)
+    critical = critical_batch if critical_batch is not None else estimate_critical_batch(run)
     if not critical > 0:
         raise ConfigError(f"critical_batch: {critical} is not positive")
     tried = []
@@ -99,8 +106,8 @@ def tune(
             times = []
             for _ in range(repeats):
                 options = dataclasses.replace(run, workers=n, copies=c)
-                times.append(trial(train, options, seconds, critical, env))
-            tried.append(middle(times))
+                times.append(run_trial(train, options, seconds, critical, env))
+            tried.append(compute_median_trial(times))
             said(tried[-1])
     except Interrupted as e:
         raise Interrupted.by(e, "; nothing is recommended") from None
@@ -146,24 +153,30 @@ def parse(arguments: list[str]) -> tuple[Options, list[str]]:
     return options, [options.env, *rest]
 
 
-def command(options: Options, train: Callable[..., Any], run: Run, tell: Callable[[str], None]) -> Json:
+def run_command(options: Options, train: Callable[..., Any], run: Run, tell: Callable[[str], None]) -> Json:
     """Tune and print each line; returns the object for --json."""
-    cores = usable_cores()
+    cores = count_usable_cores()
     if run.cluster:
-        from slipstream.training.cluster.connection import connect, gpus_of_workers
+        from slipstream.training.cluster.connection import connect, count_required_gpus
 
-        cores = connect(run.cluster, gpus_of_workers(run))
-    counts = worker_counts(options.max_workers, cores)
+        cores = connect(run.cluster, count_required_gpus(run))
+    counts = list_worker_counts(options.max_workers, cores)
     settings = len(counts) * len(set(options.copies)) * options.repeats
     steps = getattr(run.algo, "rollout_steps", None)
     rollouts = f"rollouts of {steps} steps, " if steps else ""
     tell(f"{run.env}: {run.algorithm}, {run.update}, {rollouts}{cores} cores; {settings} trials of {options.seconds} s")
     tell(HEAD)
     trials = tune(
-        train, run, workers=counts, copies=options.copies, seconds=options.seconds, repeats=options.repeats,
-        critical_batch=options.critical_batch, said=lambda t: tell(row(t)),
-    )  # fmt: skip
-    for line in ("", *curve(trials), *explain(trials, run.update)):
+        train,
+        run,
+        workers=counts,
+        copies=options.copies,
+        seconds=options.seconds,
+        repeats=options.repeats,
+        critical_batch=options.critical_batch,
+        said=lambda t: tell(format_row(t)),
+    )
+    for line in ("", *draw_curve(trials), *explain(trials, run.update)):
         tell(line)
     best = recommend(trials)
     more: Json = {}
@@ -172,13 +185,20 @@ def command(options: Options, train: Callable[..., Any], run: Run, tell: Callabl
     elif run.cluster:
         from slipstream.commands.tune import cluster_scaling
 
-        more = {"cluster": cluster_scaling.scaling(run, trials, cluster_scaling.measure_link(), tell)}
+        more = {"cluster": cluster_scaling.predict_scaling(run, trials, cluster_scaling.measure_link(), tell)}
     return more | {
-        "env": run.env, "algorithm": run.algorithm, "update": run.update, "cores": cores, "seconds": options.seconds,
-        "repeats": options.repeats, "critical_batch": best.critical_batch, "proxy": PROXY,
-        "trials": [t.to_dict() for t in trials], "recommended": {"workers": best.workers, "copies": best.copies},
+        "env": run.env,
+        "algorithm": run.algorithm,
+        "update": run.update,
+        "cores": cores,
+        "seconds": options.seconds,
+        "repeats": options.repeats,
+        "critical_batch": best.critical_batch,
+        "proxy": PROXY,
+        "trials": [t.to_dict() for t in trials],
+        "recommended": {"workers": best.workers, "copies": best.copies},
         "options": f"--workers {best.workers} --copies {best.copies}",
-    }  # fmt: skip
+    }
 
 
 # -- what is shown ---------------------------------------------------------------------------------
@@ -187,26 +207,26 @@ HEAD = f"{'workers':>7} {'copies':>6} {'steps/s':>10} {'updates/s':>9} {'samples
 HEAD += f"{'staleness':>9} {'progress/s':>10}"
 
 
-def row(t: Trial) -> str:
-    """One line of the table under `HEAD`."""
+def format_row(t: Trial) -> str:
+    """Format one row of the table under `HEAD`."""
     return (
         f"{t.workers:>7} {t.copies:>6} {t.steps_per_second:>10,.0f} {t.updates_per_second:>9,.1f} {t.samples:>14,.0f} "
         f"{100 * t.wait_share:>6.1f} % {t.staleness:>9.2f} {t.progress:>10,.0f}"
     )
 
 
-def curve(trials: list[Trial]) -> list[str]:
+def draw_curve(trials: list[Trial]) -> list[str]:
     """A bar of progress a line, and within it the part of `.` that a perfect batch would add in steps/s."""
     most = max(t.steps_per_second for t in trials)
     lines = []
     for t in trials:
-        full, part = (round(BAR * x / most) for x in (t.steps_per_second, t.progress))
+        full, part = (round(BAR_WIDTH * x / most) for x in (t.steps_per_second, t.progress))
         lines.append(f"{t.workers:>4} x {t.copies:<4} {'#' * part}{'.' * (full - part)}")
     return lines
 
 
 def explain(trials: list[Trial], update: str) -> list[str]:
-    """What was recommended and why."""
+    """Explain which setting is recommended, and why."""
     best, critical = recommend(trials), trials[0].critical_batch
     fastest = max(trials, key=lambda t: t.steps_per_second)
     waiting = {"sync": "for the other workers", "server": "for the server"}.get(update, "for the lock")

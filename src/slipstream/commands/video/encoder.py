@@ -25,7 +25,7 @@ FASTEST_GIF = 50.0  # frames a second: browsers show shorter delays than 0.02 s 
 
 
 def check(out: Path) -> None:
-    """Reject what cannot be written, before anything is played.
+    """Reject an output path that cannot be written, before any episode is played.
 
     Raises:
         ConfigError: another suffix, a missing extra, or a directory.
@@ -41,7 +41,7 @@ def check(out: Path) -> None:
 
 
 @contextmanager
-def written(out: Path, fps: float) -> Iterator[Film]:
+def open_video(out: Path, fps: float) -> Iterator[Film]:
     """A writer of frames; the file gets its name at the end, and is removed on failure.
 
     Raises:
@@ -86,7 +86,7 @@ class Film:
         try:
             cast(BinaryIO, self.process.stdin).write(frame.tobytes())
         except BrokenPipeError:
-            raise self._failed() from None
+            raise self._make_ffmpeg_error() from None
         self.frames += 1
 
     def _start(self, height: int, width: int) -> subprocess.Popen[bytes]:
@@ -97,27 +97,45 @@ class Film:
         except RuntimeError as e:
             raise ConfigError(f"a video needs ffmpeg: {e}") from None
         return subprocess.Popen(
-            [program, "-y", "-v", "error", "-f", "rawvideo", "-pix_fmt", "rgb24", "-s", f"{width}x{height}",
-             "-r", f"{self.fps:.10g}", "-i", "-", *KINDS[self.path.suffix], str(self.path.resolve())],
-            stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=self.said,
+            [
+                program,
+                "-y",
+                "-v",
+                "error",
+                "-f",
+                "rawvideo",
+                "-pix_fmt",
+                "rgb24",
+                "-s",
+                f"{width}x{height}",
+                "-r",
+                f"{self.fps:.10g}",
+                "-i",
+                "-",
+                *KINDS[self.path.suffix],
+                str(self.path.resolve()),
+            ],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=self.said,
             start_new_session=True,  # Ctrl-C must reach this process only
             creationflags=OWN_GROUP_FLAGS,
-        )  # fmt: skip
+        )
 
-    def _failed(self) -> RunFailed:
+    def _make_ffmpeg_error(self) -> RunFailed:
         cast(subprocess.Popen[bytes], self.process).wait()
         self.said.seek(0)
         return RunFailed(f"ffmpeg could not write the video: {self.said.read().decode(errors='replace').strip()}")
 
     def finish(self) -> None:
-        """Write what is still in the encoder."""
+        """Flush the frames that remain in the encoder."""
         process = cast(subprocess.Popen[bytes], self.process)
         try:
             cast(BinaryIO, process.stdin).close()
         except BrokenPipeError:
-            raise self._failed() from None
+            raise self._make_ffmpeg_error() from None
         if process.wait() != 0:
-            raise self._failed()
+            raise self._make_ffmpeg_error()
 
     def close(self) -> None:
         """Release everything, in whatever state it is."""

@@ -15,8 +15,8 @@ import numpy as np
 
 from slipstream.commands.video import encoder, render
 from slipstream.config.files import run_from_dict
-from slipstream.config.machine import one_thread
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.machine import use_one_thread
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.sync_vector import Copies
@@ -26,12 +26,12 @@ from slipstream.rollout import Array
 from slipstream.system.desktop import has_display
 from slipstream.training.session.stop_signals import stop_signals
 from slipstream.training.trained.loading import load
-from slipstream.training.trained.policy import Policy, beside
+from slipstream.training.trained.policy import Policy, get_artifact_path
 
 
 @dataclass(frozen=True)
 class Video:
-    """Episodes that were played to be looked at.
+    """The result of `record_video`.
 
     Attributes:
         file: the video; None if a window was shown instead.
@@ -53,17 +53,25 @@ class Video:
     deterministic: bool
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict."""
+        """Return the fields as a JSON-compatible dict."""
         return asdict(self)
 
 
-@one_thread()
+@use_one_thread()
 def record_video(
-    run: str | os.PathLike[str], episodes: int = 3, *, out: str | os.PathLike[str] | None = None,
-    fps: float | None = None, deterministic: bool | None = None, seed: int | None = None, max_steps: int = 100_000,
-    live: bool = False, env: object = None, torso: Callable[..., Any] | None = None,
+    run: str | os.PathLike[str],
+    episodes: int = 3,
+    *,
+    out: str | os.PathLike[str] | None = None,
+    fps: float | None = None,
+    deterministic: bool | None = None,
+    seed: int | None = None,
+    max_steps: int = 100_000,
+    live: bool = False,
+    env: object = None,
+    torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
-) -> Video:  # fmt: skip
+) -> Video:
     """Record a video of a run's latest policy.
 
     Args:
@@ -95,19 +103,19 @@ def record_video(
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs)
     options = policy.run if seed is None else run_from_dict({"seed": seed}, policy.run)
     deterministic = policy.deterministic if deterministic is None else deterministic
-    sequence = seeds(options, Role.EVALUATION, 1)
+    sequence = derive_seeds(options, Role.EVALUATION, 1)
     rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
-    file = None if live else Path(out) if out else beside(Path(run), policy, "videos", ".mp4")
+    file = None if live else Path(out) if out else get_artifact_path(Path(run), policy, "videos", ".mp4")
     fps = fps or float(asked or 30)
     drawn = rows if isinstance(rows, Boards) else rows.envs[0]
     play = _Play(policy, rows, deterministic, max_steps)
     if file is None:
-        with closing(rows), stop_signals(_at_once) as stopped:
+        with closing(rows), stop_signals(_exit_on_second_signal) as stopped:
             play.episodes(episodes, _check_shown, stopped)
     else:
         fps = min(fps, encoder.FASTEST_GIF) if file.suffix.lower() == ".gif" else fps
-        with closing(rows), stop_signals(_at_once) as stopped, encoder.written(file, fps) as strip:
-            play.episodes(episodes, lambda: strip.add(render.picture(drawn, policy.run.env)), stopped)
+        with closing(rows), stop_signals(_exit_on_second_signal) as stopped, encoder.open_video(file, fps) as strip:
+            play.episodes(episodes, lambda: strip.add(render.to_rgb_frame(drawn, policy.run.env)), stopped)
     if stopped:
         kept = f"; {file} has the {play.frames:,} frames until then" if file and play.frames else ""
         raise Interrupted.by(stopped[0], kept)
@@ -190,12 +198,12 @@ class _Play:
         except RunFailed as e:  # where a window is opened by the first reset
             cause = e.__cause__
             if isinstance(cause, gymnasium.error.DependencyNotInstalled):
-                raise render.lacking(name, cause) from None
+                raise render.make_render_error(name, cause) from None
             if type(cause).__module__.startswith("pygame"):
                 raise ConfigError(f"live: {name} cannot open its window: {cause}") from None
             raise
 
 
-def _at_once(signals: list[str]) -> None:
+def _exit_on_second_signal(signals: list[str]) -> None:
     """A signal handler: the first signal finishes the current frame, the second exits at once."""
     raise KeyboardInterrupt(signals[0])

@@ -16,7 +16,7 @@ from slipstream.training.trained.policy import Policy, check_spaces
 
 
 def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.Rendered:
-    """One copy of a policy's environment that renders in `mode`, and the frames a second it asks for.
+    """Make one copy of a policy's environment that renders in `mode`, and return it with its frame rate.
 
     Raises:
         ConfigError: it does not render so, or what renders is another environment than the policy's.
@@ -30,8 +30,8 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     return rows, fps
 
 
-def picture(env: Any, name: str) -> Array:
-    """What an environment draws, as RGB bytes `[height, width, 3]`; floats from 0 to 1 are scaled to these.
+def to_rgb_frame(env: Any, name: str) -> Array:
+    """Render an environment as RGB bytes `[height, width, 3]`; floats from 0 to 1 are scaled to bytes.
 
     Raises:
         ConfigError: something it needs for that is missing, or it gives no image.
@@ -39,7 +39,7 @@ def picture(env: Any, name: str) -> Array:
     try:
         drawn = env.render()
     except gymnasium.error.DependencyNotInstalled as e:
-        raise lacking(name, e) from None
+        raise make_render_error(name, e) from None
     drawn = drawn[-1] if isinstance(drawn, list) and drawn else drawn
     frame = np.asarray(drawn)
     frame = frame[..., None] if frame.ndim == 2 else frame
@@ -52,6 +52,8 @@ def picture(env: Any, name: str) -> Array:
     return np.repeat(frame, 3, 2) if frame.shape[2] == 1 else frame[..., :3]
 
 
-def lacking(name: str, error: BaseException) -> ConfigError:
+def make_render_error(name: str, error: BaseException) -> ConfigError:
     """The error for an environment that lacks something to render."""
-    return ConfigError(f"env: {name} needs something to render that is not installed.{gym.missing(str(error))}")
+    return ConfigError(
+        f"env: {name} needs something to render that is not installed.{gym.explain_missing_extra(str(error))}"
+    )

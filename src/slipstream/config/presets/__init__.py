@@ -9,13 +9,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.registry import defaults_of, find_algorithm, names
+from slipstream.config.registry import find_algorithm, get_defaults_name, names
 from slipstream.config.run import Run
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.config.yaml_files import read_yaml
 
 
-def preset_for(env: str, algorithm: str | None = None, explore: str | None = None, every: int | None = None) -> Json:
+def find_preset(env: str, algorithm: str | None = None, explore: str | None = None, every: int | None = None) -> Json:
     """The preset's options for an environment id (also `module:Id`) and an algorithm; may be empty.
 
     Precedence, lowest first: the preset's general options, the algorithm's own `PRESETS`, and the preset's section for
@@ -27,7 +27,7 @@ def preset_for(env: str, algorithm: str | None = None, explore: str | None = Non
     `every` is the requested `hierarchy.every`. A preset's `algo.gamma` is the discount per high-level step, so it is
     rescaled for another step length.
     """
-    options = _preset(env, algorithm)
+    options = _build_preset(env, algorithm)
     if explore is not None and explore != options.get("explore", Run.explore):
         options.pop("explore_bonus", None)
     own, gamma = options.get("hierarchy", {}).get("every"), options.get("algo", {}).get("gamma")
@@ -38,47 +38,52 @@ def preset_for(env: str, algorithm: str | None = None, explore: str | None = Non
 
 def has_preset(env: str, algorithm: str | None = None) -> bool:
     """Whether a preset says how to train an environment. With `derived: true` only for the algorithms it names."""
-    options = _matching(_presets(), env)
-    return options is not None and (not options.get("derived") or (algorithm and defaults_of(algorithm)) in options)
+    options = _match_env_id(_load_presets(), env)
+    return options is not None and (
+        not options.get("derived") or (algorithm and get_defaults_name(algorithm)) in options
+    )
 
 
-def left_to_derive(env: str) -> Json:
+def find_derived_preset(env: str) -> Json:
     """Algorithm and budget of a preset with `derived: true`, whose other options are no better than derived ones."""
-    options = _matching(_presets(), env) or {}
+    options = _match_env_id(_load_presets(), env) or {}
     return {name: options[name] for name in ("algorithm", "total_steps")} if options.get("derived") else {}
 
 
-def preset_under(env: str, algorithm: str | None, options: Mapping[str, Any]) -> Json:
+def find_preset_for_options(env: str, algorithm: str | None, options: Mapping[str, Any]) -> Json:
     """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
-    provided = flat(dict(options))
+    provided = flatten_options(dict(options))
     every = provided.get("hierarchy.every")
-    name = variant(env, provided.get("env_kwargs"))
-    return preset_for(name, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
+    name = find_variant(env, provided.get("env_kwargs"))
+    return find_preset(name, algorithm, provided.get("explore"), every if isinstance(every, int) else None)
 
 
-def variant(env: str, kwargs: object) -> str:
+def find_variant(env: str, kwargs: object) -> str:
     """The id whose preset suits an environment with these arguments: a preset's `instead` maps `KEY=VALUE` to one."""
     given = (
         {f"{key}={value}" for key, value in kwargs.items() if isinstance(value, str)}
         if isinstance(kwargs, dict)
         else ()
     )
-    others = (_matching(_presets(), env) or {}).get("instead", {})
+    others = (_match_env_id(_load_presets(), env) or {}).get("instead", {})
     return next((other for condition, other in others.items() if condition in given), env)
 
 
-def _preset(env: str, algorithm: str | None) -> Json:
-    if algorithm and (original := defaults_of(algorithm)) != algorithm:
-        own = _own(algorithm, env)
-        return {**merged(_preset(env, original), own if own != _own(original, env) else {}), "algorithm": algorithm}
-    options = _matching(_presets(), env)
+def _build_preset(env: str, algorithm: str | None) -> Json:
+    if algorithm and (original := get_defaults_name(algorithm)) != algorithm:
+        own = _find_algorithm_preset(algorithm, env)
+        return {
+            **merge_options(_build_preset(env, original), own if own != _find_algorithm_preset(original, env) else {}),
+            "algorithm": algorithm,
+        }
+    options = _match_env_id(_load_presets(), env)
     if options is None or (options.pop("derived", False) and algorithm not in options):
-        return {} if algorithm is None else {**_own(algorithm, env), "algorithm": algorithm}
+        return {} if algorithm is None else {**_find_algorithm_preset(algorithm, env), "algorithm": algorithm}
     options.pop("instead", None)
     others = {name: options.pop(name) for name in names("algorithm") if name in options}
     own = options.get("algorithm", Run.algorithm)
     if algorithm in (None, own):
-        return {**options, **merged(_own(own, env), others.get(own, {}))}
+        return {**options, **merge_options(_find_algorithm_preset(own, env), others.get(own, {}))}
     if algorithm not in others:
         options.pop("update", None)
     for name in ("algo", "reward_scale", "split"):
@@ -87,32 +92,36 @@ def _preset(env: str, algorithm: str | None) -> Json:
         options.pop("replay", None)
     if find_algorithm(algorithm).by_value and options.get("net", {}).get("critic") == "central":
         del options["net"]["critic"]  # a value-based algorithm has no critic
-    return {**options, **merged(_own(algorithm, env), others.get(algorithm, {})), "algorithm": algorithm}
+    return {
+        **options,
+        **merge_options(_find_algorithm_preset(algorithm, env), others.get(algorithm, {})),
+        "algorithm": algorithm,
+    }
 
 
-def _own(algorithm: str, env: str) -> Json:
+def _find_algorithm_preset(algorithm: str, env: str) -> Json:
     """An algorithm's own `PRESETS` for an environment."""
-    return _matching(find_algorithm(algorithm).PRESETS, env) or {}
+    return _match_env_id(find_algorithm(algorithm).PRESETS, env) or {}
 
 
-def _matching(presets: dict[str, Json], env: str) -> Json | None:
+def _match_env_id(presets: dict[str, Json], env: str) -> Json | None:
     """The options of an id, else those of the first pattern it is of."""
     name = env.split(":")[-1]
     patterns = (preset for pattern, preset in presets.items() if "*" in pattern and fnmatch.fnmatchcase(name, pattern))
     return copy.deepcopy(presets.get(env) or presets.get(name) or next(patterns, None))
 
 
-def merged(below: Json, above: Json) -> Json:
+def merge_options(below: Json, above: Json) -> Json:
     """Merge `above` into `below`, group by group."""
     made = {**below, **above}
     for key in below.keys() & above.keys():
         if isinstance(below[key], dict) and isinstance(above[key], dict):
-            made[key] = merged(below[key], above[key])
+            made[key] = merge_options(below[key], above[key])
     return made
 
 
 @functools.cache
-def _presets() -> dict[str, Json]:
-    """What each id, or pattern of ids, has in presets/."""
+def _load_presets() -> dict[str, Json]:
+    """Load the presets, keyed by environment id or by a pattern of ids."""
     files = sorted(Path(__file__).parent.glob("*.yaml"))
     return {name: options for file in files for ids, options in read_yaml(file).items() for name in str(ids).split()}

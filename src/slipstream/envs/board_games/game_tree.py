@@ -11,7 +11,7 @@ from typing import Any
 from slipstream.envs.board_games.positions import Game
 from slipstream.errors import ConfigError
 
-MOST = 100_000  # positions of a game that counts as small
+MAX_POSITIONS = 100_000  # positions of a game that counts as small
 CHANCE, OVER = -1, -2  # movers that are no players
 Key = tuple[str, int, tuple[int, ...]]
 
@@ -44,7 +44,7 @@ class Graph:
 
     def find(self, state: Any) -> int:
         """The number of OpenSpiel's state."""
-        return self.index[_key(state, state.legal_actions())]
+        return self.index[_make_state_key(state, state.legal_actions())]
 
     def values(self, decide: Callable[[int, list[float]], float]) -> list[float]:
         """Player 0's value of each position.
@@ -61,16 +61,16 @@ class Graph:
                 worth[i] = decide(i, after)
         return worth
 
-    def minimax(self) -> list[float]:
+    def compute_minimax(self) -> list[float]:
         """Player 0's minimax value of each position."""
         return self.values(lambda i, after: min(after) if self.movers[i] else max(after))
 
 
 def explore(game: Game) -> Graph:
-    """All positions of a game.
+    """Build the graph of all positions of a game.
 
     Raises:
-        ConfigError: it has more than MOST, repeats them, or has rewards before its end.
+        ConfigError: it has more than MAX_POSITIONS, repeats them, or has rewards before its end.
     """
     tree = _explore(game)
     if isinstance(tree, str):
@@ -81,37 +81,37 @@ def explore(game: Game) -> Graph:
 @lru_cache(maxsize=2)
 def _explore(game: Game) -> Graph | str:
     """The graph, or why there is none: found out once a game."""
-    if not ends_pay(game):
+    if not has_only_terminal_rewards(game):
         return "has rewards before its end, so a position does not determine the remaining return"
     graph = Graph()
     states: deque[Any] = deque()
-    _number(graph, states, game.spiel.new_initial_state())
+    _index_state(graph, states, game.spiel.new_initial_state())
     while states:
         state = states.popleft()
         actions = graph.actions[len(graph.children)]
-        graph.children.append([_number(graph, states, state.child(a)) for a in actions])
-        if len(graph.index) > MOST:
-            return f"has more than {MOST:,} positions, too many to look at each"
-    graph.order.extend(_backwards(graph.children))
+        graph.children.append([_index_state(graph, states, state.child(a)) for a in actions])
+        if len(graph.index) > MAX_POSITIONS:
+            return f"has more than {MAX_POSITIONS:,} positions, too many to look at each"
+    graph.order.extend(_sort_children_first(graph.children))
     if len(graph.order) < len(graph.index):
         return "can come back to a position, so it cannot be solved from its ends"
     return graph
 
 
-def ends_pay(game: Game) -> bool:
+def has_only_terminal_rewards(game: Game) -> bool:
     """Whether the game has only terminal rewards."""
     model = game.spiel.get_type().reward_model
     return bool(model == type(model).TERMINAL)
 
 
-def _key(state: Any, legal: list[int]) -> Key:
+def _make_state_key(state: Any, legal: list[int]) -> Key:
     return str(state), state.current_player(), tuple(legal)
 
 
-def _number(graph: Graph, states: deque[Any], state: Any) -> int:
+def _index_state(graph: Graph, states: deque[Any], state: Any) -> int:
     """The number of a state; a new one is written down, but for its children, and queued."""
     actions = state.legal_actions()
-    key = _key(state, actions)
+    key = _make_state_key(state, actions)
     if key in graph.index:
         return graph.index[key]
     over, chance = state.is_terminal(), state.is_chance_node()
@@ -126,7 +126,7 @@ def _number(graph: Graph, states: deque[Any], state: Any) -> int:
     return graph.index[key]
 
 
-def _backwards(children: list[list[int]]) -> list[int]:
+def _sort_children_first(children: list[list[int]]) -> list[int]:
     """Positions after their children; those that lead back to themselves, and all before these, are left out."""
     parents: list[list[int]] = [[] for _ in children]
     for i, after in enumerate(children):

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 import gymnasium as gym
 import numpy as np
 
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, nearest
 from slipstream.rollout import Array
 
@@ -49,9 +49,9 @@ class Position(Protocol):
         """OpenSpiel's state of this position."""
 
     def returns(self) -> tuple[float, float]:
-        """What players 0 and 1 have got so far."""
+        """Return the cumulative rewards of players 0 and 1."""
 
-    def legal(self) -> list[int]:
+    def list_legal_actions(self) -> list[int]:
         """Actions allowed, in ascending order; none when the game is over."""
 
     def apply(self, action: int) -> None:
@@ -63,20 +63,20 @@ class Position(Protocol):
     def after(self, action: int) -> Position:
         """The position after a move (or an outcome of chance) that is known to be allowed; this one stays."""
 
-    def chance(self, rng: np.random.Generator) -> None:
+    def sample_chance(self, rng: np.random.Generator) -> None:
         """Sample any chance events before the next move."""
 
     def see(self, out: Array) -> None:
-        """Write the game's own observation of the mover, flat: `Game.arrange` makes of it what is seen."""
+        """Write the game's raw, flat observation of the mover, which `Game.arrange` converts for the network."""
 
     def observation(self, out: Array) -> None:
-        """Write what the player to move observes, float32 of `Game.shape`."""
+        """Write the observation of the player to move, as float32 of `Game.shape`."""
 
     def mask(self, out: Array) -> None:
         """Write which actions are allowed, bool `[actions]`; all when the game is over."""
 
     def history(self) -> list[int]:
-        """All moves so far, those of chance among them; `Game.new` takes them."""
+        """Return all moves so far, including chance outcomes, as `Game.make_position` takes them."""
 
     def text(self) -> str:
         """The board in letters."""
@@ -111,8 +111,8 @@ class Game:
         self.name, self.actions, self.chance, self.late = name, choices, chance, late
         self.raw = int(np.prod(sees))
         self.shape: tuple[int, ...] = (sees[0] + 1, *sees[1:]) if len(sees) == 3 else (self.raw + 1,)
-        self.encoder = observations(gym.spaces.Box(-np.inf, np.inf, self.shape, np.float32))
-        self.decoder = actions(gym.spaces.Discrete(choices))
+        self.encoder = make_observation_encoder(gym.spaces.Box(-np.inf, np.inf, self.shape, np.float32))
+        self.decoder = make_action_decoder(gym.spaces.Discrete(choices))
         self.orders = None if orders is None else np.array(orders)
         self._begin, self._spiel = begin, spiel
 
@@ -125,7 +125,7 @@ class Game:
         """
         return self._spiel()
 
-    def new(self, history: Iterable[int] = ()) -> Position:
+    def make_position(self, history: Iterable[int] = ()) -> Position:
         """The first position, or the one after these moves.
 
         Raises:
@@ -137,23 +137,23 @@ class Game:
         return position
 
     def arrange(self, raw: Array, movers: Array, out: Array) -> None:
-        """Make what `movers [N]` see, `out [N, *shape]`, of the game's own observations `raw [N, numbers]`."""
+        """Convert raw observations `[N, numbers]` to the view of `movers [N]`, in `out [N, *shape]`."""
         out[:, -1] = movers.reshape(-1, *[1] * (len(self.shape) - 1))
         planes = raw.reshape(len(raw), -1, *self.shape[1:])
         out[:, :-1] = planes if self.orders is None else planes[np.arange(len(raw))[:, None], self.orders[movers]]
 
 
-def view(game: Game, position: Position, out: Array) -> None:
-    """Write what the mover of one position sees."""
+def write_observation(game: Game, position: Position, out: Array) -> None:
+    """Write the observation of the player to move."""
     raw = np.empty((1, game.raw), np.float32)
     position.see(raw[0])
     game.arrange(raw, np.array([position.mover]), out[None])
 
 
-def allowed(position: Position, out: Array) -> None:
+def write_action_mask(position: Position, out: Array) -> None:
     """Write which actions are allowed in one position."""
     out[:] = position.over
-    out[position.legal()] = True
+    out[position.list_legal_actions()] = True
 
 
 def check(action: int, legal: list[int], where: str = "here") -> None:
@@ -176,9 +176,9 @@ class SpielPosition:
         self.game, self.observer = game, observer
         self.state: Any = game.spiel.new_initial_state()
         self.mover, self.over = 0, False
-        self._turn()
+        self._update_mover()
 
-    def _turn(self) -> None:
+    def _update_mover(self) -> None:
         player = self.state.current_player()
         if player >= 0:
             self.mover = player
@@ -186,11 +186,11 @@ class SpielPosition:
             self.mover, self.over = 1 - self.mover, True
 
     def returns(self) -> tuple[float, float]:
-        """What players 0 and 1 have got so far."""
+        """Return the cumulative rewards of players 0 and 1."""
         first, second = self.state.returns()
         return first, second
 
-    def legal(self) -> list[int]:
+    def list_legal_actions(self) -> list[int]:
         """Actions allowed (outcomes, where chance moves); none when the game is over."""
         actions: list[int] = self.state.legal_actions()
         return actions
@@ -203,16 +203,16 @@ class SpielPosition:
     def play(self, action: int) -> None:
         """Move with an action that is known to be allowed."""
         self.state.apply_action(action)
-        self._turn()
+        self._update_mover()
 
     def after(self, action: int) -> SpielPosition:
         """The position after a move or an outcome of chance; this one stays."""
         following = copy.copy(self)
         following.state = self.state.child(action)
-        following._turn()
+        following._update_mover()
         return following
 
-    def chance(self, rng: np.random.Generator) -> None:
+    def sample_chance(self, rng: np.random.Generator) -> None:
         """Sample any chance events before the next move."""
         while self.state.is_chance_node():
             outcomes, shares = zip(*self.state.chance_outcomes(), strict=True)
@@ -225,15 +225,15 @@ class SpielPosition:
         out[:] = self.observer.tensor
 
     def observation(self, out: Array) -> None:
-        """Write what the player to move observes."""
-        view(self.game, self, out)
+        """Write the observation of the player to move."""
+        write_observation(self.game, self, out)
 
     def mask(self, out: Array) -> None:
         """Write which actions are allowed; all when the game is over."""
-        allowed(self, out)
+        write_action_mask(self, out)
 
     def history(self) -> list[int]:
-        """All moves so far, those of chance among them."""
+        """Return all moves so far, including chance outcomes."""
         moves: list[int] = self.state.history()
         return moves
 
@@ -242,7 +242,7 @@ class SpielPosition:
         return str(self.state)
 
 
-def spiel(env: str) -> Any:
+def import_pyspiel(env: str) -> Any:
     """The module pyspiel, which `env` needs.
 
     Raises:
@@ -255,13 +255,13 @@ def spiel(env: str) -> Any:
         raise ConfigError(line) from None
 
 
-def spiel_game(env: str) -> Any:
+def load_spiel_game(env: str) -> Any:
     """OpenSpiel's game of `openspiel:NAME` or `openspiel:NAME(parameter=value,...)`.
 
     Raises:
         ConfigError: not installed, or no such game or parameter.
     """
-    pyspiel, name = spiel(env), env.partition(":")[2]
+    pyspiel, name = import_pyspiel(env), env.partition(":")[2]
     known = pyspiel.registered_names()
     short = name.partition("(")[0]
     if short not in known:  # before OpenSpiel is asked, which would print them all
@@ -274,10 +274,10 @@ def spiel_game(env: str) -> Any:
 
 
 def load_spiel(env: str) -> Game:
-    """The board game of a name; raises ConfigError as `spiel_game`, and for other kinds of games."""
-    pyspiel, made = spiel(env), spiel_game(env)
+    """The board game of a name; raises ConfigError as `load_spiel_game`, and for other kinds of games."""
+    pyspiel, made = import_pyspiel(env), load_spiel_game(env)
     short = made.get_type().short_name
-    if reasons := refusals(made.get_type(), made.num_players()):
+    if reasons := list_refusals(made.get_type(), made.num_players()):
         raise ConfigError(f"env: {env} {' and '.join(reasons)}; {SUPPORTED}")
     observer = importlib.import_module("open_spiel.python.observation").make_observation(made)
     return Game(
@@ -292,8 +292,8 @@ def load_spiel(env: str) -> Game:
     )
 
 
-def refusals(kind: Any, players: int) -> list[str]:
-    """Why a game is no board game of this path; each reason completes a sentence that begins with its name."""
+def list_refusals(kind: Any, players: int) -> list[str]:
+    """List the reasons why a game is no two-player board game; each completes a sentence that begins with its name."""
     kinds = importlib.import_module("pyspiel").GameType
     reasons = {
         "has simultaneous moves": kind.dynamics != kinds.Dynamics.SEQUENTIAL,
@@ -332,17 +332,17 @@ class ZooPosition:
         return self._state
 
     def returns(self) -> tuple[float, float]:
-        """What players 0 and 1 have got so far."""
+        """Return the cumulative rewards of players 0 and 1."""
         return self._totals[0], self._totals[1]
 
-    def legal(self) -> list[int]:
+    def list_legal_actions(self) -> list[int]:
         """Actions allowed; none when the game is over."""
         actions: list[int] = [] if self.over else self.env.observe(self.agents[self.mover])["action_mask"].nonzero()[0]
         return [int(a) for a in actions]
 
     def apply(self, action: int) -> None:
         """Move; raises ValueError where that is not allowed."""
-        check(action, self.legal())
+        check(action, self.list_legal_actions())
         self.play(action)
 
     def play(self, action: int) -> None:
@@ -364,8 +364,8 @@ class ZooPosition:
         following.play(action)
         return following
 
-    def chance(self, rng: np.random.Generator) -> None:
-        """Nothing: these games have no chance."""
+    def sample_chance(self, rng: np.random.Generator) -> None:
+        """Do nothing, as these games have no chance events."""
 
     def see(self, out: Array) -> None:
         """Write PettingZoo's observation of the mover, channels first."""
@@ -373,15 +373,15 @@ class ZooPosition:
         out.reshape(planes.shape[2], *planes.shape[:2])[:] = planes.transpose(2, 0, 1)
 
     def observation(self, out: Array) -> None:
-        """Write what the player to move observes."""
-        view(self.game, self, out)
+        """Write the observation of the player to move."""
+        write_observation(self.game, self, out)
 
     def mask(self, out: Array) -> None:
         """Write which actions are allowed; all when the game is over."""
-        allowed(self, out)
+        write_action_mask(self, out)
 
     def history(self) -> list[int]:
-        """All moves so far."""
+        """Return all moves so far."""
         return list(self._moves)
 
     def text(self) -> str:
@@ -412,5 +412,5 @@ def load_zoo(env: str) -> Game:
         (planes, rows, columns),
         int(one.action_space(agent).n),
         lambda game: ZooPosition(game, module.raw_env()),
-        lambda: spiel(env).load_game(TWINS[name]),
+        lambda: import_pyspiel(env).load_game(TWINS[name]),
     )

@@ -8,13 +8,13 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.board_games.game_tree import ends_pay, explore
-from slipstream.envs.board_games.positions import Game, Position, spiel
+from slipstream.envs.board_games.game_tree import explore, has_only_terminal_rewards
+from slipstream.envs.board_games.positions import Game, Position, import_pyspiel
 from slipstream.errors import ConfigError, nearest
 
 PROGRAMS = ("random", "greedy", "mcts:K", "perfect")
-UCT, MEMORY = 2.0, 1000  # MCTS: weight of exploration, and MiB its tree may take
-TIED = 1e-9  # values no further apart are equal
+UCT, MAX_TREE_MIB = 2.0, 1000  # MCTS: weight of exploration, and MiB its tree may take
+TIE_TOLERANCE = 1e-9  # values no further apart are equal
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ def is_program(spec: str) -> bool:
     return spec.partition(":")[0] in ("random", "greedy", "mcts", "perfect")
 
 
-def program(spec: str, game: Game, rng: np.random.Generator, field: str = "players") -> Player:
+def make_program(spec: str, game: Game, rng: np.random.Generator, field: str = "players") -> Player:
     """A program: `random`, `greedy`, `mcts:K` or `perfect`; errors name the option `field`.
 
     Raises:
@@ -52,43 +52,48 @@ def program(spec: str, game: Game, rng: np.random.Generator, field: str = "playe
     """
     kind, _, number = spec.partition(":")
     if spec == "random":
-        return Player(spec, lambda positions: [_any(p.legal(), rng) for p in positions])
+        return Player(spec, lambda positions: [_choose_random_move(p.list_legal_actions(), rng) for p in positions])
     if spec == "greedy":
-        return Player(spec, lambda positions: [_any(_winning(p) or p.legal(), rng) for p in positions])
+        return Player(
+            spec,
+            lambda positions: [
+                _choose_random_move(_find_winning_moves(p) or p.list_legal_actions(), rng) for p in positions
+            ],
+        )
     if spec == "perfect":
-        return perfect(game, rng)
+        return make_minimax_player(game, rng)
     if kind == "mcts":
         return search(game, spec, number, rng, field)
     hint = "".join(f" Did you mean {n!r}?" for n in nearest(spec, PROGRAMS, 1))
     raise ConfigError(f"{field}: {spec!r} is none of {', '.join(PROGRAMS)}.{hint}")
 
 
-def _any(moves: list[int], rng: np.random.Generator) -> int:
+def _choose_random_move(moves: list[int], rng: np.random.Generator) -> int:
     return moves[int(rng.integers(len(moves)))]
 
 
-def _winning(position: Position) -> list[int]:
+def _find_winning_moves(position: Position) -> list[int]:
     """Moves that win at once."""
     state, mover = position.state, position.mover
-    after = ((action, state.child(action)) for action in position.legal())
+    after = ((action, state.child(action)) for action in position.list_legal_actions())
     return [action for action, child in after if child.is_terminal() and child.returns()[mover] > 0]
 
 
-def perfect(game: Game, rng: np.random.Generator) -> Player:
+def make_minimax_player(game: Game, rng: np.random.Generator) -> Player:
     """A player that picks uniformly among the minimax moves; it does not exploit mistakes.
 
     Raises:
         ConfigError: the game is too large to be solved.
     """
     graph = explore(game)
-    values = graph.minimax()
+    values = graph.compute_minimax()
 
-    def best(position: Position) -> list[int]:
+    def find_best_moves(position: Position) -> list[int]:
         i = graph.find(position.state)
         after = [values[c] for c in graph.children[i]]
-        return [a for a, v in zip(graph.actions[i], after, strict=True) if abs(v - values[i]) < TIED]
+        return [a for a, v in zip(graph.actions[i], after, strict=True) if abs(v - values[i]) < TIE_TOLERANCE]
 
-    return Player("perfect", lambda positions: [_any(best(p), rng) for p in positions])
+    return Player("perfect", lambda positions: [_choose_random_move(find_best_moves(p), rng) for p in positions])
 
 
 def search(game: Game, spec: str, number: str, rng: np.random.Generator, field: str) -> Player:
@@ -99,10 +104,10 @@ def search(game: Game, spec: str, number: str, rng: np.random.Generator, field: 
     """
     if not number.isdecimal() or not 0 < int(number) < 2**31:
         raise ConfigError(f"{field}: {spec!r} needs a number of simulations, at least 1, such as mcts:100")
-    if not ends_pay(game):
+    if not has_only_terminal_rewards(game):
         raise ConfigError(f"{field}: {spec} cannot play {game.name}, which has rewards before its end")
-    pyspiel = spiel(game.name)
+    pyspiel = import_pyspiel(game.name)
     first, second = (int(s) for s in rng.integers(2**31, size=2))
     evaluator = pyspiel.RandomRolloutEvaluator(1, first)
-    bot = pyspiel.MCTSBot(game.spiel, evaluator, UCT, int(number), MEMORY, True, second, False)
+    bot = pyspiel.MCTSBot(game.spiel, evaluator, UCT, int(number), MAX_TREE_MIB, True, second, False)
     return Player(spec, lambda positions: [int(bot.step(p.state)) for p in positions])

@@ -19,7 +19,7 @@ from slipstream.envs.turn_based import text_image
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved, Step
 
-TRIES = 100  # attempts at an opening that the opponent does not end
+MAX_OPENING_ATTEMPTS = 100  # attempts at an opening that the opponent does not end
 LOADERS = {"openspiel:": load_spiel, "pettingzoo:": load_zoo}
 ZOO = {f"pettingzoo:{name}" for name in TWINS}  # PettingZoo's other environments are those of multi_agent/
 
@@ -70,19 +70,19 @@ class Rival(Protocol):
     number: Array
 
     def begin(self, row: int) -> None:
-        """A game begins in a row: fill `seat` and `number`."""
+        """Choose `seat` and `number` for the game that begins in a row."""
 
     def reply(self, rows: list[int], positions: Sequence[Position], obs: Array, mask: Array) -> list[int]:
         """The opponents' moves in some rows."""
 
-    def over(self, row: int, result: float) -> None:
+    def record_result(self, row: int, result: float) -> None:
         """Record the `result` of a finished game against an opponent."""
 
     def save(self) -> Saved:
         """JSON values and arrays to continue from."""
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave; raises ValueError where that cannot be."""
+        """Restore the state that `save` returned; raise ValueError if that is impossible."""
 
 
 class Boards:
@@ -109,7 +109,7 @@ class Boards:
         self.opening = 0
         self.rival: Rival | None = None
         self.side, self.opponent = np.ones(copies, np.float32), np.zeros(copies, np.int32)
-        self.positions: list[Position] = [game.new() for _ in range(copies)]
+        self.positions: list[Position] = [game.make_position() for _ in range(copies)]
         self.totals = [(0.0, 0.0)] * copies  # what the players have got in each
         self.legal: list[list[int]] = [[]] * copies
         self.player = np.zeros(copies, np.int8)
@@ -127,20 +127,20 @@ class Boards:
         return self._see()
 
     def _begin(self, b: int) -> None:
-        position = self._drawn()
+        position = self._sample_opening()
         for _ in range(self.opening):
-            position.play(int(self.rng.choice(position.legal())))
-            position.chance(self.rng)
+            position.play(int(self.rng.choice(position.list_legal_actions())))
+            position.sample_chance(self.rng)
             if position.over:
-                position = self._drawn()
+                position = self._sample_opening()
                 break
         self.positions[b], self.totals[b] = position, position.returns()
         if self.rival is not None:
             self.rival.begin(b)
 
-    def _drawn(self) -> Position:
-        position = self.game.new()
-        position.chance(self.rng)
+    def _sample_opening(self) -> Position:
+        position = self.game.make_position()
+        position.sample_chance(self.rng)
         return position
 
     def _answer(self, fresh: list[int]) -> None:
@@ -148,17 +148,17 @@ class Boards:
         rival = self.rival
         if rival is None:
             return
-        for _ in range(TRIES):
+        for _ in range(MAX_OPENING_ATTEMPTS):
             while True:
                 turns = zip(self.positions, rival.seat.tolist(), strict=True)
                 rows = [b for b, (p, seat) in enumerate(turns) if seat >= 0 and not p.over and p.mover != seat]
                 if not rows:
                     break
                 asked = [self.positions[b] for b in rows]
-                obs, mask, _, _ = self._look(asked)
+                obs, mask, _, _ = self._update_observations(asked)
                 for position, action in zip(asked, rival.reply(rows, asked, obs, mask), strict=True):
                     position.play(action)
-                    position.chance(self.rng)
+                    position.sample_chance(self.rng)
             ended = [b for b in fresh if self.positions[b].over]
             if not ended:
                 return
@@ -168,13 +168,13 @@ class Boards:
 
     def _see(self) -> tuple[Array, Array]:
         """Observations and masks of all games, in new arrays."""
-        obs, mask, self.player, self.legal = self._look(self.positions)
+        obs, mask, self.player, self.legal = self._update_observations(self.positions)
         self.side = np.where(self.player == 1, np.float32(-1), np.float32(1))
         if self.rival is not None:
             self.side[self.rival.seat >= 0], self.opponent = 1, self.rival.number.copy()
         return obs, mask
 
-    def _look(self, positions: list[Position]) -> tuple[Array, Array, Array, list[list[int]]]:
+    def _update_observations(self, positions: list[Position]) -> tuple[Array, Array, Array, list[list[int]]]:
         """Observations, masks, movers and legal actions of some positions."""
         n = len(positions)
         for row, position in zip(self._rows, positions, strict=False):
@@ -182,7 +182,7 @@ class Boards:
         player = np.array([p.mover for p in positions], np.int8)
         obs = np.empty((n, *self.shape), self.dtype)
         self.game.arrange(self._raw[:n], player, obs)
-        legal = [p.legal() for p in positions]
+        legal = [p.list_legal_actions() for p in positions]
         counts = np.fromiter(map(len, legal), np.int64, n)
         mask = np.zeros((n, self.game.actions), bool)
         mask[np.repeat(np.arange(n), counts), np.fromiter(chain.from_iterable(legal), np.int64)] = True
@@ -206,9 +206,9 @@ class Boards:
                 continue
             position.play(chosen[b])
             if dice:
-                position.chance(self.rng)
+                position.sample_chance(self.rng)
         self._answer(np.flatnonzero(self.ended).tolist())
-        reward = self._paid(before.tolist(), fresh)
+        reward = self._collect_rewards(before.tolist(), fresh)
         starts, self.ended = self.ended, np.array([p.over for p in self.positions])
         obs, mask = self._see()
         flip = (before != self.player) & ~starts
@@ -225,7 +225,7 @@ class Boards:
             flip=flip,
         )
 
-    def _paid(self, actors: list[int], fresh: list[bool]) -> list[float]:
+    def _collect_rewards(self, actors: list[int], fresh: list[bool]) -> list[float]:
         """The reward of the player the acting agent in each game; earlier rewards are included in the first move's."""
         reward, late = [0.0] * self.copies, self.game.late
         for b, (position, actor) in enumerate(zip(self.positions, actors, strict=True)):
@@ -234,7 +234,7 @@ class Boards:
             total = position.returns()
             reward[b], self.totals[b] = total[actor] - self.totals[b][actor], total
             if self.rival is not None and position.over and self.rival.seat[b] >= 0:
-                self.rival.over(b, total[actor])
+                self.rival.record_result(b, total[actor])
         return reward
 
     def replace(self, row: int) -> None:
@@ -250,7 +250,7 @@ class Boards:
             "totals": np.array(self.totals, np.float64),
             "ended": self.ended.copy(),
         }
-        values = {"game": self.game.name, "rng": snapshot.generator_state(self.rng)}
+        values = {"game": self.game.name, "rng": snapshot.get_generator_state(self.rng)}
         if self.rival is not None:
             values["rival"], more = self.rival.save()
             arrays |= {f"rival.{k}": v for k, v in more.items()}
@@ -267,10 +267,10 @@ class Boards:
             raise ValueError(f"{saved} were saved, not {self.copies} of {self.game.name}")
         ends = np.cumsum(arrays["lengths"])
         histories = np.split(arrays["moves"], ends[:-1])
-        self.positions = [self.game.new(h.tolist()) for h in histories]
+        self.positions = [self.game.make_position(h.tolist()) for h in histories]
         self.totals = [(float(a), float(b)) for a, b in arrays["totals"]]
         self.ended = arrays["ended"].astype(bool)
-        self.rng = snapshot.generator_from(values["rng"])
+        self.rng = snapshot.restore_generator(values["rng"])
         if self.rival is not None:
             if "rival" not in values:
                 raise ValueError("these games were saved without opponents")
@@ -279,7 +279,7 @@ class Boards:
 
     def render(self) -> Any:
         """The first game's text as an image."""
-        return text_image.drawn(self.positions[0].text())
+        return text_image.draw_text(self.positions[0].text())
 
     def close(self) -> None:
-        """Nothing: the games hold nothing outside this process."""
+        """Do nothing, as there are no external resources."""

@@ -31,7 +31,7 @@ Flags = NDArray[np.bool_]
 
 
 @functools.cache
-def pictures() -> Image:
+def draw_all_boards() -> Image:
     """The image of every board, `[ball, paddle, 1, SIZE, SIZE]`: ball `row * COLUMNS + column`, the last is unseen."""
     cells = ROWS * COLUMNS
     boards = np.zeros((cells + 1, COLUMNS, cells), np.uint8)
@@ -98,12 +98,12 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
         self.ended[:] = False
         self.ball[:] = 0
         self._throw(~self.ended)
-        return self._seen(), {}
+        return self._draw_boards(), {}
 
     def step(self, actions: Ints) -> tuple[Image, Floats, Flags, Flags, dict[str, Any]]:
         """Move left (0), not (1) or right (2); a copy whose episode has ended begins the next instead."""
         before = self.ended
-        free = ~before & ((self.sight == ROWS) | ~self._visible())
+        free = ~before & ((self.sight == ROWS) | ~self._is_ball_visible())
         self.paddle = np.clip(self.paddle + np.where(free, np.asarray(actions) - 1, 0), 0, COLUMNS - 1)
         self.row = self.row + 1
         landed = ~before & (self.row == ROWS - 1)
@@ -112,7 +112,7 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
         self.ball = np.where(before, 0, self.ball + landed)
         self.ended = landed & (self.ball == self.games)
         self._throw(before | (landed & ~self.ended))
-        return self._seen(), reward, self.ended.copy(), np.zeros_like(before), {}
+        return self._draw_boards(), reward, self.ended.copy(), np.zeros_like(before), {}
 
     def _throw(self, which: Flags) -> None:
         """A new ball, and the paddle in the middle, in some copies."""
@@ -121,18 +121,18 @@ class CatchVector(gym.vector.VectorEnv[Image, Ints, Array]):
             self.row[b] = self.begun[b] = self.rngs[b].integers(self.latest + 1) if self.latest else 0
             self.paddle[b] = COLUMNS // 2
 
-    def _visible(self) -> Flags:
+    def _is_ball_visible(self) -> Flags:
         return np.asarray(self.row < self.begun + self.sight)
 
-    def _seen(self) -> Image:
-        ball = np.where(self._visible(), self.row * COLUMNS + self.column, ROWS * COLUMNS)
-        return np.asarray(pictures()[ball, self.paddle])
+    def _draw_boards(self) -> Image:
+        ball = np.where(self._is_ball_visible(), self.row * COLUMNS + self.column, ROWS * COLUMNS)
+        return np.asarray(draw_all_boards()[ball, self.paddle])
 
     def render(self) -> tuple[Image, ...] | None:
-        """What each environment shows, `[SIZE, SIZE, 3]` bytes."""
+        """Render each environment as `[SIZE, SIZE, 3]` bytes."""
         if self.render_mode is None:
             return None
-        return tuple(np.repeat(image[0, :, :, None], 3, -1) for image in self._seen())
+        return tuple(np.repeat(image[0, :, :, None], 3, -1) for image in self._draw_boards())
 
 
 class Catch(gym.Env[Image, Any]):
@@ -160,7 +160,7 @@ class Catch(gym.Env[Image, Any]):
         return obs[0], float(reward[0]), bool(terminated[0]), bool(truncated[0]), info
 
     def render(self) -> Any:
-        """What is seen, `[SIZE, SIZE, 3]` bytes."""
+        """Render the board as `[SIZE, SIZE, 3]` bytes."""
         images = self.one.render()
         return images and images[0]
 

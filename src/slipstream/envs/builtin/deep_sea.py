@@ -19,7 +19,7 @@ COST = 0.01  # of going right all the way
 
 
 class DeepSea(gym.Env[np.int64, np.int64]):
-    """A square of `size` rows; `mapping` is the seed of what actions do in each cell."""
+    """A square of `size` rows; `mapping` seeds the effect of the actions in each cell."""
 
     def __init__(self, size: int = 10, mapping: int = 0) -> None:
         if size < 1:

@@ -17,7 +17,7 @@ from slipstream.config.values import Json
 SEEN = [0, 2]  # cart position, pole angle
 
 
-def _visible(space: Any) -> Any:
+def _make_visible_space(space: Any) -> Any:
     return gym.spaces.Box(space.low[..., SEEN], space.high[..., SEEN], dtype=np.float32)
 
 
@@ -28,7 +28,7 @@ class HiddenCartPole(gym.ObservationWrapper[NDArray[np.float32], Any, NDArray[np
 
     def __init__(self, render_mode: str | None = None) -> None:
         super().__init__(CartPoleEnv(render_mode=render_mode))
-        self.observation_space = _visible(self.env.observation_space)
+        self.observation_space = _make_visible_space(self.env.observation_space)
 
     def observation(self, observation: NDArray[np.float32]) -> NDArray[np.float32]:
         """Positions of an observation."""
@@ -40,11 +40,11 @@ class HiddenCartPoleVector(CartPoleVectorEnv):
 
     def __init__(self, num_envs: int = 1, max_episode_steps: int = 500, render_mode: str | None = None) -> None:
         super().__init__(num_envs, max_episode_steps, render_mode)
-        self.single_observation_space = _visible(self.single_observation_space)
+        self.single_observation_space = _make_visible_space(self.single_observation_space)
         self.observation_space = gym.vector.utils.batch_space(self.single_observation_space, num_envs)
 
     def step(self, action: Any) -> Any:
-        """One step of every environment."""
+        """Step every environment."""
         obs, *rest = super().step(action)
         return obs[:, SEEN], *rest
 

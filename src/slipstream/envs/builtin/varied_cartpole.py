@@ -14,7 +14,7 @@ from slipstream.errors import ArgumentError
 
 
 def _build(env: Any, gravity: float, length: float, pole_mass: float, force: float) -> None:
-    """Give an environment another body."""
+    """Set the physical parameters of an environment."""
     for name, value in (("gravity", gravity), ("length", length), ("pole_mass", pole_mass), ("force", force)):
         if not value > 0:
             raise ArgumentError(f"env_kwargs.{name}: {value} is not above 0")
@@ -27,9 +27,13 @@ class VariedCartPole(CartPoleEnv):
     """CartPole with another body."""
 
     def __init__(
-        self, gravity: float = 9.8, length: float = 0.5, pole_mass: float = 0.1, force: float = 10.0,
+        self,
+        gravity: float = 9.8,
+        length: float = 0.5,
+        pole_mass: float = 0.1,
+        force: float = 10.0,
         render_mode: str | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`length` is half the pole's, as in Gymnasium; the rest are CartPole's numbers, too."""
         super().__init__(render_mode=render_mode)
         _build(self, gravity, length, pole_mass, force)
@@ -39,9 +43,15 @@ class VariedCartPoleVector(CartPoleVectorEnv):
     """The vectorized environment of the same."""
 
     def __init__(
-        self, num_envs: int = 1, max_episode_steps: int = 500, gravity: float = 9.8, length: float = 0.5,
-        pole_mass: float = 0.1, force: float = 10.0, render_mode: str | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        num_envs: int = 1,
+        max_episode_steps: int = 500,
+        gravity: float = 9.8,
+        length: float = 0.5,
+        pole_mass: float = 0.1,
+        force: float = 10.0,
+        render_mode: str | None = None,
+    ) -> None:
         super().__init__(num_envs, max_episode_steps, render_mode)
         _build(self, gravity, length, pole_mass, force)
 

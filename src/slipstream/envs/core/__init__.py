@@ -1,1 +1,1 @@
-"""What all environment families share: vectorization, spaces, infos, goals and saved state."""
+"""The code that all environment families share: vectorization, spaces, infos, goals and saved state."""

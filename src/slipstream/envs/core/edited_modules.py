@@ -26,7 +26,7 @@ def is_edited(module: ModuleType) -> bool:
 
 
 def _describe_code(code: CodeType) -> Iterator[object]:
-    """Yield what a function and those within it compute, without their line numbers."""
+    """Yield the code of a function and of its nested functions, without line numbers."""
     yield code.co_qualname, code.co_code, code.co_names, tuple(c for c in code.co_consts if not inspect.iscode(c))
     for inner in filter(inspect.iscode, code.co_consts):
         yield from _describe_code(inner)

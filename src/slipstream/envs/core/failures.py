@@ -12,7 +12,7 @@ from slipstream.errors import ConfigError
 HEARTBEAT: ContextVar[Callable[[], None]] = ContextVar("heartbeat", default=lambda: None)
 """Is called before each environment is made, reset or stepped. It may raise `Stopped`."""
 
-STEPS, SECONDS = 1_000, 60.0  # of work, for each of which one failure is forgiven
+STEPS_PER_FAILURE, SECONDS_PER_FAILURE = 1_000, 60.0  # of work, for each of which one failure is forgiven
 FIRST_WAIT, LONGEST_WAIT = 0.05, 3.0  # seconds; the wait doubles with each failure in a row
 DEBUGGER = (
     "env: its debugger has quit, as it does at once in a worker process, which has no terminal. To stop at a "
@@ -44,7 +44,7 @@ class Failures:
         if isinstance(error, BdbQuit):
             raise ConfigError(DEBUGGER) from None
         worked, now = self.steps - self.steps_before, time.monotonic()
-        forgiven = worked / STEPS + (now - self.when) / SECONDS if worked else 0.0
+        forgiven = worked / STEPS_PER_FAILURE + (now - self.when) / SECONDS_PER_FAILURE if worked else 0.0
         self.recent, self.in_a_row = max(0.0, self.recent - forgiven) + 1, 0 if worked else self.in_a_row + 1
         self.steps_before = self.steps
         if self.recent > limit:

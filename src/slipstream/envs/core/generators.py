@@ -9,38 +9,38 @@ from collections.abc import Iterable, Iterator
 
 import numpy as np
 
-from slipstream.envs.core.fingerprint import LIBRARIES, layers
+from slipstream.envs.core.fingerprint import LIBRARIES, list_layers
 
 GENERATORS = (np.random.Generator, np.random.RandomState, random.Random)
-DEPTH, WIDTH = 4, 200  # of the search for generators among attributes
-KEY = 2**31  # the end of their spawn keys, which no environment's own seed has
+MAX_DEPTH, MAX_WIDTH = 4, 200  # of the search for generators among attributes
+SPAWN_KEY = 2**31  # the end of their spawn keys, which no environment's own seed has
 
 
-def _source(seeds: np.random.SeedSequence, use: int) -> np.random.Generator:
-    return np.random.default_rng(np.random.SeedSequence(seeds.entropy, spawn_key=(*seeds.spawn_key, KEY + use)))
+def _make_seed_source(seeds: np.random.SeedSequence, use: int) -> np.random.Generator:
+    return np.random.default_rng(np.random.SeedSequence(seeds.entropy, spawn_key=(*seeds.spawn_key, SPAWN_KEY + use)))
 
 
 def seed_process(seeds: np.random.SeedSequence, envs: Iterable[object] = (), arguments: object = None) -> None:
     """Seed the global generators, and those in the classes, modules and `arguments` of environments."""
-    source = _source(seeds, 0)
+    source = _make_seed_source(seeds, 0)
     python, numpy, torch = source.integers(2**32, size=3).tolist()
     random.seed(python)
     np.random.seed(numpy)  # noqa: NPY002
     if "torch" in sys.modules:
         sys.modules["torch"].default_generator.manual_seed(torch)
-    classes = dict.fromkeys(cls for env in envs for layer in layers(env) for cls in type(layer).__mro__)
+    classes = dict.fromkeys(cls for env in envs for layer in list_layers(env) for cls in type(layer).__mro__)
     members = [value for cls in classes if not cls.__module__.startswith(LIBRARIES) for value in vars(cls).values()]
     used = [f.__globals__.get(name) for f in filter(inspect.isfunction, members) for name in f.__code__.co_names]
     _reseed([*members, *used, arguments], source)
 
 
 def seed_copies(seeds: np.random.SeedSequence, envs: Iterable[object]) -> None:
-    """Give each copy of one instance its own random numbers."""
-    _reseed([layer for env in envs for layer in layers(env)], _source(seeds, 1))
+    """Seed each copy of one environment instance differently."""
+    _reseed([layer for env in envs for layer in list_layers(env)], _make_seed_source(seeds, 1))
 
 
 def _reseed(roots: list[object], source: np.random.Generator) -> None:
-    for generator in {id(each): each for root in roots for each in _within(root, DEPTH, set())}.values():
+    for generator in {id(each): each for root in roots for each in _find_generators(root, MAX_DEPTH, set())}.values():
         seed = int(source.integers(2**32)) ^ int(generator.random() * 2**32)  # the user's own seed still counts
         if isinstance(generator, np.random.Generator):
             generator.bit_generator.state = type(generator.bit_generator)(seed).state
@@ -48,7 +48,7 @@ def _reseed(roots: list[object], source: np.random.Generator) -> None:
             generator.seed(seed)
 
 
-def _within(
+def _find_generators(
     thing: object, depth: int, seen: set[int]
 ) -> Iterator[np.random.Generator | np.random.RandomState | random.Random]:
     if isinstance(thing, GENERATORS):
@@ -56,5 +56,5 @@ def _within(
     elif depth and id(thing) not in seen and not (inspect.ismodule(thing) or inspect.isclass(thing)):
         seen.add(id(thing))
         inner = thing if isinstance(thing, dict | list | tuple) else getattr(thing, "__dict__", ())
-        for value in () if len(inner) > WIDTH else list(inner.values() if isinstance(inner, dict) else inner):
-            yield from _within(value, depth - 1, seen)
+        for value in () if len(inner) > MAX_WIDTH else list(inner.values() if isinstance(inner, dict) else inner):
+            yield from _find_generators(value, depth - 1, seen)

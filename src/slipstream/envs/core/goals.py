@@ -10,8 +10,15 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.values import Json
-from slipstream.envs.core.infos import KeptInfo, numeric
-from slipstream.envs.core.spaces import Observations, decoded, fits_cnn, leaves, nested, width
+from slipstream.envs.core.infos import KeptInfo, is_numeric
+from slipstream.envs.core.spaces import (
+    Observations,
+    count_features,
+    decode_observations,
+    fits_cnn,
+    list_leaves,
+    nest_values,
+)
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
@@ -23,40 +30,40 @@ INFO_STEPS = 20  # in which the entries of `info` are collected
 
 
 class Batched:
-    """`compute_reward` or `compute_terminated` for a batch: in one call where that gives what single calls give."""
+    """Calls `compute_reward` or `compute_terminated` for a batch, in one call if that agrees with single calls."""
 
     def __init__(self, function: GoalFunction) -> None:
         self.function, self.vectorized, self.checks = function, True, CHECKED_CALLS
 
     def __call__(self, n: int, *batch: object) -> Array:
-        """The `n` results; raises what the function raises for a single step."""
+        """Return the `n` results. An exception of the function for a single step propagates."""
         if self.vectorized:
             with suppress(Exception):  # whatever it makes of arrays with one dimension more
                 rewards = np.asarray(self.function(*batch), np.float32)
-                if rewards.shape == (n,) and self._agrees(rewards, batch):
+                if rewards.shape == (n,) and self._matches_single_calls(rewards, batch):
                     return rewards
             self.vectorized = False
-        return self._singly(n, batch)
+        return self._call_row_by_row(n, batch)
 
-    def _singly(self, n: int, batch: object) -> Array:
-        return np.array([np.asarray(self.function(*_row(batch, i))).item() for i in range(n)], np.float32)
+    def _call_row_by_row(self, n: int, batch: object) -> Array:
+        return np.array([np.asarray(self.function(*_select_row(batch, i))).item() for i in range(n)], np.float32)
 
-    def _agrees(self, rewards: Array, batch: object) -> bool:
+    def _matches_single_calls(self, rewards: Array, batch: object) -> bool:
         """Compare the batched result with single calls: a wrong one can have the right shape."""
         if not self.checks or len(rewards) < 2:
             return True
         self.checks -= 1
         try:
-            single = self._singly(min(len(rewards), CHECKED_ROWS), batch)
+            single = self._call_row_by_row(min(len(rewards), CHECKED_ROWS), batch)
         except Exception:  # it takes batches only
             return True
         return bool(np.allclose(rewards[: len(single)], single, rtol=1e-4, atol=1e-6))
 
 
-def _row(batch: Any, i: Any) -> Any:
+def _select_row(batch: Any, i: Any) -> Any:
     if isinstance(batch, dict):
-        return {key: _row(value, i) for key, value in batch.items()}
-    return tuple(_row(value, i) for value in batch) if isinstance(batch, tuple) else batch[i]
+        return {key: _select_row(value, i) for key, value in batch.items()}
+    return tuple(_select_row(value, i) for value in batch) if isinstance(batch, tuple) else batch[i]
 
 
 class Goals:
@@ -66,61 +73,64 @@ class Goals:
     """
 
     def __init__(
-        self, encoder: Observations, reward: GoalFunction, terminated: GoalFunction | None = None,
+        self,
+        encoder: Observations,
+        reward: GoalFunction,
+        terminated: GoalFunction | None = None,
         kept: KeptInfo | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`encoder`: of a Dict. `kept`: the entries of `info` that are stored with each step."""
-        self.encoder, self.parts, self.kept = encoder, places(encoder), kept
+        self.encoder, self.parts, self.kept = encoder, locate_entries(encoder), kept
         self.reward, self.terminated = Batched(reward), None if terminated is None else Batched(terminated)
         self.spaces = cast(spaces.Dict, encoder.space).spaces
-        self.images = encoder.parts is not None and any(map(fits_cnn, leaves(self.spaces[REACHED])))
+        self.images = encoder.parts is not None and any(map(fits_cnn, list_leaves(self.spaces[REACHED])))
         self.columns: Json = self.parts
         if self.images:
-            self.columns = {name: encoder.bytes_of(name) for name in (REACHED, WANTED)}
+            self.columns = {name: encoder.locate_bytes(name) for name in (REACHED, WANTED)}
 
-    def _view(self, seen: Array) -> Array:
-        return seen if self.images else self.encoder.numbers(seen)
+    def _view_features(self, seen: Array) -> Array:
+        return seen if self.images else self.encoder.view_floats(seen)
 
-    def reached(self, seen: Array) -> Array:
+    def get_achieved(self, seen: Array) -> Array:
         """The achieved goals of observations `[N, width]`."""
-        return np.asarray(self._view(seen)[..., self.columns[REACHED]])
+        return np.asarray(self._view_features(seen)[..., self.columns[REACHED]])
 
-    def wanted(self, seen: Array) -> Array:
+    def get_desired(self, seen: Array) -> Array:
         """The desired goals of observations `[N, width]`."""
-        return np.asarray(self._view(seen)[..., self.columns[WANTED]])
+        return np.asarray(self._view_features(seen)[..., self.columns[WANTED]])
 
-    def want(self, seen: Array, rows: Array, goals: Array) -> None:
-        """Put other desired goals into some rows of observations."""
-        self._view(seen)[rows[:, None] if self.images else rows, self.columns[WANTED]] = goals
+    def set_desired(self, seen: Array, rows: Array, goals: Array) -> None:
+        """Replace the desired goals in some rows of observations."""
+        self._view_features(seen)[rows[:, None] if self.images else rows, self.columns[WANTED]] = goals
 
     def _as_observed(self, name: str, goals: Array) -> Any:
         """Goals `[N, *]` as the environment gives them: a Discrete one as its number, an image as an image."""
-        space, each = self.spaces[name], leaves(self.spaces[name])
+        space, each = self.spaces[name], list_leaves(self.spaces[name])
         apart = [self.images and fits_cnn(leaf) for leaf in each]
-        byte = 4 * sum(width(leaf) for leaf, image in zip(each, apart, strict=True) if not image)
+        byte = 4 * sum(count_features(leaf) for leaf, image in zip(each, apart, strict=True) if not image)
         numbers = np.ascontiguousarray(goals[:, :byte]).view(np.float32) if self.images else goals
         number, values = 0, []
         for leaf, image in zip(each, apart, strict=True):
-            size = width(leaf)
+            size = count_features(leaf)
             if image:
                 values.append(goals[:, byte : byte + size].reshape(-1, *(leaf.shape or ())))
                 byte += size
             else:
-                value = next(decoded(leaf, numbers[:, number : number + size]))
+                value = next(decode_observations(leaf, numbers[:, number : number + size]))
                 values.append(value if np.dtype(leaf.dtype).kind == "f" else value.astype(leaf.dtype))
                 number += size
-        return nested(space, iter(values))
+        return nest_values(space, iter(values))
 
     def _ask(self, function: Batched, reached: Array, wanted: Array, info: Array | None) -> Array:
         goals = self._as_observed(REACHED, reached), self._as_observed(WANTED, wanted)
         if self.kept is None:
             return function(len(reached), *goals, {})
         rewards = np.zeros(len(reached), np.float32)
-        for rows, entries in self.kept.batches(np.zeros((len(reached), self.kept.width)) if info is None else info):
-            rewards[rows] = function(len(rows), *_row(goals, rows), entries)
+        for rows, entries in self.kept.group_rows(np.zeros((len(reached), self.kept.width)) if info is None else info):
+            rewards[rows] = function(len(rows), *_select_row(goals, rows), entries)
         return rewards
 
-    def rewards(self, reached: Array, wanted: Array, info: Array | None = None) -> Array:
+    def compute_rewards(self, reached: Array, wanted: Array, info: Array | None = None) -> Array:
         """Rewards `[N]` of steps with these achieved and desired goals, and their kept `info` (default: zeros).
 
         Raises:
@@ -134,16 +144,16 @@ class Goals:
                 f"the reward for another goal: {type(e).__name__}: {e}. Only HER calls it"
             ) from e
 
-    def ends(self, reached: Array, wanted: Array, info: Array | None = None) -> Array | None:
+    def compute_terminated(self, reached: Array, wanted: Array, info: Array | None = None) -> Array | None:
         """Whether these steps `[N]` terminate their episodes; None where the environment does not say."""
         return None if self.terminated is None else self._ask(self.terminated, reached, wanted, info).astype(bool)
 
 
-def places(encoder: Observations) -> dict[str, slice]:
-    """Where each part of a Dict is in its encoded observations, images left out."""
+def locate_entries(encoder: Observations) -> dict[str, slice]:
+    """Locate each entry of a Dict in its encoded observations, except for images."""
     spans, at, space = {}, 0, cast(spaces.Dict, encoder.space)
     for name, part in space.spaces.items():
-        size = sum(width(leaf) for leaf in leaves(part) if encoder.parts is None or not fits_cnn(leaf))
+        size = sum(count_features(leaf) for leaf in list_leaves(part) if encoder.parts is None or not fits_cnn(leaf))
         spans[name] = slice(at, at + size)
         at += size
     return spans
@@ -155,21 +165,21 @@ def has_goals(env: object) -> bool:
     return isinstance(space, spaces.Dict) and {REACHED, WANTED} <= set(space.spaces)
 
 
-def places_of_goals(env: Any) -> tuple[slice, slice] | None:
-    """Where the achieved and the desired goal are in an observation; None unless both are there, of one size."""
+def locate_goals(env: Any) -> tuple[slice, slice] | None:
+    """Locate the achieved and the desired goal in an observation; return None unless both exist with one size."""
     if not has_goals(env):
         return None
-    reached, wanted = (places(env.encoder)[name] for name in (REACHED, WANTED))
+    reached, wanted = (locate_entries(env.encoder)[name] for name in (REACHED, WANTED))
     return (reached, wanted) if reached.stop - reached.start == wanted.stop - wanted.start else None
 
 
-def goals_of(env: Any) -> Goals | None:
-    """The goals of a batch of environments; None where it has none. Raises as `goals_in`."""
+def find_goals(env: Any) -> Goals | None:
+    """The goals of a batch of environments; None where it has none. Raises as `make_goals`."""
     copies = getattr(env, "envs", None)
-    return goals_in(env.encoder, copies[0], env.kept_info) if copies and has_goals(env) else None
+    return make_goals(env.encoder, copies[0], env.kept_info) if copies and has_goals(env) else None
 
 
-def outermost(env: object, name: str) -> GoalFunction | None:
+def find_outermost_method(env: object, name: str) -> GoalFunction | None:
     """The method of the outermost wrapper that has it, or of the environment itself."""
     while env is not None:
         if callable(method := getattr(env, name, None)):
@@ -178,31 +188,31 @@ def outermost(env: object, name: str) -> GoalFunction | None:
     return None
 
 
-def goals_in(encoder: Observations, env: object, kept: KeptInfo | None = None) -> Goals:
+def make_goals(encoder: Observations, env: object, kept: KeptInfo | None = None) -> Goals:
     """The goals in observations encoded so, with the rewards of one environment.
 
     Raises:
         ConfigError: it has no `compute_reward`, or its two goals are of different sizes.
     """
-    reward = outermost(env, "compute_reward")
+    reward = find_outermost_method(env, "compute_reward")
     if reward is None:
         raise ConfigError(
             "hindsight: the environment has goals but no compute_reward(achieved_goal, desired_goal, info), "
             "which HER needs to relabel goals; train without hindsight"
         )
     reached, wanted = (cast(spaces.Dict, encoder.space)[name] for name in (REACHED, WANTED))
-    if width(reached) != width(wanted):
+    if count_features(reached) != count_features(wanted):
         raise ConfigError(f"hindsight: {REACHED} is {reached}, so it cannot replace {WANTED}, which is {wanted}")
-    return Goals(encoder, reward, terminated_of(env), kept)
+    return Goals(encoder, reward, find_compute_terminated(env), kept)
 
 
-def terminated_of(env: Any) -> GoalFunction | None:
+def find_compute_terminated(env: Any) -> GoalFunction | None:
     """The environment's `compute_terminated`, if it has one.
 
     Gymnasium-Robotics' mazes take one position per call, which would dominate hierarchical HER's learning time, so they
     get a batched equivalent.
     """
-    theirs = outermost(env, "compute_terminated")
+    theirs = find_outermost_method(env, "compute_terminated")
     if getattr(theirs, "__module__", "").startswith("gymnasium_robotics.envs.maze."):
         maze = env.unwrapped
         return lambda reached, wanted, info: (
@@ -212,7 +222,7 @@ def terminated_of(env: Any) -> GoalFunction | None:
 
 
 class _Watched(dict[str, Any]):
-    """An `info` that notes whether it is looked at, and which entries."""
+    """An `info` dictionary that records which entries are read."""
 
     def __init__(self, info: dict[str, Any], read: set[Any]) -> None:
         super().__init__(info)
@@ -246,7 +256,7 @@ class _Watched(dict[str, Any]):
         return super().values()
 
 
-def info_needed(env: Any) -> dict[str, tuple[int, ...]]:
+def find_needed_info(env: Any) -> dict[str, tuple[int, ...]]:
     """The shapes of the numeric entries of `info`, if `compute_reward` or `compute_terminated` looks at it.
 
     The environment is reset, and stepped only if one does.
@@ -257,7 +267,9 @@ def info_needed(env: Any) -> dict[str, tuple[int, ...]]:
     read: set[Any] = set()
 
     def ask(obs: Any, info: dict[str, Any]) -> None:
-        for function in filter(None, (outermost(env, "compute_reward"), outermost(env, "compute_terminated"))):
+        for function in filter(
+            None, (find_outermost_method(env, "compute_reward"), find_outermost_method(env, "compute_terminated"))
+        ):
             for goal in (obs[WANTED], obs[REACHED]):
                 with suppress(Exception):  # an entry that is missing has been noted
                     function(obs[REACHED], goal, _Watched(info, read))
@@ -272,11 +284,11 @@ def info_needed(env: Any) -> dict[str, tuple[int, ...]]:
         if terminated or truncated:
             env.reset()
     for key in sorted(read & set(seen)):
-        if not numeric(seen[key]):
+        if not is_numeric(seen[key]):
             raise ConfigError(
                 f"hindsight: compute_reward reads info[{key!r}], a {type(seen[key]).__name__}; the replay buffer keeps "
                 "only numbers and arrays of numbers from info"
             )
     shapes = dict.fromkeys(sorted(key for key in read if isinstance(key, str)), ())
-    small = {key: np.shape(v) for key, v in seen.items() if numeric(v) and (key in read or np.size(v) <= 16)}
+    small = {key: np.shape(v) for key, v in seen.items() if is_numeric(v) and (key in read or np.size(v) <= 16)}
     return {**shapes, **small}

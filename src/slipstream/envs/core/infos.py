@@ -10,8 +10,8 @@ import numpy as np
 from gymnasium import Wrapper, spaces
 
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import Space, leaves, width
-from slipstream.errors import ConfigError, brief
+from slipstream.envs.core.spaces import Space, count_features, list_leaves
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
 
@@ -20,8 +20,8 @@ NUMBERS = (int, float, np.number, np.bool_)  # bool is an int
 SUCCESS = ("is_success", "success")
 MASK = "action_mask"
 LEFT_OUT = ("TimeLimit.truncated", MASK, "final_info", "final_obs", "final_observation", "terminal_observation")
-DEEPEST = 8  # levels of nested dictionaries that are read
-LONGEST = 256  # elements of an array, or characters of a text, in an episode's last `info`
+MAX_DEPTH = 8  # levels of nested dictionaries that are read
+MAX_VALUE_LENGTH = 256  # elements of an array, or characters of a text, in an episode's last `info`
 
 
 class Infos:
@@ -46,17 +46,17 @@ class Infos:
             ):  # no float holds it
                 self._add(f"{prefix}{name}", float(value), 1.0)
                 if name in SUCCESS and not prefix:
-                    self._succeeded(np.array([copy]), np.float32(value))
-            elif isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < DEEPEST:
+                    self._record_success(np.array([copy]), np.float32(value))
+            elif isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < MAX_DEPTH:
                 self.add(copy, value, f"{prefix}{name}/")
 
     def add_batch(self, info: dict[str, Any], rows: Array, prefix: str = "") -> None:
         """Add a vectorized environment's `info`, for the environments in `rows`."""
         if self.listener is not None and info and not prefix:
             for copy in np.flatnonzero(rows).tolist():
-                self.listener(copy, self._of_one(info, copy))
+                self.listener(copy, self._select_copy_info(info, copy))
         for name, value in info.items():
-            if isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < DEEPEST:
+            if isinstance(value, dict) and name not in LEFT_OUT and prefix.count("/") < MAX_DEPTH:
                 self.add_batch(value, rows, f"{prefix}{name}/")
             if not isinstance(value, np.ndarray) or value.shape != (self.copies,) or value.dtype.kind not in "biuf":
                 continue
@@ -66,24 +66,24 @@ class Infos:
             if len(there):
                 self._add(f"{prefix}{name}", float(value[there].sum()), len(there))
                 if name in SUCCESS and not prefix:
-                    self._succeeded(there, value[there])
+                    self._record_success(there, value[there])
 
     def end(self, copy: int, info: dict[Any, Any]) -> None:
         """Keep the `info` with which an environment's episode has ended."""
-        self.last[copy] = plain(info)
+        self.last[copy] = to_json_value(info)
 
     def end_batch(self, info: dict[str, Any], ended: Array) -> None:
-        """The same from a vectorized environment's `info`."""
+        """Keep the final `info` of the episodes that have ended in a vectorized environment."""
         for copy in np.flatnonzero(ended).tolist() if info else ():
-            self.end(copy, self._of_one(info, copy))
+            self.end(copy, self._select_copy_info(info, copy))
 
-    def _of_one(self, info: dict[str, Any], copy: int) -> Json:
+    def _select_copy_info(self, info: dict[str, Any], copy: int) -> Json:
         own = {}
         for name, value in info.items():
             if str(name).startswith("_") or (f"_{name}" in info and not info[f"_{name}"][copy]):
                 continue
             if isinstance(value, dict):
-                own[name] = self._of_one(value, copy)
+                own[name] = self._select_copy_info(value, copy)
             elif isinstance(value, np.ndarray) and value.shape[:1] == (self.copies,):
                 own[name] = value[copy]
         return own
@@ -94,7 +94,7 @@ class Infos:
             known[0] += value
             known[1] += count
 
-    def _succeeded(self, rows: Array, value: object) -> None:
+    def _record_success(self, rows: Array, value: object) -> None:
         if self.success is None:
             self.success = np.full(self.copies, np.nan, np.float32)
         self.success[rows] = value
@@ -109,26 +109,26 @@ class Infos:
         return fields
 
     def take_of_agents(self) -> Json:
-        """The same for a multi-agent step, whose episodes carry their success themselves."""
+        """Take the values of a multi-agent step, whose episodes record their own success."""
         return self.take() | {"success": None}
 
 
-def plain(value: object, depth: int = 0) -> Any:
+def to_json_value(value: object, depth: int = 0) -> Any:
     """A copy of a value as JSON holds it; the name of its type stands for a long array or any other object."""
-    if isinstance(value, np.ndarray | np.generic) and value.size <= LONGEST:
+    if isinstance(value, np.ndarray | np.generic) and value.size <= MAX_VALUE_LENGTH:
         value = value.tolist()
     if value is None or isinstance(value, int | float):
         return value
     if isinstance(value, str):
-        return value if len(value) <= LONGEST else f"{value[:LONGEST]} ..."
-    if isinstance(value, dict) and depth <= DEEPEST:
-        return {str(key): plain(item, depth + 1) for key, item in value.items() if key not in LEFT_OUT}
-    if isinstance(value, list | tuple) and len(value) <= LONGEST and depth <= DEEPEST:
-        return [plain(item, depth + 1) for item in value]
+        return value if len(value) <= MAX_VALUE_LENGTH else f"{value[:MAX_VALUE_LENGTH]} ..."
+    if isinstance(value, dict) and depth <= MAX_DEPTH:
+        return {str(key): to_json_value(item, depth + 1) for key, item in value.items() if key not in LEFT_OUT}
+    if isinstance(value, list | tuple) and len(value) <= MAX_VALUE_LENGTH and depth <= MAX_DEPTH:
+        return [to_json_value(item, depth + 1) for item in value]
     return f"<{type(value).__name__}>"
 
 
-def numeric(value: object) -> bool:
+def is_numeric(value: object) -> bool:
     """Whether a value is a number or an array of numbers."""
     try:
         return np.asarray(value).dtype.kind in "biuf"
@@ -147,11 +147,11 @@ class KeptInfo:
         self.rows = np.zeros((copies, self.width), np.float32)
 
     def put(self, copy: int, info: dict[str, Any]) -> None:
-        """Keep what one environment has just returned."""
+        """Store the `info` that one environment has just returned."""
         for key, place in self.places.items():
             self.rows[copy, place] = np.ravel(info.get(key, np.nan))
 
-    def batches(self, rows: Array) -> Iterator[tuple[Array, dict[str, Array]]]:
+    def group_rows(self, rows: Array) -> Iterator[tuple[Array, dict[str, Array]]]:
         """Indices of the `rows` that have the same entries, and their `info` as one dictionary of arrays."""
         absent = np.isnan(rows[:, [place.start for place in self.places.values()]])
         for pattern in np.unique(absent, axis=0) if absent.any() else absent[:1]:
@@ -168,8 +168,8 @@ def as_reward(reward: object) -> float:
     """
     if isinstance(reward, float):
         return reward
-    if not numeric(reward):
-        raise ConfigError(f"env: a reward is one number, this one is {brief(reward)}")
+    if not is_numeric(reward):
+        raise ConfigError(f"env: a reward is one number, this one is {abbreviate_value(reward)}")
     value = np.asarray(reward, np.float64)
     if value.size != 1:
         raise ConfigError(
@@ -179,7 +179,7 @@ def as_reward(reward: object) -> float:
     return float(value.item())
 
 
-def asks(env: Any) -> Callable[[], Any] | None:
+def find_mask_method(env: Any) -> Callable[[], Any] | None:
     """The environment's `action_masks` method, if it has one (sb3-contrib's convention)."""
     try:
         method = env.get_wrapper_attr("action_masks")
@@ -197,41 +197,49 @@ def is_masked_by_wrapper(env: object) -> bool:
     return False
 
 
-def masked(space: Space, head: Head) -> bool:
+def has_action_mask(space: Space, head: Head) -> bool:
     """Whether observations contain an `action_mask` (RLlib's convention)."""
     return isinstance(space, spaces.Dict) and MASK in space.spaces and head.choices > 0
 
 
-def without_mask(obs: Any) -> Any:
+def strip_mask(obs: Any) -> Any:
     """The observation in PettingZoo's dictionary of `observation` and `action_mask`; any other as it is."""
     return obs["observation"] if isinstance(obs, dict) and obs.keys() == {"observation", MASK} else obs
 
 
-def _flat(mask: object, space: Space, lead: tuple[int, ...]) -> Array:
+def _flatten_mask(mask: object, space: Space, lead: tuple[int, ...]) -> Array:
     """A mask in the form that `space.sample(mask)` takes, or as one array, as `[*lead, choices]`."""
     if isinstance(space, spaces.Box):
         return np.ones((*lead, 0), bool)
     if mask is None:
-        sizes = (2 * width(s) if isinstance(s, spaces.MultiBinary) else width(s) for s in leaves(space) if _chosen(s))
+        sizes = (
+            2 * count_features(s) if isinstance(s, spaces.MultiBinary) else count_features(s)
+            for s in list_leaves(space)
+            if _is_discrete(s)
+        )
         return np.ones((*lead, sum(sizes)), bool)
     if isinstance(space, spaces.Dict) and isinstance(mask, dict):
-        return np.concatenate([_flat(mask.get(key), part, lead) for key, part in space.spaces.items()], -1)
+        return np.concatenate([_flatten_mask(mask.get(key), part, lead) for key, part in space.spaces.items()], -1)
     if isinstance(mask, tuple | list) and any(part is None or not np.isscalar(part) for part in mask):
         if isinstance(space, spaces.Tuple) and len(mask) == len(space.spaces) and isinstance(mask, tuple):
-            return np.concatenate([_flat(m, part, lead) for m, part in zip(mask, space.spaces, strict=True)], -1)
+            return np.concatenate(
+                [_flatten_mask(m, part, lead) for m, part in zip(mask, space.spaces, strict=True)], -1
+            )
         if isinstance(mask, tuple) or not lead:
-            return np.concatenate([_flat(part, spaces.Discrete(1), lead) for part in mask], -1)
+            return np.concatenate([_flatten_mask(part, spaces.Discrete(1), lead) for part in mask], -1)
     provided = np.asarray(mask).reshape(*lead, -1)
-    if isinstance(space, spaces.MultiBinary) and provided.shape[-1] == width(space):  # 0 or 1: that value; 2: either
+    if isinstance(space, spaces.MultiBinary) and provided.shape[-1] == count_features(
+        space
+    ):  # 0 or 1: that value; 2: either
         return np.stack([provided != 1, provided != 0], -1).reshape(*lead, -1)
     return provided.astype(bool)
 
 
-def _chosen(space: Space) -> bool:
+def _is_discrete(space: Space) -> bool:
     return not isinstance(space, spaces.Box)
 
 
-def whole(mask: object, head: Head, space: Space | None = None, lead: tuple[int, ...] = ()) -> Array:
+def to_full_mask(mask: object, head: Head, space: Space | None = None, lead: tuple[int, ...] = ()) -> Array:
     """A mask as one array `[..., outputs]`; continuous actions beside discrete ones are always allowed.
 
     With the action `space` it may have Gymnasium's form: a tuple or dictionary with a mask for each part, each with
@@ -242,7 +250,7 @@ def whole(mask: object, head: Head, space: Space | None = None, lead: tuple[int,
     """
     try:
         plain = space is None or (head.kind == "categorical" and isinstance(mask, np.ndarray))
-        provided = np.asarray(mask, bool) if plain or space is None else _flat(mask, space, lead)
+        provided = np.asarray(mask, bool) if plain or space is None else _flatten_mask(mask, space, lead)
     except (ValueError, TypeError) as e:
         raise ConfigError(f"env: its action_mask is not a mask of the actions {space or ''}: {e}") from None
     if provided.shape[-1:] != (sum(head.sizes),):
@@ -254,7 +262,7 @@ def whole(mask: object, head: Head, space: Space | None = None, lead: tuple[int,
     )
 
 
-def stuck(mask: Array, head: Head) -> Array:
+def find_rows_without_actions(mask: Array, head: Head) -> Array:
     """The rows `[B]` of a mask in which some discrete component allows no action."""
     starts = np.cumsum([0, *head.sizes[:-1]])
     return np.asarray(~np.logical_or.reduceat(mask[..., : sum(head.sizes)], starts, -1).all(-1))

@@ -15,7 +15,7 @@ import gymnasium as gym
 from gymnasium.utils import EzPickle
 
 from slipstream.config.values import Json
-from slipstream.envs.multi_agent.pettingzoo_envs import many
+from slipstream.envs.multi_agent.pettingzoo_envs import is_pettingzoo_env
 from slipstream.errors import ConfigError
 
 BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
@@ -26,7 +26,7 @@ def is_instance(thing: object) -> bool:
     return not inspect.isclass(thing) and (hasattr(thing, "step") and hasattr(thing, "reset"))
 
 
-def innermost(env: object) -> Any:
+def unwrap_environment(env: object) -> Any:
     """An environment without its wrappers."""
     return getattr(env, "unwrapped", env)
 
@@ -64,7 +64,7 @@ def _set_attributes(obj: Any, state: Json) -> None:
     vars(obj).update({name: value for name, value in state.items() if name != BORROWED})
 
 
-def snapshot(env: object, hollow: bool = False) -> bytes:
+def pickle_environment(env: object, hollow: bool = False) -> bytes:
     """An environment as bytes that travel between the processes of a run; raises whatever pickle raises."""
     data = io.BytesIO()
     _Pickler(data, hollow, {}).dump(env)
@@ -72,9 +72,9 @@ def snapshot(env: object, hollow: bool = False) -> bytes:
 
 
 def copy_of(data: bytes) -> Any:
-    """A new environment from a `snapshot`."""
+    """A new environment from the result of `pickle_environment`."""
     env = pickle.loads(data)
-    vars(innermost(env)).pop(BORROWED, None)
+    vars(unwrap_environment(env)).pop(BORROWED, None)
     return env
 
 
@@ -84,14 +84,14 @@ class Instance:
     def __init__(self, env: object, borrow: bool = False) -> None:
         """Raises ConfigError as `refuse_vectorized` does."""
         refuse_vectorized(env)
-        spec = getattr(env, "spec", None) if not many(env) else None
-        self.__name__: str = getattr(spec, "id", None) or type(innermost(env)).__name__
+        spec = getattr(env, "spec", None) if not is_pettingzoo_env(env) else None
+        self.__name__: str = getattr(spec, "id", None) or type(unwrap_environment(env)).__name__
         self.env, self.data, self.why_borrowed = env, b"", ""
-        if isinstance(innermost(env), gym.vector.AsyncVectorEnv):  # pickle would duplicate its pipes
+        if isinstance(unwrap_environment(env), gym.vector.AsyncVectorEnv):  # pickle would duplicate its pipes
             self.why_borrowed = "the AsyncVectorEnv object has subprocesses"
         elif not borrow:
             try:
-                self.data = snapshot(env)
+                self.data = pickle_environment(env)
             except Exception as e:
                 self.why_borrowed = f"the {self.__name__} object cannot be copied ({e})"
 
@@ -109,11 +109,11 @@ class Instance:
                 "class or a function that makes it"
             )
         if self.borrowed:
-            setattr(innermost(self.env), BORROWED, True)
+            setattr(unwrap_environment(self.env), BORROWED, True)
             return self.env
         made = copy_of(self.data)
         if mode is not None:
-            innermost(made).render_mode = mode
+            unwrap_environment(made).render_mode = mode
         return made
 
     def __getstate__(self) -> Json:
@@ -132,7 +132,7 @@ def refuse_vectorized(env: object) -> None:
         )
 
 
-def behind(factory: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
+def find_captured_environment(factory: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
     """The existing environment that a function such as `lambda: env` returns; None where it makes new ones."""
     if not inspect.isfunction(factory):
         return None
@@ -141,14 +141,14 @@ def behind(factory: Callable[..., Any], kwargs: dict[str, Any]) -> Any:
     except ValueError:  # a variable that has no value yet
         return None
     reachable = [*names.nonlocals.values(), *names.globals.values(), *(factory.__defaults__ or ())]
-    existing = [innermost(thing) for thing in reachable if not inspect.ismodule(thing) and is_instance(thing)]
+    existing = [unwrap_environment(thing) for thing in reachable if not inspect.ismodule(thing) and is_instance(thing)]
     if not existing or kwargs:
         return None
     try:
         made = factory()
     except Exception:  # it is raised again, and explained, where the run makes its environment
         return None
-    if any(innermost(made) is env for env in existing):
+    if any(unwrap_environment(made) is env for env in existing):
         return made
     with suppress(Exception):
         made.close()

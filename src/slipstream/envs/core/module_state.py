@@ -22,7 +22,7 @@ import gymnasium as gym
 
 from slipstream.config.run import ModuleState
 from slipstream.envs.core.edited_modules import is_edited
-from slipstream.envs.core.fingerprint import layers
+from slipstream.envs.core.fingerprint import list_layers
 from slipstream.envs.core.generators import GENERATORS
 from slipstream.envs.core.instances import Instance, is_instance
 
@@ -33,7 +33,7 @@ _applied: dict[str, tuple[list[str], list[str]]] = {}  # by origin
 
 def capture(env: object) -> ModuleState:
     """The public values of the modules that an environment's code reaches; of installed ones only the constants."""
-    values, modules = {}, _reached(env)
+    values, modules = {}, _find_user_modules(env)
     for module in modules:
         classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
         for owner, place in {"": module, **classes}.items():
@@ -57,7 +57,7 @@ def _is_setting(value: object) -> bool:
     return not (isinstance(value, (ModuleType, *GENERATORS)) or hasattr(type(value), "__get__") or is_instance(value))
 
 
-def _reached(env: object) -> list[ModuleType]:
+def _find_user_modules(env: object) -> list[ModuleType]:
     """The user's modules that an environment refers to, directly or not, and the modules of environment classes."""
     modules, seen, todo = {}, {}, [env]
     while todo:
@@ -72,18 +72,18 @@ def _reached(env: object) -> list[ModuleType]:
                 if not _is_users(module):
                     continue
         with suppress(Exception):  # such as a proxy that raises for any attribute
-            todo += _references(thing)
+            todo += _list_references(thing)
     return list(modules.values())
 
 
-def _references(thing: Any) -> Iterator[object]:
+def _list_references(thing: Any) -> Iterator[object]:
     if isinstance(thing, str):  # an id, or module:Name
         spec = gym.registry.get(thing.rpartition(":")[2])
         entry = spec.entry_point if spec is not None else thing
         module, _, name = str(entry).partition(":")
         yield entry if callable(entry) else vars(sys.modules[module])[name]
     elif isinstance(thing, Instance):
-        yield from map(type, layers(thing.env))
+        yield from map(type, list_layers(thing.env))
     elif isinstance(thing, functools.partial):
         yield from (thing.func, *thing.args, *thing.keywords.values())
     elif inspect.isfunction(thing):
@@ -107,7 +107,7 @@ def _references(thing: Any) -> Iterator[object]:
 
 
 def apply(state: ModuleState | None) -> tuple[list[str], list[str]]:
-    """Give this process the values, once. Returns the names that were set, and those that differ but were left."""
+    """Set the captured module values in this process, once. Return the names that were set, and those that were not."""
     if state is None or state.origin == f"{PROCESS}:{os.getpid()}":
         return [], []
     if state.origin not in _applied:
@@ -117,7 +117,7 @@ def apply(state: ModuleState | None) -> tuple[list[str], list[str]]:
                 module = importlib.import_module(key[0])
                 owner, name = vars(module)[key[1]] if key[1] else module, key[2]
                 value, own = pickle.loads(data), vars(owner).get(name, ...)
-                if _equal(value, own):
+                if _is_equal(value, own):
                     continue
                 if keeps := _is_process_state(module, key[1], name, value):
                     pass
@@ -130,7 +130,7 @@ def apply(state: ModuleState | None) -> tuple[list[str], list[str]]:
     return _applied[state.origin]
 
 
-def _equal(sent: object, own: object) -> bool:
+def _is_equal(sent: object, own: object) -> bool:
     with suppress(Exception):  # arrays have no truth value
         if type(sent) is type(own) and (sent == own) is True:
             return True
@@ -151,12 +151,12 @@ def _is_process_state(module: ModuleType, owner: str, name: str, value: object) 
             return True
     body = next((node.body for node in tree.body if isinstance(node, ast.ClassDef) and node.name == owner), tree.body)
     statements = (node for node in body if isinstance(node, ast.Assign | ast.AnnAssign))
-    assigned = (expression for node in statements for target, expression in _assignments(node) if target == name)
+    assigned = (expression for node in statements for target, expression in _list_assignments(node) if target == name)
     computed = any(isinstance(node, ast.Call) for expression in assigned for node in ast.walk(expression))
     return computed and isinstance(value, int | str | os.PathLike)
 
 
-def _assignments(node: ast.Assign | ast.AnnAssign) -> Iterator[tuple[str, ast.AST]]:
+def _list_assignments(node: ast.Assign | ast.AnnAssign) -> Iterator[tuple[str, ast.AST]]:
     """Each name that a statement binds, with its expression."""
     for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
         names = target.elts if isinstance(target, ast.Tuple) else [target]

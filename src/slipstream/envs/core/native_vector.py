@@ -12,7 +12,7 @@ from gymnasium.vector import AutoresetMode
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
 from slipstream.envs.core.failures import Failures
-from slipstream.envs.core.spaces import Actions, Observations, actions, observations
+from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close
 from slipstream.envs.core.tensors import TensorBridge
 from slipstream.errors import RunFailed
@@ -39,22 +39,22 @@ class Native:
         self.env = build()
         self.mode = AutoresetMode(self.env.metadata.get("autoreset_mode", AutoresetMode.NEXT_STEP))
         self.declares_mode, self.tensors = "autoreset_mode" in self.env.metadata, TensorBridge()
-        self.encoder = observations(self.env.single_observation_space, parts)
-        self.decoder = actions(self.env.single_action_space)
+        self.encoder = make_observation_encoder(self.env.single_observation_space, parts)
+        self.decoder = make_action_decoder(self.env.single_action_space)
         self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
         self.rng = np.random.Generator(np.random.PCG64(seeds))
         self.ended = np.zeros(copies, bool)
         self.afresh = False
         self.steps, self.recent = 0, Failures()
         self.infos = infos.Infos(copies)
-        self.masked = infos.masked(self.env.single_observation_space, self.head)
+        self.masked = infos.has_action_mask(self.env.single_observation_space, self.head)
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         obs, info = self.tensors.to_arrays(self.env.reset(seed=int(self.rng.integers(2**31))))
         self.ended = np.zeros(self.copies, bool)
         self.afresh = False
-        return self.encoder.encode(obs, (self.copies,)), self._mask(obs, info, ~self.ended)
+        return self.encoder.encode(obs, (self.copies,)), self._read_mask(obs, info, ~self.ended)
 
     def step(self, action: Array) -> Step:
         """Step every environment; where the environment raises, all environments are recreated."""
@@ -63,7 +63,7 @@ class Native:
         except RunFailed:
             raise
         except Exception as e:
-            return self._failed(e)
+            return self._recreate_environments(e)
 
     def _step(self, action: Array) -> Step:
         chosen = self.decoder.unpack(self.decoder.decode(action))
@@ -75,7 +75,7 @@ class Native:
         ended = np.logical_or(terminated, truncated)
         valid, final = ~self.ended, None
         same = self.mode == AutoresetMode.SAME_STEP
-        mask = self._mask(obs, info, np.ones_like(ended) if same else ~ended)
+        mask = self._read_mask(obs, info, np.ones_like(ended) if same else ~ended)
         if info:
             self.infos.add_batch(info, valid & ~ended if same else valid)
             self._add_final_infos(info.get("final_info", {}), ended, None if same else info)
@@ -86,7 +86,7 @@ class Native:
             if ended.any():
                 if same and not any(key in info for key in FINAL_KEYS) and np.any(truncated):
                     raise RunFailed("the vectorized environment truncates episodes, so its info needs final_obs")
-                obs, final, mask = self._resetting(obs, ended, info, mask)
+                obs, final, mask = self._reset_ended_rows(obs, ended, info, mask)
         return Step(
             obs=self.encoder.encode(obs, (self.copies,)),
             reward=reward if reward.shape == ended.shape else reward.reshape(ended.shape),
@@ -108,23 +108,23 @@ class Native:
             self.infos.add(copy, final[copy] or {})
             self.infos.end(copy, final[copy] or {})
 
-    def _mask(self, obs: Any, info: dict[str, Any], rows: Array, before: Array | None = None) -> Array | None:
+    def _read_mask(self, obs: Any, info: dict[str, Any], rows: Array, before: Array | None = None) -> Array | None:
         if self.masked and infos.MASK not in info:
             info = {infos.MASK: obs[infos.MASK]}
-        return _mask(info, rows, self.decoder, before)
+        return _read_mask(info, rows, self.decoder, before)
 
-    def _resetting(
+    def _reset_ended_rows(
         self, obs: object, ended: Array, info: dict[str, Any], mask: Array | None
     ) -> tuple[Any, tuple[Array, Array], Array | None]:
         """Final observations of rows that ended, and observations and masks that begin the next episodes."""
         rows = np.flatnonzero(ended)
         if self.mode == AutoresetMode.SAME_STEP:
             finals = next((info[key] for key in FINAL_KEYS if key in info), obs)  # a terminal one has no value
-            seen = np.stack([self.encoder.encode(_row(finals, int(b))) for b in rows])
+            seen = np.stack([self.encoder.encode(_select_row(finals, int(b))) for b in rows])
             return obs, (rows, seen), mask
         seen = self.encoder.encode(obs, (self.copies,))[rows]  # a copy
         obs, info = self.tensors.to_arrays(self.env.reset(options={"reset_mask": ended}))
-        return obs, (rows, seen), self._mask(obs, info, ended, mask)
+        return obs, (rows, seen), self._read_mask(obs, info, ended, mask)
 
     def _begin_again(self, failures: tuple[str, ...] = ()) -> Step:
         obs, mask = self.reset()
@@ -141,7 +141,7 @@ class Native:
             failures=failures,
         )
 
-    def _failed(self, error: Exception) -> Step:
+    def _recreate_environments(self, error: Exception) -> Step:
         """Recreate all environments; raises after too many failures."""
         trace = "".join(traceback.format_exception(error))
         self.restarts += 1
@@ -153,10 +153,10 @@ class Native:
             self.env = self.build()
             return self._begin_again((f"step {self.steps}, all copies recreated: {trace}",))
         except Exception as e:
-            return self._failed(e)
+            return self._recreate_environments(e)
 
     def close(self) -> None:
-        """Release what the environment holds."""
+        """Close the environment."""
         close(self.env)
 
     def replace(self, row: int) -> None:
@@ -167,7 +167,7 @@ class Native:
         """State of the environment, if its attributes are plain."""
         try:
             values, arrays = snapshot.capture(self.env)
-            values = {"env": values, "rng": snapshot.generator_state(self.rng), "afresh": self.afresh}
+            values = {"env": values, "rng": snapshot.get_generator_state(self.rng), "afresh": self.afresh}
         except snapshot.Unsupported:
             return None
         arrays["ended"] = self.ended.copy()
@@ -178,7 +178,7 @@ class Native:
         arrays = dict(arrays)
         self.ended, self.afresh = arrays.pop("ended").astype(bool), values["afresh"]
         snapshot.restore(self.env, values["env"], arrays)
-        self.rng = snapshot.generator_from(values["rng"])
+        self.rng = snapshot.restore_generator(values["rng"])
 
 
 class FirstOfBatch:
@@ -195,7 +195,7 @@ class FirstOfBatch:
 
     @property
     def encoder(self) -> Observations:
-        """That of the batch."""
+        """The observation encoder of the batch."""
         return self.batch.encoder
 
     @encoder.setter
@@ -210,7 +210,7 @@ class FirstOfBatch:
     def step(self, action: Array) -> Step:
         """See `Environment.step`."""
         head = self.batch.head
-        chosen = distributions.mode(head, np.zeros((self.batch.copies, head.parameters), np.float32), self.mask)
+        chosen = distributions.compute_mode(head, np.zeros((self.batch.copies, head.parameters), np.float32), self.mask)
         step = self.batch.step(np.concatenate([action, chosen[1:]]))
         self.mask = step.mask
         first: Json = {name: value[:1] for name, value in step._asdict().items() if isinstance(value, np.ndarray)}
@@ -218,7 +218,7 @@ class FirstOfBatch:
         return step._replace(**first, final=final)
 
 
-def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:
+def _read_mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | None = None) -> Array | None:
     """Allowed actions `[B, actions]` from a vectorized environment's info: all where a copy gave no mask.
 
     Only `rows` choose an action next; the others are as `before`, else all allowed.
@@ -227,24 +227,24 @@ def _mask(info: dict[str, Any], rows: Array, decoder: Actions, before: Array | N
     if "action_mask" in info:
         provided = info["action_mask"]
         if isinstance(provided, np.ndarray) and provided.dtype == object:  # each environment's own
-            mask = np.stack([infos.whole(one, head, decoder.space) for one in provided])
+            mask = np.stack([infos.to_full_mask(one, head, decoder.space) for one in provided])
         else:
-            mask = infos.whole(provided, head, decoder.space, (len(rows),)).copy()
+            mask = infos.to_full_mask(provided, head, decoder.space, (len(rows),)).copy()
         mask[~np.broadcast_to(info.get("_action_mask", True), len(mask))] = True
     elif before is not None:
         mask = np.ones_like(before)
     else:
         return None
-    stuck = np.flatnonzero(rows & infos.stuck(mask, head))
+    stuck = np.flatnonzero(rows & infos.find_rows_without_actions(mask, head))
     if stuck.size:
         raise RunFailed(f"copy {stuck[0]}: the environment's action_mask allows no action")
     mask[~rows] = True if before is None else before[~rows]
     return mask
 
 
-def _row(batch: Any, b: int) -> Any:
+def _select_row(batch: Any, b: int) -> Any:
     if isinstance(batch, dict):
-        return {k: _row(v, b) for k, v in batch.items()}
+        return {k: _select_row(v, b) for k, v in batch.items()}
     if isinstance(batch, tuple):
-        return tuple(_row(v, b) for v in batch)
+        return tuple(_select_row(v, b) for v in batch)
     return batch[b]

@@ -6,7 +6,7 @@ import importlib
 import inspect
 from typing import Any
 
-from slipstream.config.machine import installed
+from slipstream.config.machine import is_installed
 from slipstream.errors import ConfigError
 
 
@@ -20,7 +20,7 @@ def convert_old_gym(env: Any) -> Any:
         return env
     if not type(getattr(env, "observation_space", None)).__module__.startswith("gym."):
         return env
-    if not (installed("shimmy") and installed("gym")):
+    if not (is_installed("shimmy") and is_installed("gym")):
         raise ConfigError(
             f"env: {type(env).__name__} is written for the old package gym; port it to Gymnasium, or have it converted "
             "with: pip install shimmy"

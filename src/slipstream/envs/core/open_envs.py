@@ -14,7 +14,7 @@ ROW: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappe
 OPEN: weakref.WeakValueDictionary[int, object] = weakref.WeakValueDictionary()  # by id
 
 
-def for_row(build: Callable[[], Any], row: int) -> Any:
+def make_for_row(build: Callable[[], Any], row: int) -> Any:
     """Make the environment at index `row` of a batch."""
     HEARTBEAT.get()()
     token = ROW.set(row)
@@ -26,6 +26,6 @@ def for_row(build: Callable[[], Any], row: int) -> Any:
 
 def release(env: object) -> bool:
     """Note that an environment is out of use; returns whether it is ours to close."""
-    inner = instances.innermost(env)
+    inner = instances.unwrap_environment(env)
     OPEN.pop(id(inner), None)
     return not getattr(inner, "__dict__", {}).pop(instances.BORROWED, False)

@@ -45,10 +45,10 @@ class Registrations(dict[str, EnvSpec]):
         for name, spec in self.items():
             with suppress(Exception):  # whatever a class holds on to
                 packed[name] = cloudpickle.dumps(spec)
-        return _unpacked, (packed,)
+        return _unpack_specs, (packed,)
 
 
-def _unpacked(packed: dict[str, bytes]) -> Registrations:
+def _unpack_specs(packed: dict[str, bytes]) -> Registrations:
     unpacked = Registrations()
     for name, data in packed.items():
         try:
@@ -58,22 +58,24 @@ def _unpacked(packed: dict[str, bytes]) -> Registrations:
     return unpacked
 
 
-def own() -> Registrations:
-    """What this process has registered besides what every process has."""
+def list_user_registrations() -> Registrations:
+    """List the environments that this process has registered beyond the standard ones."""
     specs = list(gym.registry.values())
     # Gymnasium registers its own ids first, at import; the last of them are the moved ones.
     moved = [i for i, spec in enumerate(specs) if getattr(spec.entry_point, "__module__", "") == "gymnasium.envs"]
     first = max(moved, default=-1) + 1
-    return Registrations({s.id: s for i, s in enumerate(specs) if not _known(s, GYMNASIUM if i < first else OTHERS)})
+    return Registrations(
+        {s.id: s for i, s in enumerate(specs) if not _is_standard_spec(s, GYMNASIUM if i < first else OTHERS)}
+    )
 
 
-def _known(spec: EnvSpec, places: tuple[str, ...]) -> bool:
+def _is_standard_spec(spec: EnvSpec, places: tuple[str, ...]) -> bool:
     entry = spec.entry_point or spec.vector_entry_point
     return (entry if isinstance(entry, str) else getattr(entry, "__module__", "")).startswith(places)
 
 
 def register(specs: dict[str, EnvSpec]) -> None:
-    """Register what the process that began a run has registered, also under an id that there is here."""
+    """Register the environments of the process that began a run, replacing any with the same id."""
     gym.registry.update(specs)
 
 
@@ -85,21 +87,21 @@ def write(directory: Path, specs: dict[str, EnvSpec]) -> None:
         told = {}
         for point in ("entry_point", "vector_entry_point"):
             if callable(values[point]):
-                values[point], told["defined"] = place_of(values[point])
+                values[point], told["defined"] = locate_definition(values[point])
         try:
-            entries[name] = {"spec": arguments.encode(_plain(values), None), **told}
+            entries[name] = {"spec": arguments.encode(_spec_to_dict(values), None), **told}
         except (arguments.Unstorable, RecursionError):
             entries[name] = {"spec": None, "defined": told.get("defined", "a program that is not running")}
     if entries:
         (directory / FILE).write_text(json.dumps(entries, indent=1), encoding="utf-8")
 
 
-def _plain(values: Json) -> Json:
+def _spec_to_dict(values: Json) -> Json:
     return {**values, "additional_wrappers": [dataclasses.asdict(w) for w in values["additional_wrappers"]]}
 
 
 def read(directory: Path) -> None:
-    """Register again what a run had registered, where that is possible."""
+    """Restore a stored run's registrations as far as possible."""
     try:
         entries = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -115,7 +117,7 @@ def read(directory: Path) -> None:
         gym.registry[name] = EnvSpec(**spec, additional_wrappers=wrappers)
 
 
-def place_of(thing: Callable[..., Any]) -> tuple[str | None, str]:
+def locate_definition(thing: Callable[..., Any]) -> tuple[str | None, str]:
     """`module:name` of a class or function, None where it cannot be imported by that; and where it is, in words."""
     module, name = getattr(thing, "__module__", "__main__"), getattr(thing, "__qualname__", type(thing).__name__)
     if module == "__main__":

@@ -32,29 +32,29 @@ def capture(env: object) -> tuple[Json, Arrays]:
     """
     values: Json = {}
     arrays: Arrays = {}
-    for depth, layer in enumerate(_layers(env)):
+    for depth, layer in enumerate(_list_layers(env)):
         for name, value in vars(layer).items():
             if name != "env" and not isinstance(value, CONSTANT):
-                values[f"{depth}.{name}"] = _plain(value, f"{depth}.{name}", arrays)
+                values[f"{depth}.{name}"] = _encode_value(value, f"{depth}.{name}", arrays)
     return values, arrays
 
 
 def restore(env: object, values: Json, arrays: Arrays) -> None:
-    """Put what `capture` gave into a freshly made environment."""
-    layers = list(_layers(env))
+    """Restore the result of `capture` into a newly made environment."""
+    layers = list(_list_layers(env))
     for key, value in values.items():
         depth, name = key.split(".", 1)
-        setattr(layers[int(depth)], name, _back(value, arrays))
+        setattr(layers[int(depth)], name, _decode_value(value, arrays))
 
 
-def _layers(env: object) -> list[Any]:
+def _list_layers(env: object) -> list[Any]:
     layers = [env]
     while isinstance(layers[-1], gym.vector.VectorWrapper):
         layers.append(layers[-1].env)
     return layers
 
 
-def _plain(value: object, where: str, arrays: Arrays) -> Any:
+def _encode_value(value: object, where: str, arrays: Arrays) -> Any:
     if value is None or isinstance(value, bool | int | float | str):
         return value
     if isinstance(value, np.ndarray) and value.dtype != object:
@@ -64,17 +64,17 @@ def _plain(value: object, where: str, arrays: Arrays) -> Any:
         arrays[where] = np.array(value)
         return {"scalar": where}
     if isinstance(value, np.random.Generator):
-        return {"generator": generator_state(value)}
+        return {"generator": get_generator_state(value)}
     if isinstance(value, list | tuple):
-        items = [_plain(v, f"{where}[{i}]", arrays) for i, v in enumerate(value)]
+        items = [_encode_value(v, f"{where}[{i}]", arrays) for i, v in enumerate(value)]
         return {"list" if isinstance(value, list) else "tuple": items}
     if isinstance(value, dict) and all(isinstance(k, str) for k in value):
         kept = {k: v for k, v in value.items() if not isinstance(v, CONSTANT)}
-        return {"dict": {k: _plain(v, f"{where}.{k}", arrays) for k, v in kept.items()}}
+        return {"dict": {k: _encode_value(v, f"{where}.{k}", arrays) for k, v in kept.items()}}
     raise Unsupported(f"{where} is a {type(value).__name__}")
 
 
-def _back(value: object, arrays: Arrays) -> Any:
+def _decode_value(value: object, arrays: Arrays) -> Any:
     if not isinstance(value, dict):
         return value
     (kind, inner), *_ = value.items()
@@ -83,14 +83,14 @@ def _back(value: object, arrays: Arrays) -> Any:
     if kind == "scalar":
         return arrays[inner][()]
     if kind == "generator":
-        return generator_from(inner)
+        return restore_generator(inner)
     if kind == "dict":
-        return {k: _back(v, arrays) for k, v in inner.items()}
-    items = [_back(v, arrays) for v in inner]
+        return {k: _decode_value(v, arrays) for k, v in inner.items()}
+    items = [_decode_value(v, arrays) for v in inner]
     return items if kind == "list" else tuple(items)
 
 
-def generator_state(rng: np.random.Generator) -> Json:
+def get_generator_state(rng: np.random.Generator) -> Json:
     """State of a PCG64 generator as JSON values.
 
     Raises:
@@ -102,8 +102,8 @@ def generator_state(rng: np.random.Generator) -> Json:
     return dict(state)
 
 
-def generator_from(state: Json) -> np.random.Generator:
-    """The generator that `generator_state` described."""
+def restore_generator(state: Json) -> np.random.Generator:
+    """The generator that `get_generator_state` described."""
     bits = np.random.PCG64()
     bits.state = cast(Any, state)
     return np.random.Generator(bits)

@@ -13,13 +13,13 @@ from zlib import crc32
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.errors import ConfigError, one_line
+from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.distributions import Head
-from slipstream.nets.images import Parts, image_like, small_layout
+from slipstream.nets.images import Parts, find_small_image_layout, is_large_image
 from slipstream.nets.kernels import library
 from slipstream.rollout import Array
 
-WORDS = 64  # numbers that a text becomes
+TEXT_FEATURES = 64  # numbers that a text becomes
 Space = spaces.Space[Any]
 Encoding = Callable[[Any, tuple[int, ...]], Array]  # of a value, or of a batch with that leading shape
 Affine = tuple[Array, Array]  # offset and scale
@@ -29,7 +29,7 @@ LEAVES = (spaces.Box, spaces.Discrete, spaces.MultiDiscrete, spaces.MultiBinary)
 
 @dataclass(frozen=True)
 class Observations:
-    """How observations of `space` are stored.
+    """The encoder that converts observations of `space` to the stored arrays.
 
     A Box keeps its shape; 8-bit images (bounds 0 and 255) stay uint8 up to the network, which scales them;
     everything else becomes float32. Discrete parts are one-hot, texts say which words are in them; Dict and Tuple are
@@ -49,7 +49,7 @@ class Observations:
     scale: tuple[float, ...] = ()
 
     def encode(self, obs: Any, lead: tuple[int, ...] = ()) -> Array:
-        """One observation, or a batch with leading shape `lead`, as the network's array (a copy or a cast).
+        """Encode one observation, or a batch with leading shape `lead`, as the network's array (a copy or a cast).
 
         Raises:
             ConfigError: it cannot be of the space: another shape, a missing key, an index out of range.
@@ -58,10 +58,10 @@ class Observations:
         try:
             if isinstance(self.space, spaces.Box):
                 if self.dtype == np.uint8:
-                    return _bytes(self.shape, obs, lead)
-                return _numbers(self.shape, self._affine, obs, lead)
+                    return _encode_bytes(self.shape, obs, lead)
+                return _encode_numbers(self.shape, self._affine, obs, lead)
             made = np.zeros((*lead, *self.shape), self.dtype)
-            numbers = self.numbers(made)
+            numbers = self.view_floats(made)
             for path, leaf, place, image in self.places:
                 value = obs
                 for key in path:
@@ -73,7 +73,9 @@ class Observations:
                 space = space[key]
             why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
             keys = "".join(f"[{key!r}]" for key in path)
-            raise ConfigError(f"env: observation{keys} is not in {one_line(space)}: {one_line(why)}") from None
+            raise ConfigError(
+                f"env: observation{keys} is not in {format_one_line(space)}: {format_one_line(why)}"
+            ) from None
         return made
 
     @cached_property
@@ -84,9 +86,9 @@ class Observations:
 
     @cached_property
     def _affine(self) -> Affine | None:
-        return self.affine(slice(None), self.shape)
+        return self.get_affine(slice(None), self.shape)
 
-    def affine(self, place: slice, shape: tuple[int, ...]) -> Affine | None:
+    def get_affine(self, place: slice, shape: tuple[int, ...]) -> Affine | None:
         """Offset and scale of the floats at `place`; None where they change nothing."""
         offset, scale = self.offset[place], self.scale[place] or (1.0,) * len(self.offset[place])
         return (np.reshape(offset, shape), np.reshape(scale, shape)) if any(offset) or set(scale) - {1.0} else None
@@ -98,50 +100,50 @@ class Observations:
 
     @cached_property
     def places(self) -> list[tuple[tuple[Any, ...], Encoding, slice, bool]]:
-        """Of each part: the keys that lead to it, its encoding, where that goes, and whether it stays an image."""
+        """Each leaf space's keys, encoder and position, and whether it stays an image."""
         places: list[tuple[tuple[Any, ...], Encoding, slice, bool]] = []
         number, byte = 0, 0 if self.parts is None else 4 * self.parts.numbers
-        for path, part in paths(self.space):
-            size = width(part)
+        for path, part in list_leaf_paths(self.space):
+            size = count_features(part)
             if self.parts is not None and fits_cnn(part):
-                places.append((path, partial(_bytes, part.shape or ()), slice(byte, byte + size), True))
+                places.append((path, partial(_encode_bytes, part.shape or ()), slice(byte, byte + size), True))
                 byte += size
             else:
                 place = slice(number, number + size)
-                places.append((path, _encoding(part, self.affine(place, (size,))), place, False))
+                places.append((path, _choose_leaf_encoder(part, self.get_affine(place, (size,))), place, False))
                 number += size
         return places
 
-    def bytes_of(self, key: object) -> Array:
+    def locate_bytes(self, key: object) -> Array:
         """Indices of the bytes of one entry of a Dict whose images stay apart: its floats, then its images."""
         own = sorted((image, place.start, place.stop) for path, _, place, image in self.places if path[0] == key)
         return np.concatenate([np.arange(a, b) if image else np.arange(4 * a, 4 * b) for image, a, b in own])
 
-    def numbers(self, encoded: Array) -> Array:
+    def view_floats(self, encoded: Array) -> Array:
         """The floats in encoded observations, in their memory: all but the images."""
         return encoded if self.parts is None else encoded[..., : 4 * self.parts.numbers].view(np.float32)
 
 
-def observations(space: Space, parts: bool = False) -> Observations:
+def make_observation_encoder(space: Space, parts: bool = False) -> Observations:
     """The encoding of an observation space; `parts`: images among others stay images.
 
     Raises:
         ConfigError: a space (or a part of one) that is not supported; names it.
     """
-    _supported(space, "observation")
+    _check_supported(space, "observation")
     if isinstance(space, spaces.Box):
         return Observations(space, space.shape or (1,), np.dtype(np.uint8 if is_image(space) else np.float32))
-    pictures = [leaf.shape or () for leaf in leaves(space) if fits_cnn(leaf)]
+    pictures = [leaf.shape or () for leaf in list_leaves(space) if fits_cnn(leaf)]
     if parts and pictures:
-        made = Parts(width(space) - sum(math.prod(shape) for shape in pictures), tuple(pictures))
+        made = Parts(count_features(space) - sum(math.prod(shape) for shape in pictures), tuple(pictures))
         return Observations(space, (made.size,), np.dtype(np.uint8), made)
-    return Observations(space, (width(space),), np.dtype(np.float32))
+    return Observations(space, (count_features(space),), np.dtype(np.float32))
 
 
 def fits_cnn(space: Space) -> bool:
     """Whether a part of an observation is an image large enough for a CNN."""
     shape = space.shape or ()
-    return is_image(space) and (image_like(shape) or small_layout(shape) is not None)
+    return is_image(space) and (is_large_image(shape) or find_small_image_layout(shape) is not None)
 
 
 def is_text(space: Space) -> bool:
@@ -150,12 +152,12 @@ def is_text(space: Space) -> bool:
 
 
 @cache
-def words(text: str) -> Array:
-    """A hashed bag of words: each word sets two of `WORDS` features."""
-    encoded = np.zeros(WORDS, np.float32)
+def hash_words(text: str) -> Array:
+    """A hashed bag of words: each word sets two of `TEXT_FEATURES` features."""
+    encoded = np.zeros(TEXT_FEATURES, np.float32)
     for word in re.findall(r"\w+", text.lower()):
         mark = crc32(word.encode())
-        encoded[[mark % WORDS, (mark >> 16) % WORDS]] = 1
+        encoded[[mark % TEXT_FEATURES, (mark >> 16) % TEXT_FEATURES]] = 1
     return encoded
 
 
@@ -168,11 +170,11 @@ def is_image(space: Space) -> bool:
     )
 
 
-def _supported(space: Space, what: str) -> None:
+def _check_supported(space: Space, what: str) -> None:
     if isinstance(space, spaces.Dict | spaces.Tuple):
         parts = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
         for part in parts:
-            _supported(part, what)
+            _check_supported(part, what)
     elif not isinstance(space, LEAVES) and not is_text(space):
         raise ConfigError(
             f"{what} space {_name_space(space)} is not supported; supported are Box, Discrete, MultiDiscrete, "
@@ -185,42 +187,42 @@ def _name_space(space: object) -> str:
     return f"{space} of the old package gym (use gymnasium.spaces)" if old else str(space)
 
 
-def width(space: Space) -> int:
+def count_features(space: Space) -> int:
     """Numbers that a structured observation is encoded as."""
     if isinstance(space, spaces.Dict):
-        return sum(width(s) for s in space.spaces.values())
+        return sum(count_features(s) for s in space.spaces.values())
     if isinstance(space, spaces.Tuple):
-        return sum(width(s) for s in space.spaces)
+        return sum(count_features(s) for s in space.spaces)
     if isinstance(space, spaces.Discrete):
         return int(space.n)
     if isinstance(space, spaces.MultiDiscrete):
         return int(space.nvec.sum())
     if is_text(space):
-        return WORDS
+        return TEXT_FEATURES
     return math.prod(space.shape or (1,))
 
 
-def paths(space: Space) -> Iterator[tuple[tuple[Any, ...], Space]]:
+def list_leaf_paths(space: Space) -> Iterator[tuple[tuple[Any, ...], Space]]:
     """The parts of a space that have no parts, each with the keys that lead to its value, in order."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         for key, part in space.spaces.items() if isinstance(space, spaces.Dict) else enumerate(space.spaces):
-            yield from (((key, *path), leaf) for path, leaf in paths(part))
+            yield from (((key, *path), leaf) for path, leaf in list_leaf_paths(part))
     else:
         yield (), space
 
 
-def _encoding(space: Space, affine: Affine | None) -> Encoding:
+def _choose_leaf_encoder(space: Space, affine: Affine | None) -> Encoding:
     """The encoder of a leaf space, chosen once rather than at every step."""
     if isinstance(space, spaces.Discrete):
         return _OneHot(np.array([space.start]), np.array([space.n]))
     if isinstance(space, spaces.MultiDiscrete):
         return _OneHot(space.start.ravel(), space.nvec.ravel())
     if is_text(space):
-        return _words_of
+        return _encode_texts
     shape = space.shape or (1,)
     if is_image(space):
-        return partial(_scaled_bytes, shape)
-    return partial(_numbers, shape, affine and (affine[0].reshape(shape), affine[1].reshape(shape)))
+        return partial(_scale_bytes, shape)
+    return partial(_encode_numbers, shape, affine and (affine[0].reshape(shape), affine[1].reshape(shape)))
 
 
 class _OneHot:
@@ -234,19 +236,19 @@ class _OneHot:
         chosen = np.asarray(value).reshape(*lead, self.count)
         hot: Array = chosen[..., self.component] == self.values
         if np.count_nonzero(hot) != chosen.size:
-            raise ValueError(f"it is {_short(value)}")
+            raise ValueError(f"it is {_abbreviate_array(value)}")
         return hot
 
 
-def _short(value: object) -> str:
+def _abbreviate_array(value: object) -> str:
     return np.array2string(np.asarray(value), threshold=12, max_line_width=200)
 
 
-def _words_of(value: object, lead: tuple[int, ...]) -> Array:
-    return np.stack([words(str(text)) for text in np.asarray(value).ravel()]).reshape(*lead, WORDS)
+def _encode_texts(value: object, lead: tuple[int, ...]) -> Array:
+    return np.stack([hash_words(str(text)) for text in np.asarray(value).ravel()]).reshape(*lead, TEXT_FEATURES)
 
 
-def _shaped(array: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Array:
+def _reshape_to_space(array: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Array:
     """Values in the shape of their space; axes of length 1 and flat arrays are accepted, another order is not."""
     if array.shape == lead + shape:
         return array
@@ -256,15 +258,17 @@ def _shaped(array: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Arra
     return array.reshape(lead + shape)
 
 
-def _numbers(shape: tuple[int, ...], affine: Affine | None, value: object, lead: tuple[int, ...]) -> Array:
+def _encode_numbers(shape: tuple[int, ...], affine: Affine | None, value: object, lead: tuple[int, ...]) -> Array:
     if value is None:  # NumPy would make NaN of it
         raise ValueError("it is None")
     if affine is None:
-        return _shaped(np.asarray(value, np.float32), shape, lead)
-    return np.asarray((_shaped(np.asarray(value, np.float64), shape, lead) - affine[0]) * affine[1], np.float32)
+        return _reshape_to_space(np.asarray(value, np.float32), shape, lead)
+    return np.asarray(
+        (_reshape_to_space(np.asarray(value, np.float64), shape, lead) - affine[0]) * affine[1], np.float32
+    )
 
 
-def _bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Array:
+def _encode_bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Array:
     provided = np.asarray(value)
     if provided.dtype != np.uint8 and provided.size:
         low, high = float(provided.min()), float(provided.max())
@@ -273,21 +277,21 @@ def _bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Arra
                 f"it is {provided.dtype} from {low:g} to {high:g}, not bytes from 0 to 255; scale it, or declare "
                 "a Box of floats"
             )
-    return _shaped(np.asarray(provided, np.uint8), shape, lead)
+    return _reshape_to_space(np.asarray(provided, np.uint8), shape, lead)
 
 
-def _scaled_bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Array:
-    _bytes(shape, value, lead)
+def _scale_bytes(shape: tuple[int, ...], value: object, lead: tuple[int, ...]) -> Array:
+    _encode_bytes(shape, value, lead)
     return np.asarray(value, np.float32) / np.float32(255)
 
 
-def decoded(space: Space, encoded: Array) -> Iterator[Array]:
+def decode_observations(space: Space, encoded: Array) -> Iterator[Array]:
     """The parts of observations `[N, width]` of floats as the environment gave them, in the order of the space."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         at = 0
-        for part in leaves(space):
-            yield from decoded(part, encoded[:, at : at + width(part)])
-            at += width(part)
+        for part in list_leaves(space):
+            yield from decode_observations(part, encoded[:, at : at + count_features(part)])
+            at += count_features(part)
     elif isinstance(space, spaces.Discrete):
         yield encoded.argmax(-1) + space.start
     elif isinstance(space, spaces.MultiDiscrete):
@@ -298,30 +302,30 @@ def decoded(space: Space, encoded: Array) -> Iterator[Array]:
         yield values.reshape(-1, *(space.shape or ()))
 
 
-def bounded(space: spaces.Box) -> Array:
-    """Which components of a Box have two real bounds, flat; an infinite bound of integers is their type's limit."""
+def find_bounded_components(space: spaces.Box) -> Array:
+    """Mark the components of a flattened Box with two finite bounds; an integer type's limit counts as infinite."""
     low, high = (np.abs(bound.ravel().astype(np.float64)) for bound in (space.low, space.high))
-    wide = integers(space) and space.dtype.itemsize > 2
+    wide = is_integer_box(space) and space.dtype.itemsize > 2
     most = min(UNBOUNDED, np.iinfo(space.dtype.name).max) if wide else UNBOUNDED
     return np.asarray((low < most) & (high < most))
 
 
-def integers(space: Space) -> bool:
+def is_integer_box(space: Space) -> bool:
     """Whether a space is a Box of integers or booleans."""
     return isinstance(space, spaces.Box) and space.dtype.kind != "f"
 
 
-def reach(space: spaces.Box) -> tuple[Array, Array]:
+def get_action_range(space: spaces.Box) -> tuple[Array, Array]:
     """The actions to which raw ones of -1 and 1 are stretched, before integers are rounded."""
-    return (space.low - 0.5, space.high + 0.5) if integers(space) else (space.low, space.high)
+    return (space.low - 0.5, space.high + 0.5) if is_integer_box(space) else (space.low, space.high)
 
 
 @dataclass(frozen=True)
 class Actions:
-    """How raw actions become the environment's.
+    """The decoder that converts raw actions to the environment's.
 
     Box: the raw sample is clipped to [-1, 1] and stretched to [low, high] (no tanh), so 0 is the middle of
-    the range and a standard deviation of 1 is half of it. A component that is not `bounded` gets the raw
+    the range and a standard deviation of 1 is half of it. A component that is not bounded gets the raw
     sample, clipped on the side that is bounded. The raw sample is what is stored and learned from.
     A Box of integers is stretched half a unit further on each side and rounded, so every value has the same width.
 
@@ -354,15 +358,17 @@ class Actions:
         finite, start, span = self._range
         values = start + (np.minimum(np.maximum(raw, -1), 1) + 1) * 0.5 * span
         values = values if finite is None else np.where(finite, values, raw)
-        values = np.minimum(np.maximum(np.rint(values) if integers(space) else values, low), high)
+        values = np.minimum(np.maximum(np.rint(values) if is_integer_box(space) else values, low), high)
         return np.asarray(values.astype(space.dtype).reshape(*lead, *space.shape))
 
     @cached_property
     def _stretch(self) -> tuple[Callable[..., float], Array, Array] | None:
-        """For a bounded vector of float32: the kernel that decodes it with the same bits as NumPy, and its bounds."""
-        space, kernels = self.space, library.loaded()
+        """The kernel that decodes a bounded float32 vector with the same bits as NumPy, and the bounds."""
+        space, kernels = self.space, library.get_library()
         if kernels and isinstance(space, spaces.Box) and space.dtype == np.float32 and len(space.shape) == 1:
-            return (kernels.stretch, space.low.copy(), space.high.copy()) if bounded(space).all() else None
+            return (
+                (kernels.stretch, space.low.copy(), space.high.copy()) if find_bounded_components(space).all() else None
+            )
         return None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -372,10 +378,10 @@ class Actions:
 
     @cached_property
     def _range(self) -> tuple[Array | None, Array, Array]:
-        """Of a Box: which components are bounded (None: all), and their lower bounds and widths."""
+        """The bounded components of a Box (None means all), with their lower bounds and widths."""
         assert isinstance(self.space, spaces.Box)
-        finite = bounded(self.space)
-        low, high = (np.where(finite, bound.ravel(), 0) for bound in reach(self.space))
+        finite = find_bounded_components(self.space)
+        low, high = (np.where(finite, bound.ravel(), 0) for bound in get_action_range(self.space))
         return None if finite.all() else finite, low, high - low
 
     def encode(self, action: Array) -> Array:
@@ -393,8 +399,8 @@ class Actions:
             return np.asarray(flat - space.start.ravel())
         if not isinstance(space, spaces.Box):
             return flat
-        low, high = (bound.ravel().astype(np.float64) for bound in reach(space))
-        finite = bounded(space) & (high > low)
+        low, high = (bound.ravel().astype(np.float64) for bound in get_action_range(space))
+        finite = find_bounded_components(space) & (high > low)
         with np.errstate(invalid="ignore", over="ignore", divide="ignore"):
             within = np.clip(2 * (flat - low) / (high - low) - 1, -1, 1)
         return np.where(finite, within, flat).astype(np.float32)
@@ -424,27 +430,27 @@ class Actions:
             one = isinstance(part.space, spaces.Discrete) and not value.shape
             values.append(int(value) if one else value.astype(part.space.dtype))
             at += n
-        return nested(self.space, iter(values))
+        return nest_values(self.space, iter(values))
 
 
-def nested(space: Space, values: Iterator[Any]) -> Any:
+def nest_values(space: Space, values: Iterator[Any]) -> Any:
     """The values of the parts of a space as the dictionaries and tuples that it has."""
     if isinstance(space, spaces.Dict):
-        return {name: nested(part, values) for name, part in space.spaces.items()}
+        return {name: nest_values(part, values) for name, part in space.spaces.items()}
     if isinstance(space, spaces.Tuple):
-        return tuple(nested(part, values) for part in space.spaces)
+        return tuple(nest_values(part, values) for part in space.spaces)
     return next(values)
 
 
-def leaves(space: Space) -> list[Space]:
+def list_leaves(space: Space) -> list[Space]:
     """The parts of a space that have no parts, in order."""
     if isinstance(space, spaces.Dict | spaces.Tuple):
         parts = space.spaces.values() if isinstance(space, spaces.Dict) else space.spaces
-        return [leaf for part in parts for leaf in leaves(part)]
+        return [leaf for part in parts for leaf in list_leaves(part)]
     return [space]
 
 
-def actions(space: Space) -> Actions:
+def make_action_decoder(space: Space) -> Actions:
     """The encoding of an action space.
 
     Raises:
@@ -458,8 +464,8 @@ def actions(space: Space) -> Actions:
         return Actions(space, Head("multi", (2,) * math.prod(space.shape)))
     if isinstance(space, spaces.Box):
         return Actions(space, Head("gaussian", (1,) * math.prod(space.shape or (1,))))
-    if isinstance(space, spaces.Dict | spaces.Tuple) and leaves(space):
-        parts = tuple(actions(leaf) for leaf in leaves(space))
+    if isinstance(space, spaces.Dict | spaces.Tuple) and list_leaves(space):
+        parts = tuple(make_action_decoder(leaf) for leaf in list_leaves(space))
         sizes = tuple(n for part in parts if part.head.kind != "gaussian" for n in part.head.sizes)
         numbers = sum(len(part.head.sizes) for part in parts if part.head.kind == "gaussian")
         if not sizes:

@@ -16,11 +16,11 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, instances, open_envs, snapshot
 from slipstream.envs.core.failures import HEARTBEAT, Failures
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Saved, Step
 
-HISTORY = 200_000  # steps of an episode that can be executed again on resume
+MAX_HISTORY_STEPS = 200_000  # steps of an episode that can be executed again on resume
 OLD_API = (
     "the environment follows the old Gym API ({}); wrap it with gymnasium's "
     "`shimmy.GymV21CompatibilityV0` or return (obs, info) from reset and "
@@ -37,7 +37,7 @@ WITH_COST = (
 )
 
 
-def old_api(error: Exception) -> ConfigError | None:
+def explain_old_api(error: Exception) -> ConfigError | None:
     """The error message for an environment with the old Gym API, or whose `step` also returns a cost."""
     frames = traceback.extract_tb(error.__traceback__)
     unpacked = "too many values to unpack (expected 5" in str(error) and frames and "step(" in (frames[-1].line or "")
@@ -60,7 +60,7 @@ process, which crashes a concurrent constructor."""
 
 
 def close(env: Any) -> None:
-    """Release what one environment holds; never raises."""
+    """Close one environment without raising."""
     try:
         with ALONE:
             if env is not None and open_envs.release(getattr(env, "wrapped", env)):
@@ -73,7 +73,7 @@ def build_all(build: Callable[[], Any], copies: int) -> list[Any]:
     """The environments of a batch; if one cannot be made, those before it are closed."""
     made: list[Any] = []
     try:
-        made.extend(open_envs.for_row(build, row) for row in range(copies))
+        made.extend(open_envs.make_for_row(build, row) for row in range(copies))
     except BaseException:
         for env in made:
             close(env)
@@ -101,15 +101,15 @@ class Kept(Protocol):
     def _step(self, b: int, action: Any) -> Any: ...
 
 
-def mend(rows: Kept, b: int, error: Exception) -> None:
+def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
     """Replace environment b, which raised; raises after too many failures."""
-    wrong = error if isinstance(error, ConfigError) else old_api(error)
+    wrong = error if isinstance(error, ConfigError) else explain_old_api(error)
     if wrong is not None:
         raise wrong from None
     step, trace = len(rows.histories[b]), "".join(traceback.format_exception(error))
     where = f"copy {b}, episode step {step}"
     rows.restarts += 1
-    borrowed = instances.BORROWED in getattr(instances.innermost(rows.envs[b]), "__dict__", ())
+    borrowed = instances.BORROWED in getattr(instances.unwrap_environment(rows.envs[b]), "__dict__", ())
     close(rows.envs[b])
     rows.envs[b] = None
     if isinstance(error, RunFailed) or not rows.recent.tolerates(error, rows.max_restarts):
@@ -118,23 +118,23 @@ def mend(rows: Kept, b: int, error: Exception) -> None:
         raise RunFailed(text) from error
     rows.failures.append(f"{where}, environment recreated: {trace}")
     try:
-        rows.envs[b] = open_envs.for_row(rows.build, b)
+        rows.envs[b] = open_envs.make_for_row(rows.build, b)
         rows._begin(b)
     except Exception as e:
-        mend(rows, b, e)
+        replace_failed_environment(rows, b, e)
 
 
-def opened(rows: Kept) -> Saved | None:
+def get_open_episodes(rows: Kept) -> Saved | None:
     """Seeds and actions of the open episodes; None if one is too long to execute again."""
-    if any(len(h) >= HISTORY for h in rows.histories):
+    if any(len(h) >= MAX_HISTORY_STEPS for h in rows.histories):
         return None
     arrays = {f"actions.{b}": np.array(h) for b, h in enumerate(rows.histories) if h}
     arrays["ended"], arrays["obs"] = rows.ended.copy(), rows.obs.copy()
-    return {"seeds": list(rows.seeds), "rngs": [snapshot.generator_state(r) for r in rows.rngs]}, arrays
+    return {"seeds": list(rows.seeds), "rngs": [snapshot.get_generator_state(r) for r in rows.rngs]}, arrays
 
 
 def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
-    """Execute again what `opened` gave.
+    """Re-execute the episodes that `get_open_episodes` returned.
 
     Raises:
         ValueError: an environment did not come back to the same observation.
@@ -151,7 +151,7 @@ def reopen(rows: Kept, values: Json, arrays: dict[str, Array]) -> None:
     if not np.array_equal(rows.obs, arrays["obs"], equal_nan=True):
         raise ValueError("the environment is not deterministic: the same seed and actions led elsewhere")
     rows.ended = arrays["ended"].astype(bool)
-    rows.rngs = [snapshot.generator_from(state) for state in values["rngs"]]
+    rows.rngs = [snapshot.restore_generator(state) for state in values["rngs"]]
 
 
 class Copies:
@@ -174,7 +174,10 @@ class Copies:
             for name in ("observation_space", "action_space"):
                 if getattr(first, name, None) is None:
                     raise ConfigError(f"env: {type(first).__name__} has no {name}; set it in its __init__")
-            self.encoder, self.decoder = observations(first.observation_space, parts), actions(first.action_space)
+            self.encoder, self.decoder = (
+                make_observation_encoder(first.observation_space, parts),
+                make_action_decoder(first.action_space),
+            )
         except ConfigError:
             self.close()
             raise
@@ -186,7 +189,10 @@ class Copies:
         self.ended = np.zeros(copies, bool)
         self.mask: Array | None = None
         self.infos = infos.Infos(copies)
-        self.masked, self.asks = infos.masked(first.observation_space, self.head), infos.asks(first) is not None
+        self.masked, self.asks = (
+            infos.has_action_mask(first.observation_space, self.head),
+            infos.find_mask_method(first) is not None,
+        )
         self.discrete, self.wrapper_masks = self.head.choices > 0, self.asks and infos.is_masked_by_wrapper(first)
         self.failures: list[str] = []  # not yet reported
         # terminated, truncated, valid and starts of a step in which no episode ends or starts; these are read-only
@@ -199,7 +205,7 @@ class Copies:
             try:
                 self._begin(b)
             except Exception as e:
-                mend(self, b, e)
+                replace_failed_environment(self, b, e)
         return self.obs.copy(), None if self.mask is None else self.mask.copy()
 
     def _begin(self, b: int) -> None:
@@ -213,7 +219,7 @@ class Copies:
         self._see(b, *result)
         self.ended[b] = False
 
-    def _masks(self, info: dict[str, Any]) -> bool:
+    def _has_masks(self, info: dict[str, Any]) -> bool:
         """Whether actions are masked, now or earlier."""
         return self.discrete and (self.masked or self.asks or self.mask is not None or infos.MASK in info)
 
@@ -223,7 +229,7 @@ class Copies:
         except ConfigError:
             if not terminated:  # a terminal observation, often one step off the grid, has no value to learn
                 raise
-        if not self._masks(info):
+        if not self._has_masks(info):
             return
         if self.mask is None:
             self.mask = np.ones((self.copies, self.head.outputs), bool)
@@ -233,10 +239,10 @@ class Copies:
         allowed = None if self.wrapper_masks else info.get(infos.MASK)
         if allowed is None and self.masked and not self.wrapper_masks:
             allowed = obs[infos.MASK]
-        if allowed is None and self.asks and (method := infos.asks(self.envs[b])) is not None:
+        if allowed is None and self.asks and (method := infos.find_mask_method(self.envs[b])) is not None:
             allowed = method()
-        self.mask[b] = True if allowed is None else infos.whole(allowed, self.head, self.decoder.space)
-        if infos.stuck(self.mask[b : b + 1], self.head)[0]:
+        self.mask[b] = True if allowed is None else infos.to_full_mask(allowed, self.head, self.decoder.space)
+        if infos.find_rows_without_actions(self.mask[b : b + 1], self.head)[0]:
             raise RunFailed(f"copy {b}: the environment's action mask allows no action")
 
     def step(self, action: Array) -> Step:
@@ -244,7 +250,7 @@ class Copies:
         chosen, rewards, events = self.decoder.decode(action), [], []
         heartbeat, recent, envs, histories, seen = HEARTBEAT.get(), self.recent, self.envs, self.histories, self.obs
         packed, plain_shape = self.decoder.parts, self.encoder.as_is
-        if self._masks({}) or self.kept_info is not None:
+        if self._has_masks({}) or self.kept_info is not None:
             plain_shape = None
         for b, ended in enumerate(self.ended.tolist()):
             heartbeat()
@@ -254,7 +260,7 @@ class Copies:
                     self._begin(b)
                 else:
                     own = chosen[b]
-                    if len(history := histories[b]) < HISTORY:
+                    if len(history := histories[b]) < MAX_HISTORY_STEPS:
                         history.append(own)
                     result = envs[b].step(self.decoder.unpack(np.asarray(own)) if packed else own)
                     match result:  # the usual result passes every check of `_read_result`, without that call
@@ -270,7 +276,7 @@ class Copies:
                             reward, terminated, truncated = self._read_result(b, result)
                     recent.steps += 1
             except Exception as e:
-                mend(self, b, e)
+                replace_failed_environment(self, b, e)
                 reward, terminated, truncated, ended = 0.0, False, False, True
             rewards.append(reward)
             if ended or terminated or truncated:
@@ -300,7 +306,7 @@ class Copies:
             try:
                 self._begin(b)
             except Exception as e:
-                mend(self, b, e)
+                replace_failed_environment(self, b, e)
         return rows, final
 
     def _step(self, b: int, action: object) -> None:
@@ -320,7 +326,7 @@ class Copies:
         obs, reward, terminated, truncated, info = result
         earned = reward if isinstance(reward, float) else infos.as_reward(reward)
         terminated, truncated = bool(terminated), bool(truncated)
-        if type(obs) is np.ndarray and obs.shape == self.encoder.as_is and not self._masks(info):
+        if type(obs) is np.ndarray and obs.shape == self.encoder.as_is and not self._has_masks(info):
             try:
                 self.obs[b] = obs
             except (ValueError, TypeError):  # `_see` names the cause
@@ -336,7 +342,7 @@ class Copies:
         return earned, terminated, truncated
 
     def close(self) -> None:
-        """Release what the environments hold."""
+        """Close the environments."""
         for env in self.envs:
             close(env)
 
@@ -346,7 +352,7 @@ class Copies:
 
     def save(self) -> Saved | None:
         """Seeds and actions of the open episodes; None if one is too long to execute again."""
-        return opened(self)
+        return get_open_episodes(self)
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Execute the open episodes again.

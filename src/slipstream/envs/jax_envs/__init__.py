@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from slipstream.config.machine import installed
+from slipstream.config.machine import is_installed
 from slipstream.errors import ConfigError
 
 LIBRARIES = ("gymnax", "jaxmarl")
@@ -15,5 +15,5 @@ def owns(env: object) -> bool:
 
 def check(env: str) -> None:
     """Raise ConfigError if its library is not installed; the name is looked up when the environment is made."""
-    if not installed(library := env.partition(":")[0]):
+    if not is_installed(library := env.partition(":")[0]):
         raise ConfigError(f"env: {env} needs {library}. Install it with: pip install 'slipstream-rl[jax]'")

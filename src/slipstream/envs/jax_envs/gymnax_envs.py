@@ -9,14 +9,14 @@ import numpy as np
 
 from slipstream.config.values import Json
 from slipstream.envs.core.infos import Infos
-from slipstream.envs.core.spaces import actions, observations
-from slipstream.envs.jax_envs.batch import Batch, Outcome, library, scalars, space_of
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
+from slipstream.envs.jax_envs.batch import Batch, Outcome, convert_space, extract_scalars, import_library
 from slipstream.errors import ConfigError, nearest
 from slipstream.rollout import Array, Saved, Step
 
 
-def _made(env: str, kwargs: dict[str, Any]) -> tuple[Any, Any]:
-    gymnax, name = library("gymnax"), env.partition(":")[2]
+def _make_env_and_params(env: str, kwargs: dict[str, Any]) -> tuple[Any, Any]:
+    gymnax, name = import_library("gymnax"), env.partition(":")[2]
     if name not in gymnax.registered_envs:
         near = ", ".join(f"gymnax:{n}" for n in nearest(name, gymnax.registered_envs, cutoff=0.0))
         raise ConfigError(f"env: no environment {env!r}. Did you mean {near}?")
@@ -41,10 +41,10 @@ class Gymnax:
         self, env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int
     ) -> None:
         """Raises ConfigError where there is no such environment or argument."""
-        made, params = _made(env, kwargs)
+        made, params = _make_env_and_params(env, kwargs)
         self.copies, self.max_restarts = copies, failures  # pure functions do not fail: none is ever replaced
-        self.encoder = observations(space_of(made.observation_space(params)))
-        self.decoder = actions(space_of(made.action_space(params)))
+        self.encoder = make_observation_encoder(convert_space(made.observation_space(params)))
+        self.decoder = make_action_decoder(convert_space(made.action_space(params)))
         self.shape, self.dtype, self.head = self.encoder.shape, self.encoder.dtype, self.decoder.head
 
         def reset(key: Any) -> tuple[Any, Any]:
@@ -53,7 +53,7 @@ class Gymnax:
 
         def step(key: Any, state: Any, action: Any) -> tuple[Any, Outcome]:
             obs, state, reward, terminated, info = made.step_env(key, state, action, params)
-            info = {name: value for name, value in scalars(info).items() if name != "discount"}
+            info = {name: value for name, value in extract_scalars(info).items() if name != "discount"}
             return state, Outcome(obs, reward, terminated, made.is_truncated(state, params), info)
 
         self.batch, self.ended, self.infos = Batch(reset, step, copies, seeds), np.zeros(copies, bool), Infos(copies)
@@ -61,16 +61,18 @@ class Gymnax:
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         self.ended = np.zeros(self.copies, bool)
-        seen = self.batch.reset(self._decoded(np.zeros((self.copies, *self.head.action_shape), self.head.action_dtype)))
+        seen = self.batch.reset(
+            self._decode_actions(np.zeros((self.copies, *self.head.action_shape), self.head.action_dtype))
+        )
         return np.array(self.encoder.encode(seen, (self.copies,))), None
 
-    def _decoded(self, action: Array) -> Any:
+    def _decode_actions(self, action: Array) -> Any:
         return self.decoder.unpack(self.decoder.decode(action))
 
     def step(self, action: Array) -> Step:
         """Step every environment, or reset it where its episode has ended."""
         starts, valid, n = self.ended, ~self.ended, self.copies
-        stepped = self.batch.step(self._decoded(action), starts)
+        stepped = self.batch.step(self._decode_actions(action), starts)
         terminated, truncated = (
             flag.reshape(n).astype(bool) & valid for flag in (stepped.terminated, stepped.truncated)
         )
@@ -89,9 +91,9 @@ class Gymnax:
         return {}, self.batch.save() | {"ended": self.ended.copy()}
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave."""
+        """Restore the state that `save` returned."""
         self.batch.restore(arrays)
         self.ended = arrays["ended"].astype(bool)
 
     def close(self) -> None:
-        """Nothing: the environments hold nothing outside this process."""
+        """Do nothing, as there are no external resources."""

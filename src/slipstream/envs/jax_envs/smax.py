@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.jax_envs.batch import library
+from slipstream.envs.jax_envs.batch import import_library
 from slipstream.errors import unknown
 from slipstream.rollout import Array
 
@@ -15,13 +15,13 @@ SIZE = 640  # pixels of the map's longer side
 GROUND, ALLY, ENEMY, LOST = (248, 248, 245), (40, 100, 200), (205, 50, 45), (205, 205, 200)
 
 
-def _maps() -> dict[str, Any]:
-    return library("jaxmarl.environments.smax.smax_env").MAP_NAME_TO_SCENARIO  # type: ignore[no-any-return]
+def _load_maps() -> dict[str, Any]:
+    return import_library("jaxmarl.environments.smax.smax_env").MAP_NAME_TO_SCENARIO  # type: ignore[no-any-return]
 
 
-def names() -> list[str]:
+def list_names() -> list[str]:
     """`smax/MAP`, for battles against the scripted enemy."""
-    return [PREFIX + name for name in _maps()]
+    return [PREFIX + name for name in _load_maps()]
 
 
 def request(name: str, kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
@@ -29,9 +29,9 @@ def request(name: str, kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     if name.startswith(PREFIX):
         name, kwargs = "HeuristicEnemySMAX", {"scenario": name.removeprefix(PREFIX), **kwargs}
     if name.endswith("SMAX") and isinstance(scenario := kwargs.get("scenario"), str):
-        if scenario not in _maps():
-            raise unknown("env_kwargs: scenario", scenario, list(_maps()))
-        kwargs = kwargs | {"scenario": _maps()[scenario]}
+        if scenario not in _load_maps():
+            raise unknown("env_kwargs: scenario", scenario, list(_load_maps()))
+        kwargs = kwargs | {"scenario": _load_maps()[scenario]}
     return name, kwargs
 
 
@@ -40,14 +40,14 @@ def is_battle(env: object) -> bool:
     return type(env).__name__.endswith("SMAX")
 
 
-def result(env: Any, state: Any) -> tuple[Any, Any]:
+def get_battle_result(env: Any, state: Any) -> tuple[Any, Any]:
     """Whether a team is destroyed, and whether the allies have won; if both are destroyed, it is a draw."""
     alive = getattr(state, "state", state).unit_alive
     allies, enemies = alive[: env.num_allies].any(), alive[env.num_allies :].any()
     return ~(allies & enemies), allies & ~enemies
 
 
-def drawn(env: Any, state: Any) -> Array:
+def draw_battle(env: Any, state: Any) -> Array:
     """A battle from above: allies blue, enemies red, each filled as far as it has health, with lines for attacks."""
     units, scale = getattr(state, "state", state), SIZE / max(env.map_width, env.map_height)
     height, width = (int(side * scale) // 2 * 2 for side in (env.map_height, env.map_width))

@@ -20,7 +20,7 @@ INSTALL = "Install it with: pip install 'slipstream-rl[pettingzoo]'"
 
 
 def find(env: str) -> Callable[..., Any]:
-    """What makes the environment of a name: the parallel one, if there is one.
+    """Find the factory of a named environment, preferring its parallel version.
 
     Raises:
         ConfigError: no such environment, or a package is missing.
@@ -37,7 +37,7 @@ def find(env: str) -> Callable[..., Any]:
         lacks = getattr(e, "name", None)
         if lacks and not f"{package}.{name}".startswith(lacks):
             raise ConfigError(f"env: {env} needs {lacks}, which is not installed: pip install {lacks}") from None
-        near = nearest(env, [f"{PREFIX}{n}" for n in names()], cutoff=0.0)
+        near = nearest(env, [f"{PREFIX}{n}" for n in list_names()], cutoff=0.0)
         raise ConfigError(f"env: no environment {env!r}. Did you mean {', '.join(near)}?") from None
     if hasattr(module, "parallel_env"):
         return module.parallel_env  # type: ignore[no-any-return]
@@ -46,7 +46,7 @@ def find(env: str) -> Callable[..., Any]:
     return module.env  # type: ignore[no-any-return]
 
 
-def parallel(made: Any, name: str) -> Any:
+def to_parallel_env(made: Any, name: str) -> Any:
     """An environment in which all agents act at the same time; one in turns is converted where PettingZoo allows it.
 
     Raises:
@@ -65,12 +65,12 @@ def parallel(made: Any, name: str) -> Any:
     return made
 
 
-def many(made: object) -> bool:
-    """Whether what a callable has made follows one of PettingZoo's interfaces."""
+def is_pettingzoo_env(made: object) -> bool:
+    """Tell whether an object follows one of PettingZoo's interfaces."""
     return callable(getattr(made, "observation_space", None)) and callable(getattr(made, "action_space", None))
 
 
-def names() -> list[str]:
+def list_names() -> list[str]:
     """Names of the environments installed, without importing any."""
     installed = []
     for family, package in sorted(FAMILIES.items()):

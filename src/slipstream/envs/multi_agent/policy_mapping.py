@@ -34,7 +34,7 @@ class Part:
     head: Head
 
 
-def kind(agent: str) -> str:
+def get_agent_kind(agent: str) -> str:
     """An agent's name without its number: `adversary_0` is an `adversary`."""
     return re.sub(r"[_-]?\d+$", "", agent) or agent
 
@@ -60,15 +60,17 @@ def assign(policies: str, agents: Sequence[str]) -> tuple[list[str], list[int]]:
                 raise ConfigError(f"policies: no agent is left for {name}={pattern}; agents are {', '.join(agents)}")
     elif policies in WAYS:
         mine = {
-            "shared": ["shared"] * len(agents), "per-kind": [kind(a) for a in agents], "per-agent": list(agents),
-        }[policies]  # fmt: skip
+            "shared": ["shared"] * len(agents),
+            "per-kind": [get_agent_kind(a) for a in agents],
+            "per-agent": list(agents),
+        }[policies]
     else:
         raise unknown("policies", policies, [*WAYS, "NAME=PATTERN,..."])
     names = list(dict.fromkeys(mine))
     return names, [names.index(name) for name in mine]
 
 
-def joined(parts: Sequence[Part]) -> Head:
+def join_action_spaces(parts: Sequence[Part]) -> Head:
     """The joint action space of networks whose spaces differ: as wide as the widest.
 
     Raises:

@@ -17,11 +17,19 @@ from gymnasium import spaces
 from slipstream.config.values import Json
 from slipstream.envs.core import infos
 from slipstream.envs.core.failures import HEARTBEAT, Failures
-from slipstream.envs.core.spaces import Space, actions, observations
-from slipstream.envs.core.sync_vector import ALONE, HISTORY, build_all, close, mend, opened, reopen
+from slipstream.envs.core.spaces import Space, make_action_decoder, make_observation_encoder
+from slipstream.envs.core.sync_vector import (
+    ALONE,
+    MAX_HISTORY_STEPS,
+    build_all,
+    close,
+    get_open_episodes,
+    reopen,
+    replace_failed_environment,
+)
 from slipstream.envs.multi_agent import pettingzoo_envs
-from slipstream.envs.multi_agent.policy_mapping import Part, assign, joined
-from slipstream.errors import AgentSpacesDiffer, ConfigError, EnvArgumentError, RunFailed, brief
+from slipstream.envs.multi_agent.policy_mapping import Part, assign, join_action_spaces
+from slipstream.errors import AgentSpacesDiffer, ConfigError, EnvArgumentError, RunFailed, abbreviate_value
 from slipstream.rollout import Array, Saved, Step
 
 Episode = tuple[float, int, int, float]  # return, steps, who, success
@@ -43,9 +51,13 @@ def owns(env: object) -> bool:
 
 
 def make(
-    env: str | Callable[..., Any], copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int,
+    env: str | Callable[..., Any],
+    copies: int,
+    seeds: np.random.SeedSequence,
+    kwargs: dict[str, Any],
+    failures: int,
     seen: Seen,
-) -> Agents:  # fmt: skip
+) -> Agents:
     """Copies of an environment given by name or by a callable that makes one.
 
     Raises:
@@ -53,25 +65,25 @@ def make(
     """
     maker, name = (env, getattr(env, "__name__", "env")) if callable(env) else (pettingzoo_envs.find(env), env)
     try:
-        return Agents(maker_of(maker, kwargs, name), copies, seeds, failures, seen)
+        return Agents(make_locked_factory(maker, kwargs, name), copies, seeds, failures, seen)
     except TypeError as e:
         if kwargs and "unexpected keyword" in str(e):
-            raise EnvArgumentError(f"env_kwargs: {brief(kwargs)} do not fit {name}: {e}") from None
+            raise EnvArgumentError(f"env_kwargs: {abbreviate_value(kwargs)} do not fit {name}: {e}") from None
         raise
 
 
-def maker_of(maker: Callable[..., Any], kwargs: dict[str, Any], name: str) -> Callable[[], Any]:
-    """What makes one parallel environment at a time, whatever other threads do."""
+def make_locked_factory(maker: Callable[..., Any], kwargs: dict[str, Any], name: str) -> Callable[[], Any]:
+    """Return a factory of parallel environments that only one thread at a time can enter."""
 
     def build() -> Any:
         with ALONE:
-            return pettingzoo_envs.parallel(maker(**kwargs), name)
+            return pettingzoo_envs.to_parallel_env(maker(**kwargs), name)
 
     return build
 
 
 class View:
-    """How rows are put together of what the agents observe, each for itself.
+    """The layout by which each agent's observation is placed in its row.
 
     One gather makes all rows of all environments: `index [agents, width]` names for each feature its place among what
     all agents observe, side by side, and the constants 0, 1, 2, ... behind.
@@ -137,17 +149,22 @@ class Agents:
     warnings: tuple[str, ...] = ()
 
     def __init__(
-        self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, seen: Seen,
+        self,
+        build: Callable[[], Any],
+        copies: int,
+        seeds: np.random.SeedSequence,
+        failures: int,
+        seen: Seen,
         made: int = 0,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.build, self.copies, self.max_restarts, self.restarts = build, copies, failures, 0
         self.envs, self.seen, self.recent = build_all(build, made or copies), seen, Failures()
         first = self.envs[0]
         self.ids = list(first.possible_agents)
         self.place = {a: i for i, a in enumerate(self.ids)}
         self.names, self.agents = [str(a) for a in self.ids], len(self.ids)
-        self.encoders = [observations(observed_space(first.observation_space(a))) for a in self.ids]
-        self.decoders = [actions(first.action_space(a)) for a in self.ids]
+        self.encoders = [make_observation_encoder(strip_mask_space(first.observation_space(a))) for a in self.ids]
+        self.decoders = [make_action_decoder(first.action_space(a)) for a in self.ids]
         heads = [d.head for d in self.decoders]
         self.turns, self.mixed_strategies = (
             bool(getattr(first, name, False)) for name in ("turns", "mixed_strategies")
@@ -156,10 +173,10 @@ class Agents:
         self.view = view = View(self.names, [e.shape for e in self.encoders], heads, seen, state)
         self._check(seen)
         self.parts, self.network, self.shape = view.parts, view.network, view.shape
-        self.head = joined(self.parts)
+        self.head = join_action_spaces(self.parts)
         kinds = {e.dtype for e in self.encoders}
         self.dtype = np.dtype(np.uint8 if kinds == {np.dtype(np.uint8)} and not seen.agent_id else np.float32)
-        self.fixed = self._choices(heads)
+        self.fixed = self._build_action_availability(heads)
         self.masked = not self.fixed.all()
         self.rngs = [np.random.Generator(np.random.PCG64(s)) for s in seeds.spawn(copies)]
         self.seeds, self.histories = [0] * copies, [[] for _ in range(copies)]  # type: ignore[var-annotated]
@@ -178,21 +195,21 @@ class Agents:
             j = int(np.argmax(self.view.network == g))
             ours, theirs = self.encoders[i], self.encoders[j]
             if (ours.shape, ours.dtype) != (theirs.shape, theirs.dtype):
-                raise self._differ("observe", i, ours.space, j, theirs.space)
+                raise self._make_spaces_error("observe", i, ours.space, j, theirs.space)
             if self.decoders[i].head != self.decoders[j].head:
-                raise self._differ("do", i, self.decoders[i].space, j, self.decoders[j].space)
+                raise self._make_spaces_error("do", i, self.decoders[i].space, j, self.decoders[j].space)
             if len(ours.shape) == 3 and ours.dtype == np.uint8 and (seen.agent_id or seen.central):
                 name = "agent_id" if seen.agent_id else "net.critic: central"
                 raise ConfigError(f"{name}: needs vector observations; {self.names[i]!r} observes images {ours.shape}")
 
-    def _differ(self, what: str, i: int, ours: object, j: int, theirs: object) -> ConfigError:
+    def _make_spaces_error(self, what: str, i: int, ours: object, j: int, theirs: object) -> ConfigError:
         return AgentSpacesDiffer(
             f"policies: agents that share a network must {what} the same, but for {self.names[j]!r} it is {theirs} and "
             f"for {self.names[i]!r} {ours}; give --policies per-kind, per-agent or NAME=PATTERN,..."
         )
 
-    def _choices(self, heads: list[Any]) -> Array:
-        """Which actions of a row each agent has at all, `[agents, actions]`."""
+    def _build_action_availability(self, heads: list[Any]) -> Array:
+        """Mark the actions of a row that exist for each agent, `[agents, actions]`."""
         fixed = np.ones((self.agents, self.head.outputs), bool)
         if self.head.kind == "categorical":
             for i, head in enumerate(heads):
@@ -214,11 +231,11 @@ class Agents:
             self._leave(c, i)
         obs, info = result
         for agent in self.envs[c].agents:
-            self._see(c, self._row(agent), obs[agent], info.get(agent, {}))
-        if self._over(c):
+            self._see(c, self._get_row(agent), obs[agent], info.get(agent, {}))
+        if self._is_over(c):
             raise RunFailed(f"copy {c}: an episode began without any agent")
 
-    def _row(self, agent: object) -> int:
+    def _get_row(self, agent: object) -> int:
         if agent not in self.place:
             raise ConfigError(f"env: agent {agent!r} is not among possible_agents {self.ids}")
         return self.place[agent]
@@ -229,10 +246,10 @@ class Agents:
         self.mask[c, i], self.present[c, i], self.waits[c, i] = self.fixed[i], False, False
 
     def _see(self, c: int, i: int, obs: object, info: dict[str, Any], acts: bool = True) -> None:
-        """Take over what agent `i` observes; if it `acts` next, it is present and its mask must allow something."""
+        """Store the observation of agent `i`. If it `acts` next, it is present, and its mask must allow an action."""
         allowed = info.get("action_mask")
         if isinstance(obs, dict) and "action_mask" in obs:
-            allowed, obs = obs["action_mask"], infos.without_mask(obs)
+            allowed, obs = obs["action_mask"], infos.strip_mask(obs)
         encoder = self.encoders[i]
         seen = encoder.encode(obs).reshape(-1)
         if encoder.dtype != self.dtype:
@@ -243,19 +260,19 @@ class Agents:
         self.mask[c, i], self.present[c, i] = self.fixed[i], acts
         if allowed is not None and acts and self.head.choices and self.head.kind != "categorical":
             self.masked = True
-            own = infos.whole(allowed, self.decoders[i].head, self.decoders[i].space)
+            own = infos.to_full_mask(allowed, self.decoders[i].head, self.decoders[i].space)
             self.mask[c, i, : len(own)] = own
         elif allowed is not None and acts and self.head.kind == "categorical":
             self.masked = True
             if self.turns:
-                allowed = infos.whole(allowed, self.decoders[i].head)
+                allowed = infos.to_full_mask(allowed, self.decoders[i].head)
             self.mask[c, i, : len(allowed)] &= np.asarray(allowed, bool)
             if not self.mask[c, i].any():
                 raise RunFailed(f"copy {c}: the action_mask of agent {self.names[i]} allows no action")
 
     def _step(self, c: int, raw: Array) -> tuple[Array, Array, Array]:
-        """One step of a copy with raw actions `[agents, ...]`: (reward, terminated, truncated), each `[agents]`."""
-        if len(self.histories[c]) < HISTORY:
+        """Step a copy with raw actions `[agents, ...]`; return (reward, terminated, truncated), each `[agents]`."""
+        if len(self.histories[c]) < MAX_HISTORY_STEPS:
             self.histories[c].append(raw.copy())
         self.late[c] = 0
         env, acted, n = self.envs[c], self.present[c].copy(), self.agents
@@ -270,7 +287,7 @@ class Agents:
         reward, over, cut = np.zeros(n, np.float32), np.zeros(n, bool), np.zeros(n, bool)
         there = set(env.agents)
         for agent in there:
-            self._row(agent)
+            self._get_row(agent)
         for i, agent in enumerate(self.ids):
             gone, late = bool(terminated.get(agent, False)), bool(truncated.get(agent, False))
             if not there_before[i] and agent in got and self.counts_late and self.ages[c, i]:
@@ -290,7 +307,7 @@ class Agents:
                 self._leave(c, i)
         self.totals[c] += reward + self.late[c]
         self.ages[c] += acted
-        if self._over(c):
+        if self._is_over(c):
             self.infos.end(c, {agent: own for agent, own in info.items() if own})
         return reward, over, cut
 
@@ -300,19 +317,19 @@ class Agents:
         late, self.late = self.late, np.zeros_like(self.late)
         return late.reshape(-1)
 
-    def _over(self, c: int) -> bool:
+    def _is_over(self, c: int) -> bool:
         """Whether the episode of a copy has ended."""
         return not (self.present[c] | self.waits[c]).any()
 
     def _act(self, i: int, raw: Any) -> Any:
-        """What the environment gets of a row's raw action."""
+        """Decode the raw action of agent `i` for the environment."""
         head = self.decoders[i].head
         if head.kind == "categorical" and not self.decoders[i].parts:
             return int(self.decoders[i].decode(raw))
         decoder = self.decoders[i]
         return decoder.unpack(decoder.decode(raw[: len(head.sizes) + head.numbers]))
 
-    def shown(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
+    def encode_observations(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
         """The rows of the first environment while its agents observe this; those left out are not there.
 
         In a game in turns, they wait with their last observation.
@@ -324,15 +341,15 @@ class Agents:
                 self.present[0, i], self.waits[0, i] = False, True
             else:
                 self._leave(0, i)
-        return self._rows()
+        return self._copy_rows()
 
     def forget(self) -> None:
         """Begin a new episode for `shown`."""
         for i in range(self.agents):
             self._leave(0, i)
 
-    def decided(self, raw: Array) -> dict[Any, Any]:
-        """Actions of the agents that are there in the first environment, from raw ones `[agents, ...]`."""
+    def decode_actions(self, raw: Array) -> dict[Any, Any]:
+        """Decode raw actions `[agents, ...]` for the agents that are present in the first environment."""
         return {agent: self._act(i, raw[i]) for i, agent in enumerate(self.ids) if self.present[0, i]}
 
     def standing(self, c: int) -> tuple[Episode, ...]:
@@ -352,11 +369,11 @@ class Agents:
             try:
                 self._begin(c)
             except Exception as e:
-                mend(self, c, e)
-        return self._rows()
+                replace_failed_environment(self, c, e)
+        return self._copy_rows()
 
-    def _rows(self) -> tuple[Array, Array | None]:
-        """What every row shows and allows, in new arrays."""
+    def _copy_rows(self) -> tuple[Array, Array | None]:
+        """Copy the observations and masks of all rows into new arrays."""
         n, view = self.copies * self.agents, self.view
         seen = self.obs[:, : view.offsets[-1]].copy() if view.plain else self.obs[:, view.index]
         mask = self.mask.reshape(n, -1).copy() if self.masked else None
@@ -378,13 +395,13 @@ class Agents:
                     continue
                 reward[c], ends[0, c], ends[1, c] = self._step(c, chosen[c])
                 self.recent.steps += 1
-                if self._over(c):
+                if self._is_over(c):
                     self.ended[c] = True
                     over += self.standing(c)
             except Exception as e:
-                mend(self, c, e)
+                replace_failed_environment(self, c, e)
                 valid[c], waited[c], reward[c], ends[:, c] = False, False, 0.0, False
-        obs, mask = self._rows()
+        obs, mask = self._copy_rows()
         failures, self.failures = tuple(self.failures), []
         terminated, truncated = ends.reshape(2, -1)
         valid, starts = valid.reshape(-1), ~(valid | waited).reshape(-1)
@@ -410,7 +427,7 @@ class Agents:
 
     def save(self) -> Saved | None:
         """Seeds and actions of the open episodes; None if one is too long to execute again."""
-        return opened(self)
+        return get_open_episodes(self)
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Execute the open episodes again.
@@ -423,19 +440,19 @@ class Agents:
         self.late[:] = 0
 
     def close(self) -> None:
-        """Release what the environments hold."""
+        """Close the environments."""
         for env in self.envs:
             close(env)
 
 
-def observed_space(space: Space) -> Space:
-    """What is seen of an observation that brings its mask along."""
+def strip_mask_space(space: Space) -> Space:
+    """Return an observation space without its `action_mask` entry."""
     with_mask = isinstance(space, spaces.Dict) and {*space.spaces} == {"observation", "action_mask"}
     return space["observation"] if with_mask else space  # type: ignore[index]
 
 
-def first(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[..., Any], Any]:
-    """A factory of the same environments, and its first one, made ahead to be looked at; None if that failed."""
+def peek_first_environment(maker: Callable[..., Any], kwargs: dict[str, Any]) -> tuple[Callable[..., Any], Any]:
+    """Make the first environment for inspection (None on failure), and return it after an equivalent factory."""
     try:
         made = [maker(**kwargs)]
     except ConfigError:

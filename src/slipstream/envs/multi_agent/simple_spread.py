@@ -23,7 +23,13 @@ from slipstream.rollout import Array, Saved, Step
 NAME = "pettingzoo:mpe/simple_spread_v4"
 OPTIONS: Json = {"N": 3, "local_ratio": 0.5, "max_cycles": 25}  # with any other the package itself is stepped
 PUSH = np.array([[0.0, -5.0, 5.0, 0.0, 0.0], [0.0, 0.0, 0.0, -5.0, 5.0]])  # by each action, in x and in y
-DT, KEPT, MARGIN, STIFFNESS, TOUCH = 0.1, 1 - 0.25, 1e-3, 1e2, 0.15 + 0.15  # World's, and two of an agent's sizes
+DT, VELOCITY_RETENTION, MARGIN, STIFFNESS, CONTACT_DISTANCE = (
+    0.1,
+    1 - 0.25,
+    1e-3,
+    1e2,
+    0.15 + 0.15,
+)  # World's, and two of an agent's sizes
 
 
 class World:
@@ -41,33 +47,33 @@ class World:
         self.a, self.b = np.array(self.pairs, int).reshape(-1, 2).T
 
     def begin(self, copy: int, seed: int) -> None:
-        """Put everything in a copy where a seed has it."""
+        """Reset the positions in one copy from a seed."""
         rng, _ = seeding.np_random(seed)
         self.place[:, :, copy] = rng.uniform(-1, 1, (2 * self.n, 2)).T
         self.speed[:, :, copy] = 0
 
-    def _apart(self) -> tuple[Array, Array]:
-        """For each pair of agents: the offset from the second to the first `[2, pairs, copies]`, and its length."""
+    def _compute_pair_offsets(self) -> tuple[Array, Array]:
+        """Compute the offset between each pair of agents `[2, pairs, copies]`, and its length."""
         way = self.place[:, self.a] - self.place[:, self.b]
         return way, np.sqrt(way[0] * way[0] + way[1] * way[1])
 
     def step(self, action: Array) -> Array:
         """Move by actions `[agents, copies]`; the rewards `[agents, copies]`."""
         force = PUSH[:, action]
-        way, far = self._apart()
-        contact = STIFFNESS * way / far * (np.logaddexp(0, -(far - TOUCH) / MARGIN) * MARGIN)
+        way, far = self._compute_pair_offsets()
+        contact = STIFFNESS * way / far * (np.logaddexp(0, -(far - CONTACT_DISTANCE) / MARGIN) * MARGIN)
         for i, (a, b) in enumerate(self.pairs):
             force[:, a] += contact[:, i]
             force[:, b] -= contact[:, i]
         self.place[:, : self.n] += self.speed * DT
-        self.speed = self.speed * KEPT + force * DT
-        return self._reward()
+        self.speed = self.speed * VELOCITY_RETENTION + force * DT
+        return self._compute_reward()
 
-    def _reward(self) -> Array:
+    def _compute_reward(self) -> Array:
         """The shared penalty for the distance to each landmark, and each pair's penalty for a collision."""
         way = self.place[:, self.n :, None] - self.place[:, None, : self.n]
         near = np.sqrt((way[0] * way[0] + way[1] * way[1]).min(1))
-        hit = self._apart()[1] < TOUCH
+        hit = self._compute_pair_offsets()[1] < CONTACT_DISTANCE
         own = np.zeros(self.speed.shape[1:])
         for i, (a, b) in enumerate(self.pairs):
             own[a] -= hit[i]
@@ -77,7 +83,7 @@ class World:
             left -= one
         return left * (1 - self.ratio) + own * self.ratio
 
-    def seen(self) -> Array:
+    def build_observations(self) -> Array:
         """Observations `[copies, agents, 6 * agents]`: velocity, position, offsets to landmarks and agents, zeros."""
         n, copies = self.n, self.place.shape[2]
         obs = np.zeros((copies, n, 6 * n), np.float32)
@@ -94,9 +100,14 @@ class Spread(Agents):
     """Rows of simple_spread, all environments in one World. One copy of the package is kept for its spaces."""
 
     def __init__(
-        self, build: Callable[[], Any], copies: int, seeds: np.random.SeedSequence, failures: int, seen: Seen,
+        self,
+        build: Callable[[], Any],
+        copies: int,
+        seeds: np.random.SeedSequence,
+        failures: int,
+        seen: Seen,
         options: Json,
-    ) -> None:  # fmt: skip
+    ) -> None:
         super().__init__(build, copies, seeds, failures, seen, made=1)
         self.cycles = options["max_cycles"]
         self.world = World(options["N"], copies, options["local_ratio"])
@@ -105,15 +116,15 @@ class Spread(Agents):
         self.world.begin(c, self.seeds[c])
         self.present[c], self.totals[c], self.ages[c], self.ended[c] = True, 0.0, 0, False
 
-    def _look(self) -> None:
-        self.obs[:, : self.view.offsets[-1]] = self.world.seen().reshape(self.copies, -1)
+    def _update_observations(self) -> None:
+        self.obs[:, : self.view.offsets[-1]] = self.world.build_observations().reshape(self.copies, -1)
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
         for c in range(self.copies):
             self._begin(c)
-        self._look()
-        return self._rows()
+        self._update_observations()
+        return self._copy_rows()
 
     def step(self, action: Array) -> Step:
         """Step every environment, or reset it where its episode is over."""
@@ -126,8 +137,8 @@ class Spread(Agents):
             self._begin(c)
         self.ended = ~old & (self.ages[:, 0] >= self.cycles)
         self.present[self.ended] = False
-        self._look()
-        obs, mask = self._rows()
+        self._update_observations()
+        obs, mask = self._copy_rows()
         over = [one for c in np.flatnonzero(self.ended).tolist() for one in self.standing(c)]
         cut, starts = np.repeat(self.ended, self.agents), np.repeat(old, self.agents)
         return Step(
@@ -144,10 +155,10 @@ class Spread(Agents):
         )
 
     def save(self) -> Saved:
-        """All there is to know of the open episodes."""
+        """Return the complete state of the open episodes."""
         arrays = {name: getattr(self, name).copy() for name in ("totals", "ages", "ended", "present")}
         arrays |= {"place": self.world.place.copy(), "speed": self.world.speed.copy()}
-        return {"seeds": list(self.seeds), "rngs": [snapshot.generator_state(r) for r in self.rngs]}, arrays
+        return {"seeds": list(self.seeds), "rngs": [snapshot.get_generator_state(r) for r in self.rngs]}, arrays
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Continue from `save`."""
@@ -156,11 +167,11 @@ class Spread(Agents):
         for name in ("totals", "ages", "ended", "present"):
             setattr(self, name, arrays[name].copy())
         self.world.place, self.world.speed = arrays["place"].copy(), arrays["speed"].copy()
-        self.seeds, self.rngs = list(values["seeds"]), [snapshot.generator_from(s) for s in values["rngs"]]
-        self._look()
+        self.seeds, self.rngs = list(values["seeds"]), [snapshot.restore_generator(s) for s in values["rngs"]]
+        self._update_observations()
 
 
-def _same(ours: Agents, theirs: Agents, steps: int) -> bool:
+def _behave_identically(ours: Agents, theirs: Agents, steps: int) -> bool:
     """Whether two environments made with one seed show and give the same for some steps of random actions."""
     rng = np.random.default_rng(0)
     if not np.array_equal(ours.reset()[0], theirs.reset()[0]):
@@ -175,19 +186,23 @@ def _same(ours: Agents, theirs: Agents, steps: int) -> bool:
 
 
 @functools.cache
-def known() -> bool:
-    """Whether the installed version of mpe2 does what is done here."""
+def matches_installed_version() -> bool:
+    """Tell whether the installed version of mpe2 has the same dynamics as this implementation."""
     maker, form = pettingzoo_envs.find(NAME), (2, np.random.SeedSequence(0), 0, Seen())
     theirs = rows.make(maker, 2, np.random.SeedSequence(0), {}, 0, Seen())
-    return _same(Spread(rows.maker_of(maker, {}, NAME), *form, OPTIONS), theirs, 60)
+    return _behave_identically(Spread(rows.make_locked_factory(maker, {}, NAME), *form, OPTIONS), theirs, 60)
 
 
 def make(
-    env: str | Callable[..., Any], copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int,
+    env: str | Callable[..., Any],
+    copies: int,
+    seeds: np.random.SeedSequence,
+    kwargs: dict[str, Any],
+    failures: int,
     seen: Seen,
-) -> Agents:  # fmt: skip
+) -> Agents:
     """As `agents.make`, but simple_spread is stepped here if the installed version is the one known."""
-    if env != NAME or not kwargs.keys() <= OPTIONS.keys() or not known():
+    if env != NAME or not kwargs.keys() <= OPTIONS.keys() or not matches_installed_version():
         return rows.make(env, copies, seeds, kwargs, failures, seen)
     maker = pettingzoo_envs.find(NAME)
-    return Spread(rows.maker_of(maker, kwargs, NAME), copies, seeds, failures, seen, {**OPTIONS, **kwargs})
+    return Spread(rows.make_locked_factory(maker, kwargs, NAME), copies, seeds, failures, seen, {**OPTIONS, **kwargs})

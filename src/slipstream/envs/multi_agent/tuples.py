@@ -51,23 +51,25 @@ class TupleAgents:
         self.agents: list[str] = []
 
     def observation_space(self, agent: str) -> Space:
-        """What an agent observes."""
+        """Return an agent's observation space."""
         return self.wrapped.observation_space[self.possible_agents.index(agent)]  # type: ignore[no-any-return]
 
     def action_space(self, agent: str) -> Space:
-        """What an agent does."""
+        """Return an agent's action space."""
         return self.wrapped.action_space[self.possible_agents.index(agent)]  # type: ignore[no-any-return]
 
-    def _each(self, what: str, values: Any) -> Each:
+    def _key_by_agent(self, what: str, values: Any) -> Each:
         if len(values) != len(self.possible_agents):
             raise ConfigError(f"env: it returned {len(values)} {what} for {len(self.possible_agents)} agents")
         return dict(zip(self.possible_agents, values, strict=True))
 
-    def _infos(self, info: Each) -> Each:
+    def _build_infos(self, info: Each) -> Each:
         """The first agent gets the environment's `info`, and each its own action mask."""
         per_agent: Each = {agent: {} for agent in self.possible_agents}
         per_agent["agent_0"] = {key: value for key, value in info.items() if key != "action_mask"}
-        for agent, mask in self._each("action masks", info["action_mask"]).items() if "action_mask" in info else ():
+        for agent, mask in (
+            self._key_by_agent("action masks", info["action_mask"]).items() if "action_mask" in info else ()
+        ):
             per_agent[agent]["action_mask"] = mask
         return per_agent
 
@@ -75,10 +77,10 @@ class TupleAgents:
         """Begin an episode."""
         obs, info = self.wrapped.reset(seed=seed)
         self.agents = list(self.possible_agents)
-        return self._each("observations", obs), self._infos(info)
+        return self._key_by_agent("observations", obs), self._build_infos(info)
 
     def step(self, actions: Each) -> tuple[Each, Each, Each, Each, Each]:
-        """One step of all agents. Flags for each agent end the episode when every agent has one."""
+        """Step all agents. With flags for each agent, the episode ends when every agent has one."""
         with warnings.catch_warnings():
             warnings.filterwarnings("ignore", ".*(reward returned by|Expects `t)")  # of Gymnasium's checker
             obs, rewards, terminated, truncated, info = self.wrapped.step(tuple(actions[a] for a in self.agents))
@@ -89,17 +91,19 @@ class TupleAgents:
         over = all(a or b for a, b in zip(terminated, truncated, strict=True))
         if over:
             self.agents = []
-        flags = (self._each("flags", [over and bool(flag) for flag in each]) for each in (terminated, truncated))
+        flags = (
+            self._key_by_agent("flags", [over and bool(flag) for flag in each]) for each in (terminated, truncated)
+        )
         return (
-            self._each("observations", obs),
-            self._each("rewards", rewards),
+            self._key_by_agent("observations", obs),
+            self._key_by_agent("rewards", rewards),
             next(flags),
             next(flags),
-            self._infos(info),
+            self._build_infos(info),
         )
 
     def render(self) -> Any:
-        """What the environment renders."""
+        """Render the environment."""
         return self.wrapped.render()
 
     def close(self) -> None:

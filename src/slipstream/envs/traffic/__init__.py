@@ -33,15 +33,15 @@ def make(
     """
     from slipstream.envs.traffic.elsewhere import Elsewhere
     from slipstream.envs.traffic.leaders import Leaders
-    from slipstream.envs.traffic.options import options
+    from slipstream.envs.traffic.options import parse_options
     from slipstream.envs.traffic.signals import Signals
     from slipstream.envs.traffic.simulation import Simulation
     from slipstream.envs.traffic.vehicles import Vehicles
 
     revised = former_signals is None
     scene, rest = scenes.load(env, kwargs, revised)
-    chosen = options(scene, rest, scenes.own_options(env), revised)
-    if Simulation.taken():
+    chosen = parse_options(scene, rest, scenes.list_scenario_options(env), revised)
+    if Simulation.is_taken():
         return Elsewhere(env, seeds, kwargs, failures, seen, former_signals, outputs, all_controllers)
     simulation = Simulation(scene, chosen, outputs)
     try:

@@ -8,10 +8,10 @@ from itertools import pairwise
 
 import numpy as np
 
-from slipstream.envs.traffic.simulation import STANDING, Simulation
+from slipstream.envs.traffic.simulation import HALTING_SPEED, Simulation
 from slipstream.rollout import Array
 
-RANGE = 200.0  # metres before its stop lines in which a signal observes vehicles
+SENSOR_RANGE = 200.0  # metres before its stop lines in which a signal observes vehicles
 RAMP_ROADS = 5  # roads after a ramp meter within which its merge is looked for
 
 
@@ -63,10 +63,10 @@ class Approaches:
                         self.exits[k] = after
         self.main_lines: dict[str, tuple[int, float]] = {}  # by lane: a meter's last link, and the merge's position
         for light in meters:
-            lanes = self._at_merge(sumo.trafficlight.getControlledLinks(light)[0][0][1])
+            lanes = self._find_merge_lanes(sumo.trafficlight.getControlledLinks(light)[0][0][1])
             self.main_lines |= {lane: (self.first[light] + self.width - 1, at) for lane, at in lanes.items()}
 
-    def _at_merge(self, ramp: str) -> dict[str, float]:
+    def _find_merge_lanes(self, ramp: str) -> dict[str, float]:
         """The lanes at the first junction after a ramp's lane that other roads enter, and its position on each."""
         sumo = self.simulation.sumo
         road = sumo.lane.getEdgeID(ramp)
@@ -82,38 +82,38 @@ class Approaches:
         lanes = {f"{name}_{i}": name for name in before + after for i in range(sumo.edge.getLaneNumber(name))}
         return {lane: sumo.lane.getLength(lane) if name in before else 0.0 for lane, name in lanes.items()}
 
-    def _next_link(self, name: str) -> tuple[int, float] | None:
+    def _find_next_link(self, name: str) -> tuple[int, float] | None:
         """The link for which a vehicle counts, and its distance from there."""
         vehicle = self.simulation.sumo.vehicle
         coming = vehicle.getNextTLS(name)
         own = (self.first[coming[0][0]] + coming[0][1], coming[0][2]) if coming and coming[0][0] in self.first else None
         if (
             self.main_lines
-            and (own is None or own[1] > RANGE)
+            and (own is None or own[1] > SENSOR_RANGE)
             and (main := self.main_lines.get(vehicle.getLaneID(name)))
         ):
             return main[0], abs(main[1] - vehicle.getLanePosition(name))
         return own
 
     def read(self) -> Users:
-        """The road users now. Vehicles beyond `RANGE` count only while they stand, and none at a scheduled stop."""
+        """Read the road users. Vehicles beyond `SENSOR_RANGE` count only when halted, and none at a scheduled stop."""
         sumo, stops = self.simulation.sumo, self.simulation.scene.users
         vehicle, names = sumo.vehicle, []
         users: list[tuple[float, ...]] = []
         for name in vehicle.getIDList():
-            if (ahead := self._next_link(name)) is None:
+            if (ahead := self._find_next_link(name)) is None:
                 continue
             (index, distance), speed = ahead, vehicle.getSpeed(name)
-            if speed >= STANDING and distance <= RANGE:
+            if speed >= HALTING_SPEED and distance <= SENSOR_RANGE:
                 users.append((index, distance, 0, speed / max(vehicle.getAllowedSpeed(name), 0.1), 0))
-            elif speed < STANDING and not (stops and vehicle.isStopped(name)):
+            elif speed < HALTING_SPEED and not (stops and vehicle.isStopped(name)):
                 users.append((index, distance, 1, 0, vehicle.getWaitingTime(name)))
             else:
                 continue
             names.append(name)
         known = self.outside
         self.outside = {
-            n: known[n] if n in known else self._first_link(n) for n in sumo.simulation.getPendingVehicles()
+            n: known[n] if n in known else self._find_first_link(n) for n in sumo.simulation.getPendingVehicles()
         }
         users += [(link, np.inf, 1, 0, 0) for link in self.outside.values() if link >= 0]
         for name in sumo.person.getIDList() if self.crosswalks else ():
@@ -123,12 +123,12 @@ class Approaches:
         links, distance, standing, share, waited = np.array(users).reshape(-1, 5).T
         return Users(links.astype(int), distance, standing > 0, np.minimum(share, 1), waited, names)
 
-    def _first_link(self, name: str) -> int:
+    def _find_first_link(self, name: str) -> int:
         route = self.simulation.sumo.vehicle.getRoute(name)
         link = next((self.movements[pair] for pair in pairwise(route) if pair in self.movements), -1)
         return link if link >= 0 else self.main_lines.get(f"{route[0]}_0", (-1, 0.0))[0]
 
-    def blocked(self) -> Array:
+    def count_blocking_vehicles(self) -> Array:
         """Standing vehicles on the lane that each link leads to, `[lights * width]`."""
         halting = self.simulation.sumo.lane.getLastStepHaltingNumber
         counts, found = (

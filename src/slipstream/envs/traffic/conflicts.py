@@ -32,8 +32,8 @@ class Conflicts:
         self.exits, place = [exits[name] for name in self.lanes], {name: i for i, name in enumerate(self.lanes)}
         self.minor, self.major = np.array([[place[name] for name in pair] for pair in pairs], int).reshape(-1, 2).T
 
-    def of_foes(self, features: Array) -> Array:
-        """For features `[approaches, F]` whose first is a distance: those of each approach's nearest foes.
+    def select_nearest_foes(self, features: Array) -> Array:
+        """Select the features `[approaches, F]` of each approach's nearest foes; the first feature is a distance.
 
         Returns:
             `[approaches, 2 * (F + 1)]`: of the foe that yields to it, then of the one that it yields to; each is

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.errors import ConfigError, brief, unknown
+from slipstream.errors import ConfigError, abbreviate_value, unknown
 
 Ranges = dict[str, tuple[float, float]]
 USUAL: Ranges = {"demand": (0.85, 1.1), "speed": (0.85, 1.15), "headway": (1.0, 1.3), "imperfection": (0.2, 0.7)}
@@ -24,7 +24,8 @@ def ranges(value: object) -> Ranges:
         return dict(USUAL) if value else {}
     if not isinstance(value, dict):
         raise ConfigError(
-            f"env_kwargs: diversity: {brief(value)} is not true, false or ranges, such as {{speed: [0.8, 1]}}"
+            f"env_kwargs: diversity: {abbreviate_value(value)} is not true, false or ranges, such as "
+            f"{{speed: [0.8, 1]}}"
         )
     by_name = {}
     for name, given in value.items():
@@ -34,7 +35,7 @@ def ranges(value: object) -> Ranges:
         numbers = len(ends) == 2 and all(isinstance(x, int | float) and not isinstance(x, bool) for x in ends)
         if not (numbers and least <= ends[0] <= ends[1] <= most):
             raise ConfigError(
-                f"env_kwargs: diversity: {name}: {brief(given)} is not a number or [low, high] "
+                f"env_kwargs: diversity: {name}: {abbreviate_value(given)} is not a number or [low, high] "
                 f"from {least:g} to {most:g}"
             )
         by_name[name] = float(ends[0]), float(ends[1])
@@ -50,7 +51,7 @@ class Draw:
         self.demand = self.drivers.pop("demand", 1.0)
 
     def apply(self, vehicle: Any, name: str, step: float) -> None:
-        """Give one vehicle this driver; `vehicle` is `libsumo.vehicle`."""
+        """Apply these driver parameters to one vehicle; `vehicle` is `libsumo.vehicle`."""
         if "speed" in self.drivers:
             vehicle.setSpeedFactor(name, vehicle.getSpeedFactor(name) * self.drivers["speed"])
         if "headway" in self.drivers:  # below the step length, SUMO's vehicles collide

@@ -16,8 +16,8 @@ SLOW, MIDDLE, FAST = np.array([200, 30, 40]), np.array([240, 170, 30]), np.array
 LIGHTS = {"g": (30, 170, 80), "y": (240, 190, 30), "r": (205, 40, 45)}
 
 
-def colour(share: Array) -> Array:
-    """Colours `[N, 3]` of speeds as fractions of what is allowed: red, amber, green."""
+def speeds_to_colours(share: Array) -> Array:
+    """Map fractions of the speed limit to colours `[N, 3]`: red, amber, green."""
     low, high = np.clip(2 * share, 0, 1)[:, None], np.clip(2 * share - 1, 0, 1)[:, None]
     return np.asarray(SLOW + low * (MIDDLE - SLOW) + high * (FAST - MIDDLE), np.uint8)
 
@@ -59,7 +59,7 @@ class Drawing:
                 picture[(y + dy)[inside], (x + dx)[inside]] = shades
 
     def draw(self) -> Array:
-        """What is on the roads now, `[height, width, 3]`."""
+        """Draw the current traffic as an image `[height, width, 3]`."""
         picture = self.ground.copy()
         for light, links, places in self.stops:
             state = self.sumo.trafficlight.getRedYellowGreenState(light)
@@ -70,5 +70,5 @@ class Drawing:
         if names:
             share = np.array([vehicle.getSpeed(n) / max(0.1, vehicle.getAllowedSpeed(n)) for n in names])
             places = np.array([vehicle.getPosition(n) for n in names])
-            self._paint(picture, places, colour(share), max(3, round(4.5 * self.scale)))
+            self._paint(picture, places, speeds_to_colours(share), max(3, round(4.5 * self.scale)))
         return picture

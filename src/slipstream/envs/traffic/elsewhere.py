@@ -19,7 +19,7 @@ from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Saved, Step
 
 LIVE = ("present", "waits", "ended", "totals", "ages", "seeds", "success", "figures")  # read between steps
-CLOSING = 2.0  # seconds for the process to complete its outputs
+CLOSE_SECONDS = 2.0  # seconds for the process to complete its outputs
 FORM = (
     *LIVE, "copies", "agents", "names", "ids", "place", "parts", "network", "shape", "dtype", "head", "view",
     "encoders", "decoders", "fixed", "masked", "mask", "obs", "max_restarts", "restarts", "seen",
@@ -33,14 +33,16 @@ class Elsewhere(Agents):
     def __init__(self, *made_of: object) -> None:
         """`made_of`: the arguments of `traffic.make`."""
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "slipstream.envs.traffic"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            [sys.executable, "-m", "slipstream.envs.traffic"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(p for p in sys.path if p)},
-        )  # fmt: skip
+        )
         self.envs = [self]
         self.ask("make", *made_of)
 
     def ask(self, name: str, *arguments: object) -> Any:
-        """Have a method called there; what it returns or raises."""
+        """Call a method in the simulation's process, and return its result or raise its exception."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         try:
@@ -59,7 +61,7 @@ class Elsewhere(Agents):
         return self.ask("reset")  # type: ignore[no-any-return]
 
     def step(self, action: Array) -> Step:
-        """One step of all agents."""
+        """Step all agents."""
         return self.ask("step", action)  # type: ignore[no-any-return]
 
     def replace(self, row: int) -> None:
@@ -67,7 +69,7 @@ class Elsewhere(Agents):
         self.ask("replace", row)
 
     def standing(self, c: int) -> tuple[Episode, ...]:
-        """The episode as it stands."""
+        """Return the returns of the open episode."""
         return self.ask("standing", c)  # type: ignore[no-any-return]
 
     def begin(self, seed: int) -> tuple[Array, Array | None]:
@@ -96,7 +98,7 @@ class Elsewhere(Agents):
             with suppress(OSError):
                 pipe.close()  # type: ignore[union-attr]
         with suppress(subprocess.TimeoutExpired):
-            self.process.wait(CLOSING)
+            self.process.wait(CLOSE_SECONDS)
         self.process.terminate()
         self.process.wait()
 

@@ -22,14 +22,14 @@ from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
 DRIVE, GIVE_WAY = 0, 1
-RANGE = 100.0  # metres before the junction in which vehicles are observed one by one, and controlled
-FRONT = 6  # the most vehicles of an approach that are read one by one
+CONTROL_RANGE = 100.0  # metres before the junction in which vehicles are observed one by one, and controlled
+MAX_FRONT_VEHICLES = 6  # the most vehicles of an approach that are read one by one
 BRAKING = 3.5  # m/s², to give way
-MARGIN = 2.0  # metres before the junction at which a vehicle that gives way stops
-FULL = 10.0  # metres of lane for each vehicle, below which a lane holds back those behind it
-SPILLBACK = 3  # junctions over which a queue is followed upstream
-NEAR = (25.0, 60.0)  # metres; vehicles are counted within each
-# of an approach: distance and speed of its first vehicle, and of its leader; vehicles within each of NEAR, on the whole
+STOP_MARGIN = 2.0  # metres before the junction at which a vehicle that gives way stops
+JAM_SPACING = 10.0  # metres of lane for each vehicle, below which a lane holds back those behind it
+SPILLBACK_JUNCTIONS = 3  # junctions over which a queue is followed upstream
+COUNT_DISTANCES = (25.0, 60.0)  # metres; vehicles are counted within each
+# of an approach: distance and speed of its first vehicle, and of its leader; vehicles within each range, on the whole
 # lane, standing, and in its backlog; whether it gave way
 OF_APPROACH = 10
 
@@ -40,7 +40,7 @@ class Leaders:
     Each observes itself, the approaches that yield to it, those that it yields to, and the queue beyond the junction.
 
     Attributes:
-        leader: of each approach, the first agent vehicle that can still stop; "" if there is none within `RANGE`.
+        leader: of each approach, the first agent vehicle that can still stop; "" if none is within `CONTROL_RANGE`.
         held: the vehicles whose speed is set.
     """
 
@@ -72,10 +72,10 @@ class Leaders:
         self.outside: dict[str, str] = {}  # the first road of each vehicle that waits to enter
 
     def join(self, rows: Traffic) -> None:
-        """The rows are there."""
+        """Attach the batch of rows after it has been made."""
         self.rows, rows.masked = rows, True
 
-    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
+    def list_baseline_candidates(self, baseline: str) -> list[Callable[[int], None]]:
         """An episode in which every vehicle takes its right of way."""
         return [self.simulation.play]
 
@@ -84,7 +84,7 @@ class Leaders:
         self.held, self.outside, self.gave_way[:] = set(), {}, False
         self.simulation.advance()
         self.rows.there = len(self.lanes)
-        self._look()
+        self._update_observations()
 
     def step(self, raw: Array) -> tuple[Array, Array, Array]:
         """Simulate until the next decision; leaders that give way brake so as to stop before the junction."""
@@ -98,8 +98,8 @@ class Leaders:
             for name in (*s.getArrivedIDList(), *s.getStartingTeleportIDList()):
                 yielding.pop(name, None)
             self.held.difference_update(s.getArrivedIDList())
-            self.rows.infos.add(0, simulation.happened())
-        rates, nobody = self._look(), np.zeros(len(self.lanes), bool)
+            self.rows.infos.add(0, simulation.measure_step_rates())
+        rates, nobody = self._update_observations(), np.zeros(len(self.lanes), bool)
         reward = np.bincount(self.junction, rates)[self.junction] * (simulation.time - begun) / 10
         return reward.astype(np.float32), nobody, nobody
 
@@ -107,7 +107,7 @@ class Leaders:
         vehicle, change, held = self.simulation.sumo.vehicle, BRAKING * self.simulation.options.step, set()
         for name, i in yielding.items():
             if vehicle.getRoadID(name) == self.roads[i]:
-                way = self.length[i] - MARGIN - vehicle.getLanePosition(name)
+                way = self.length[i] - STOP_MARGIN - vehicle.getLanePosition(name)
                 most = math.sqrt(change * change + 2 * BRAKING * way) - change if way > 0 else 0.0
                 vehicle.setSpeed(name, max(0.0, min(most, vehicle.getSpeed(name) - change)))
                 held.add(name)
@@ -119,25 +119,25 @@ class Leaders:
         controlled = self.simulation.options.controlled
         return controlled == 1 or crc32(name.encode()) < controlled * 2**32
 
-    def _front(self, i: int, names: tuple[str, ...]) -> list[float]:
+    def _find_leader(self, i: int, names: tuple[str, ...]) -> list[float]:
         """Find the leader of an approach; returns the features of the vehicles near the junction."""
         vehicle, features = self.simulation.sumo.vehicle, [1.0, 0.0, 1.0, 0.0, 0.0, 0.0]
         self.leader[i] = ""
-        for k, name in enumerate(names[: -FRONT - 1 : -1]):
+        for k, name in enumerate(names[: -MAX_FRONT_VEHICLES - 1 : -1]):
             way = max(0.0, self.length[i] - vehicle.getLanePosition(name))
-            if way > RANGE:
+            if way > CONTROL_RANGE:
                 break
-            features[4] += (way < NEAR[0]) / 4
-            features[5] += (way < NEAR[1]) / 4
+            features[4] += (way < COUNT_DISTANCES[0]) / 4
+            features[5] += (way < COUNT_DISTANCES[1]) / 4
             if not self.leader[i]:
                 speed = vehicle.getSpeed(name)
                 if not k:
-                    features[:2] = way / RANGE, speed / 10
+                    features[:2] = way / CONTROL_RANGE, speed / 10
                 if speed * speed <= 2 * BRAKING * way and self._is_agent(name):
-                    self.leader[i], features[2:4] = name, (way / RANGE, speed / 10)
+                    self.leader[i], features[2:4] = name, (way / CONTROL_RANGE, speed / 10)
         return features
 
-    def _look(self) -> Array:
+    def _update_observations(self) -> Array:
         """Write the observations; returns the reward per second of each approach."""
         sumo, n = self.simulation.sumo, len(self.lanes)
         lane, known = sumo.lane, self.outside
@@ -147,28 +147,28 @@ class Leaders:
         self.outside = {v: known.get(v) or sumo.vehicle.getRoute(v)[0] for v in sumo.simulation.getPendingVehicles()}
         entering = Counter(self.outside.values())
         backlog = np.array([entering[road] for road in self.roads]) / self.abreast
-        backlog = self._spillback(backlog, number, standing)
+        backlog = self._measure_spillback(backlog, number, standing)
         own = np.empty((n, OF_APPROACH))
-        own[:, :6] = [self._front(i, on) for i, on in enumerate(names)]
+        own[:, :6] = [self._find_leader(i, on) for i, on in enumerate(names)]
         own[:, 6:9], own[:, 9] = np.sqrt(np.stack([number, standing, backlog], -1) / 10), self.gave_way
         beyond = [max(map(lane.getLastStepHaltingNumber, exits), default=0) for exits in self.conflicts.exits]
-        self.rows.features[:] = np.column_stack([own, self.conflicts.of_foes(own), np.sqrt(beyond) / 3])
+        self.rows.features[:] = np.column_stack([own, self.conflicts.select_nearest_foes(own), np.sqrt(beyond) / 3])
         self.rows.present[0], self.rows.mask[0, :, GIVE_WAY] = True, [bool(name) for name in self.leader]
         self.rows.infos.add(0, {"vehicles": sumo.vehicle.getIDCount(), "queue": float((standing + backlog).mean())})
-        return self._rates(number, standing, backlog)
+        return self._compute_reward_rates(number, standing, backlog)
 
-    def _spillback(self, outside: Array, number: Array, standing: Array) -> Array:
+    def _measure_spillback(self, outside: Array, number: Array, standing: Array) -> Array:
         """The backlog of each approach: vehicles outside the network, and if it is full, the queues that lead to it.
 
         Without these a full lane's cost would stop growing, and the policy would learn to leave it standing.
         """
-        full, backlog = number * FULL >= self.length, outside
-        for _ in range(SPILLBACK):
+        full, backlog = number * JAM_SPACING >= self.length, outside
+        for _ in range(SPILLBACK_JUNCTIONS):
             queued = (standing + backlog)[self.before] * self.turning
             backlog = outside + full * np.bincount(self.after, queued, len(outside))
         return backlog
 
-    def _rates(self, number: Array, standing: Array, backlog: Array) -> Array:
+    def _compute_reward_rates(self, number: Array, standing: Array, backlog: Array) -> Array:
         lane, n = self.simulation.sumo.lane, len(self.lanes)
         moving = number * np.minimum(np.fromiter(map(lane.getLastStepMeanSpeed, self.lanes), float, n) / self.limit, 1)
         rates = {

@@ -13,7 +13,7 @@ from slipstream.envs.traffic.plans import Phase
 Stage = tuple[Element, ...]  # one phase of each ring
 
 
-def programs(files: Iterable[str]) -> dict[tuple[str, str], Element]:
+def read_programs(files: Iterable[str]) -> dict[tuple[str, str], Element]:
     """The NEMA programs in a network and its additional files, by signal and program id."""
     logics = {}
     for name in files:
@@ -26,23 +26,29 @@ def programs(files: Iterable[str]) -> dict[tuple[str, str], Element]:
     return logics
 
 
-def cycle(logic: Element) -> list[Phase]:
+def build_cycle(logic: Element) -> list[Phase]:
     """Every pair of phases that may be green together, each followed by the yellow and red that lead to the next."""
-    stages, phases = _stages(logic), []
+    stages, phases = _list_stages(logic), []
     for stage, following in zip(stages, [*stages[1:], stages[0]], strict=True):
-        state, after = _state(stage), _state(following)
-        shortest, longest = (_seconds(stage, name, _seconds(stage, "duration", 0)) for name in ("minDur", "maxDur"))
+        state, after = _merge_states(stage), _merge_states(following)
+        shortest, longest = (
+            _get_longest_duration(stage, name, _get_longest_duration(stage, "duration", 0))
+            for name in ("minDur", "maxDur")
+        )
         phases.append(Phase(state, longest, shortest, longest))
         ending = tuple(phase for phase in stage if phase not in following)
         losing = [(a in "Gg" and b not in "Gg") or a + b == "Gg" for a, b in zip(state, after, strict=True)]
-        for letter, seconds in (("y", _seconds(ending, "yellow", YELLOW)), ("r", _seconds(ending, "red", 0))):
+        for letter, seconds in (
+            ("y", _get_longest_duration(ending, "yellow", YELLOW)),
+            ("r", _get_longest_duration(ending, "red", 0)),
+        ):
             if seconds and any(losing):
                 shown = "".join(letter if loses else a for a, loses in zip(state, losing, strict=True))
                 phases.append(Phase(shown, seconds, seconds, seconds))
     return phases
 
 
-def _stages(logic: Element) -> list[Stage]:
+def _list_stages(logic: Element) -> list[Stage]:
     """Two phases may be green together if they are of different rings and between the same barriers."""
     named = {phase.get("name"): phase for phase in logic.iter("phase")}
     lists = {p.get("key"): p.get("value", "").replace(" ", "").split(",") for p in logic.iter("param")}
@@ -57,11 +63,11 @@ def _stages(logic: Element) -> list[Stage]:
     return [tuple(named[name] for name in pair) for side in zip(*sides, strict=True) for pair in product(*side)]
 
 
-def _state(stage: Stage) -> str:
+def _merge_states(stage: Stage) -> str:
     """Each link's most permissive letter."""
     links = zip(*(phase.attrib["state"] for phase in stage), strict=True)
     return "".join(max(letters, key="rsgG".find) for letters in links)
 
 
-def _seconds(phases: Stage, name: str, default: float) -> float:
+def _get_longest_duration(phases: Stage, name: str, default: float) -> float:
     return max((float(phase.get(name, default)) for phase in phases), default=0.0)

@@ -10,7 +10,7 @@ import numpy as np
 
 from slipstream.envs.traffic import diversity as diversities
 from slipstream.envs.traffic.scene import Scene
-from slipstream.errors import ConfigError, brief, unknown
+from slipstream.errors import ConfigError, abbreviate_value, unknown
 
 AGENTS = ("vehicles", "signals", "leaders")
 ACTIONS = ("acceleration", "speed")
@@ -53,18 +53,27 @@ class Options:
 
 
 RANGES = {
-    "seconds": (10, 1e6), "step": (0.001, 10), "controlled": (0, 1), "vehicles": (1, 20_000), "every": (0, 600),
-    "yellow": (0, 60), "least_green": (0, 600),
-}  # fmt: skip
+    "seconds": (10, 1e6),
+    "step": (0.001, 10),
+    "controlled": (0, 1),
+    "vehicles": (1, 20_000),
+    "every": (0, 600),
+    "yellow": (0, 60),
+    "least_green": (0, 600),
+}
 
 OF = {
-    "vehicles": ("vehicles",), "controlled": ("vehicles", "leaders"), "lanes": ("vehicles",), "action": ("vehicles",),
-    "yellow": ("signals",), "least_green": ("signals",),
-}  # fmt: skip
+    "vehicles": ("vehicles",),
+    "controlled": ("vehicles", "leaders"),
+    "lanes": ("vehicles",),
+    "action": ("vehicles",),
+    "yellow": ("signals",),
+    "least_green": ("signals",),
+}
 EVERY = {"vehicles": 0.0, "signals": 5.0, "leaders": 2.0}
 
 
-def options(scene: Scene, provided: dict[str, Any], others: Sequence[str] = (), revised: bool = True) -> Options:
+def parse_options(scene: Scene, provided: dict[str, Any], others: Sequence[str] = (), revised: bool = True) -> Options:
     """The options of a scenario with those given over them.
 
     Args:
@@ -79,7 +88,7 @@ def options(scene: Scene, provided: dict[str, Any], others: Sequence[str] = (), 
         if name not in known:
             raise unknown("env_kwargs", name, [*known, *others])
     made = replace(Options(), agents=scene.agents, **scene.options)
-    made = replace(made, **{name: _valid(name, value) for name, value in provided.items()})
+    made = replace(made, **{name: _check_value(name, value) for name, value in provided.items()})
     for name in provided.keys() & OF.keys():
         if made.agents not in OF[name]:
             meant = " or ".join(OF[name])
@@ -98,41 +107,41 @@ def options(scene: Scene, provided: dict[str, Any], others: Sequence[str] = (), 
     return made
 
 
-def _valid(name: str, value: object) -> Any:
+def _check_value(name: str, value: object) -> Any:
     if name == "reward":
-        return _weights(value)
+        return _parse_reward_weights(value)
     if name == "diversity":
         return diversities.ranges(value)
     if name in RANGES:
-        return (int if name == "vehicles" else float)(number(name, value, *RANGES[name]))
+        return (int if name == "vehicles" else float)(check_number(name, value, *RANGES[name]))
     if isinstance(getattr(Options, name), bool) and not isinstance(value, bool):
-        raise ConfigError(f"env_kwargs: {name}: {brief(value)} is neither true nor false")
+        raise ConfigError(f"env_kwargs: {name}: {abbreviate_value(value)} is neither true nor false")
     if (allowed := {"agents": AGENTS, "action": ACTIONS}.get(name)) and value not in allowed:
         raise unknown(f"env_kwargs: {name}", str(value), list(allowed))
     return value
 
 
-def _weights(value: object) -> dict[str, float]:
+def _parse_reward_weights(value: object) -> dict[str, float]:
     """`speed`, or `{speed: 1, gentle: 0.1}`."""
     weights = {value: 1.0} if isinstance(value, str) else value
     if not isinstance(weights, dict) or not weights:
         raise ConfigError(
-            f"env_kwargs: reward: {brief(value)} is not a name or weights, such as {{speed: 1, gentle: 0.1}}"
+            f"env_kwargs: reward: {abbreviate_value(value)} is not a name or weights, such as {{speed: 1, gentle: 0.1}}"
         )
     for name, weight in weights.items():
         if name not in RATES:
             raise unknown("env_kwargs: reward", str(name), list(RATES))
         if isinstance(weight, bool) or not isinstance(weight, int | float) or not np.isfinite(weight):
-            raise ConfigError(f"env_kwargs: reward: the weight of {name} is {brief(weight)}, not a number")
+            raise ConfigError(f"env_kwargs: reward: the weight of {name} is {abbreviate_value(weight)}, not a number")
     return {name: float(weight) for name, weight in weights.items()}
 
 
-def number(name: str, value: object, least: float, most: float) -> float:
+def check_number(name: str, value: object, least: float, most: float) -> float:
     """A value of `env_kwargs`, if it is a number within bounds.
 
     Raises:
         ConfigError: it is not.
     """
     if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value <= most:
-        raise ConfigError(f"env_kwargs: {name}: {brief(value)} is not a number from {least:g} to {most:g}")
+        raise ConfigError(f"env_kwargs: {name}: {abbreviate_value(value)} is not a number from {least:g} to {most:g}")
     return value

@@ -27,11 +27,11 @@ class Phase:
     following: int | None = None  # the index of the next phase, where the program names one
 
 
-def _green(letter: str) -> bool:
+def _is_green(letter: str) -> bool:
     return letter in "Gg"
 
 
-def _changing(state: str) -> bool:
+def _is_transition(state: str) -> bool:
     return any(letter in "yYu" for letter in state)
 
 
@@ -60,22 +60,22 @@ class Plan:
     def _is_stage(self, i: int) -> bool:
         """Whether phase `i` gives some link a green, or after yellow the priority, that the phase before did not."""
         phase, before = self.phases[i], self.phases[i - 1].state
-        if _changing(phase.state) or not any(map(_green, phase.state)):
+        if _is_transition(phase.state) or not any(map(_is_green, phase.state)):
             return False
-        pairs, after_yellow = list(zip(before, phase.state, strict=True)), _changing(before)
-        if any(_green(new) and not _green(old) for old, new in pairs):
+        pairs, after_yellow = list(zip(before, phase.state, strict=True)), _is_transition(before)
+        if any(_is_green(new) and not _is_green(old) for old, new in pairs):
             return True
-        ended = any(k in self.crossings and _green(old) and not _green(new) for k, (old, new) in enumerate(pairs))
+        ended = any(k in self.crossings and _is_green(old) and not _is_green(new) for k, (old, new) in enumerate(pairs))
         if ("g", "G") in pairs and (after_yellow or not ended):
             return True
         return after_yellow and phase.seconds > LONGEST_CLEARANCE
 
-    def least_green(self, stage: int) -> float:
+    def get_min_green(self, stage: int) -> float:
         """The `minDur` of a stage; 0 if the plan has none."""
         phase = self.phases[self.stages[stage]]
         return phase.shortest if phase.shortest < phase.longest else 0.0
 
-    def _following(self, i: int) -> tuple[list[Phase], str]:
+    def _list_following_phases(self, i: int) -> tuple[list[Phase], str]:
         """The phases between the stage of phase `i` and the next, and the next stage's state."""
         between: list[Phase] = []
         for _ in self.phases:
@@ -86,58 +86,60 @@ class Plan:
             between.append(self.phases[i])
         return between, self.phases[i].state
 
-    def intergreen(self, old: int, new: int) -> list[Timed]:
-        """What is shown between two stages: the plan's own phases where it has this change, else its times.
+    def build_intergreen(self, old: int, new: int) -> list[Timed]:
+        """Build the phases between two stages: the plan's own if it has this transition, else from its timings.
 
         Crossings turn red first, then vehicles get yellow, then red.
         """
         before, after = self.states[old], self.states[new]
         for i in self.all_stages if self.yellow is None else ():
-            between, then = self._following(i)
+            between, then = self._list_following_phases(i)
             if (self.phases[i].state, then) == (before, after):
                 return [(phase.state, phase.seconds) for phase in between]
         pairs = enumerate(zip(before, after, strict=True))
-        losing = {k for k, (a, b) in pairs if (_green(a) and not _green(b)) or (a, b) == ("G", "g")}
+        losing = {k for k, (a, b) in pairs if (_is_green(a) and not _is_green(b)) or (a, b) == ("G", "g")}
         walkers, drivers = losing & self.crossings, losing - self.crossings
-        yellow, red = (max(times) for times in zip((0.0, 0.0), *map(self._ending, drivers), strict=True))
+        yellow, red = (max(times) for times in zip((0.0, 0.0), *map(self._measure_clearance, drivers), strict=True))
         if drivers:
-            yellow = self.yellow if self.yellow is not None else yellow or self._any_yellow()
-        clearance = max((sum(self._ending(k)) for k in walkers), default=0.0)
+            yellow = self.yellow if self.yellow is not None else yellow or self._get_longest_yellow()
+        clearance = max((sum(self._measure_clearance(k)) for k in walkers), default=0.0)
 
-        def shown(letter: str) -> str:
+        def build_state(letter: str) -> str:
             return "".join("r" if k in walkers else (letter or a) if k in drivers else a for k, a in enumerate(before))
 
-        steps = (shown(""), clearance - yellow - red), (shown("y"), yellow), (shown("r"), red)
+        steps = (build_state(""), clearance - yellow - red), (build_state("y"), yellow), (build_state("r"), red)
         return [(state, seconds) for state, seconds in steps if seconds > 0]
 
-    def _ending(self, link: int) -> tuple[float, float]:
+    def _measure_clearance(self, link: int) -> tuple[float, float]:
         """The longest yellow of a link in the plan, and the longest red from then until the next stage."""
         yellow = red = 0.0
         for i in self.all_stages:
-            if _green(self.phases[i].state[link]):
-                between, _ = self._following(i)
+            if _is_green(self.phases[i].state[link]):
+                between, _ = self._list_following_phases(i)
                 yellow = max(yellow, sum(p.seconds for p in between if p.state[link] in "yY"))
                 red = max(red, sum(p.seconds for p in between if p.state[link] in "ru"))
         return yellow, red
 
-    def _any_yellow(self) -> float:
+    def _get_longest_yellow(self) -> float:
         return max((p.seconds for p in self.phases if "y" in p.state.lower()), default=YELLOW)
 
-    def actuated(self, light: str, shortest: float = 0.0, gap: float = 3.0) -> str:
+    def format_actuated_program(self, light: str, shortest: float = 0.0, gap: float = 3.0) -> str:
         """The plan as a gap-based actuated program, in SUMO's XML; no green is shorter than `shortest`."""
 
-        def times(p: Phase) -> str:
+        def format_durations(p: Phase) -> str:
             ranged = p.shortest < p.longest
             low, high = (p.shortest, p.longest) if ranged else (ACTUATED[0], max(ACTUATED[1], p.seconds))
             return f'duration="{p.seconds:g}" minDur="{max(low, shortest):g}" maxDur="{max(high, shortest):g}"'
 
-        return self._program(light, "actuated", times, f'<param key="max-gap" value="{gap:g}"/>')
+        return self._format_program(light, "actuated", format_durations, f'<param key="max-gap" value="{gap:g}"/>')
 
-    def retimed(self, light: str, factor: float, shortest: float) -> str:
+    def format_retimed_program(self, light: str, factor: float, shortest: float) -> str:
         """The plan as a fixed-time program whose stages last `factor` times as long, in SUMO's XML."""
-        return self._program(light, "static", lambda p: f'duration="{max(shortest, round(factor * p.seconds), 1):g}"')
+        return self._format_program(
+            light, "static", lambda p: f'duration="{max(shortest, round(factor * p.seconds), 1):g}"'
+        )
 
-    def _program(self, light: str, kind: str, times: Callable[[Phase], str], parameters: str = "") -> str:
+    def _format_program(self, light: str, kind: str, times: Callable[[Phase], str], parameters: str = "") -> str:
         phases = ""
         for i, p in enumerate(self.phases):
             own = times(p) if i in self.all_stages else f'duration="{p.seconds:g}"'

@@ -13,9 +13,9 @@ from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved
 from slipstream.system.allocator import return_freed_memory
 
-NAMED = 32  # signals whose returns are metrics of their own
-TIDY = 64  # steps after which freed memory goes back to the system
-AGAIN = 300  # steps of an open episode that are made again when a run is resumed
+MAX_NAMED_SIGNALS = 32  # signals whose returns are metrics of their own
+TRIM_MEMORY_STEPS = 64  # steps after which freed memory goes back to the system
+MAX_REEXECUTED_STEPS = 300  # steps of an open episode that are made again when a run is resumed
 
 
 class Kind(Protocol):
@@ -25,27 +25,27 @@ class Kind(Protocol):
     def baselines(self) -> tuple[str, ...]:
         """The controllers that do not learn."""
 
-    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
-        """For each setting of one of the `baselines`, a function that simulates the episode of a seed."""
+    def list_baseline_candidates(self, baseline: str) -> list[Callable[[int], None]]:
+        """Return, for each setting of a baseline, a function that simulates the episode of a seed."""
 
     def join(self, rows: Traffic) -> None:
-        """The rows are there."""
+        """Attach the batch of rows after it has been made."""
 
     def begin(self, seed: int) -> None:
         """Begin an episode: simulate until an agent is present, and write the observations."""
 
     def step(self, raw: Array) -> tuple[Array, Array, Array]:
-        """One step with raw actions `[agents, ...]`: (reward, arrived, removed), each `[agents]`."""
+        """Step with raw actions `[agents, ...]`; return (reward, arrived, removed), each `[agents]`."""
 
 
 class Traffic(Agents):
-    """One simulation, whose agents all act in one batch. An episode lasts for `seconds`, and is cut then.
+    """A simulation whose agents all act in one batch. An episode is truncated after `seconds`.
 
     Attributes:
         kind: the vehicles or signals.
         features: `[agents, features]`, what each observes: a view into the rows.
         there: how many agents there have been in the episode.
-        figures: `Simulation.figures` of the episode that ended last.
+        figures: `Simulation.summarize_episode` of the episode that ended last.
     """
 
     def __init__(
@@ -71,60 +71,60 @@ class Traffic(Agents):
             raise ConfigError("env: there is no agent in the whole episode; see env_kwargs: seconds and controlled")
 
     def _step(self, c: int, raw: Array) -> tuple[Array, Array, Array]:
-        """One step of all agents: (reward, gone, cut), each `[agents]`."""
-        self._note(c, raw)
+        """Step all agents; return (reward, terminated, truncated), each `[agents]`."""
+        self._record_action(c, raw)
         acted = self.present[c].copy()
         reward, gone, cut = self.kind.step(raw)
         if self.simulation.over:
             cut = acted & ~gone
             self.present[c] = False
-            self.figures = self.simulation.figures()
+            self.figures = self.simulation.summarize_episode()
             self.infos.add(c, {"delay_seconds": self.figures["delay"]})
             self.infos.end(c, self.figures)
         self.totals[c] += reward
         self.ages[c] += acted
         return reward, gone, cut
 
-    def _note(self, c: int, raw: Array) -> None:
+    def _record_action(self, c: int, raw: Array) -> None:
         """Keep the episode's actions while it is short enough to re-execute.
 
         Batches of varying size fragment the heap by up to a gigabyte per worker, so freed memory is trimmed here too.
         """
         self.stepped += 1
-        if self.stepped % TIDY == 0:
+        if self.stepped % TRIM_MEMORY_STEPS == 0:
             return_freed_memory()
-        if len(self.histories[c]) <= AGAIN:
+        if len(self.histories[c]) <= MAX_REEXECUTED_STEPS:
             self.histories[c].append(raw.copy())
 
     def begin(self, seed: int) -> tuple[Array, Array | None]:
         """As `reset`, with SUMO's seed given."""
         self.seeds[0], self.histories[0] = seed, []
         self._open(0)
-        return self._rows()
+        return self._copy_rows()
 
     def baseline(self, name: str, seed: int) -> dict[str, float]:
-        """`Simulation.figures` of an episode under one of the `baselines`. The next step begins a new episode.
+        """Play an episode under one of the `baselines`, and summarize it. The next step begins a new episode.
 
         A baseline's first episode is simulated with each of its settings, and it keeps the one with the least delay.
         """
         self.simulation.outputs, self.ended[0] = None, True
         tried = []
-        for play in [self.tuned[name]] if name in self.tuned else self.kind.candidates(name):
+        for play in [self.tuned[name]] if name in self.tuned else self.kind.list_baseline_candidates(name):
             play(seed)
-            tried.append((self.simulation.figures(), play))
+            tried.append((self.simulation.summarize_episode(), play))
         figures, self.tuned[name] = min(tried, key=lambda pair: pair[0]["delay"])
         return figures
 
-    def _over(self, c: int) -> bool:
+    def _is_over(self, c: int) -> bool:
         return self.simulation.over
 
     def standing(self, c: int) -> tuple[Episode, ...]:
-        """The episode as it stands: what an agent has got on average; then each, where they are few and stay."""
+        """Return the open episode's mean return per agent, then each agent's if they are few and permanent."""
         whole = float(self.totals[c].sum()) / max(1, self.there), int(self.ages[c].max()), 0, UNKNOWN
-        if self.agents > NAMED or self.simulation.options.agents != "signals":
+        if self.agents > MAX_NAMED_SIGNALS or self.simulation.options.agents != "signals":
             return (whole,)
         return whole, *((float(t), int(self.ages[c, i]), i + 1, UNKNOWN) for i, t in enumerate(self.totals[c]))
 
     def save(self) -> Saved | None:
         """Seed and actions of the open episode, while it is short; then a new one begins instead."""
-        return super().save() if len(self.histories[0]) <= AGAIN else None
+        return super().save() if len(self.histories[0]) <= MAX_REEXECUTED_STEPS else None

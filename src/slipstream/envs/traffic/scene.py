@@ -9,7 +9,7 @@ from slipstream.config.values import Json
 
 @dataclass(frozen=True)
 class Scene:
-    """What a simulation is of.
+    """The files and options of a SUMO scenario.
 
     Attributes:
         files: SUMO's arguments that name the network and the demand, or the configuration.
@@ -29,7 +29,7 @@ class Scene:
     scale: float = 1.0
     users: bool = False
 
-    def arguments(self, *additional: str) -> list[str]:
+    def build_arguments(self, *additional: str) -> list[str]:
         """SUMO's arguments for the files, with further additional ones; `+` appends to a configuration's list."""
         more = [*self.additional, *additional]
         option = "+additional-files" if "--configuration-file" in self.files else "--additional-files"

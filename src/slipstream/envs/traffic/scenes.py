@@ -1,4 +1,4 @@
-"""From a name `sumo:NAME` or `sumo:FILE` to its scenario: a built-in one, or that of the user's files."""
+"""Maps `sumo:NAME` to a built-in scenario, and `sumo:FILE` to the scenario of the user's files."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import Any
 from slipstream.config.values import Json
 from slipstream.envs.traffic import user_files
 from slipstream.envs.traffic.builtin import SCENES as SCENES
-from slipstream.envs.traffic.options import number
+from slipstream.envs.traffic.options import check_number
 from slipstream.envs.traffic.scene import Scene
-from slipstream.envs.traffic.tools import home as home
+from slipstream.envs.traffic.tools import find_sumo_home as find_sumo_home
 from slipstream.errors import ConfigError, nearest
 
 PREFIX = "sumo:"
@@ -28,7 +28,7 @@ def find(env: str) -> str:
     Raises:
         ConfigError: SUMO is not installed, or there is no such scenario or file.
     """
-    home()
+    find_sumo_home()
     name = env.removeprefix(PREFIX)
     if name in SCENES:
         return env
@@ -43,7 +43,7 @@ def find(env: str) -> str:
     return PREFIX + os.path.abspath(Path(name).expanduser())
 
 
-def own_options(env: str) -> list[str]:
+def list_scenario_options(env: str) -> list[str]:
     """The `env_kwargs` that a scenario takes besides those of every simulation."""
     name = env.removeprefix(PREFIX)
     return list(SCENES[name][1] if name in SCENES else user_files.OPTIONS)
@@ -56,8 +56,10 @@ def load(env: str, kwargs: dict[str, Any], revised: bool = True) -> tuple[Scene,
         ConfigError: as `find`; SUMO rejects a file; an option is out of range.
     """
     name = find(env).removeprefix(PREFIX)
-    rest = {key: value for key, value in kwargs.items() if key not in own_options(env)}
+    rest = {key: value for key, value in kwargs.items() if key not in list_scenario_options(env)}
     if name not in SCENES:
         return user_files.load(name, kwargs, revised), rest
     build, known = SCENES[name]
-    return build(**{key: number(key, kwargs.get(key, usual), *ends) for key, (usual, *ends) in known.items()}), rest
+    return build(
+        **{key: check_number(key, kwargs.get(key, usual), *ends) for key, (usual, *ends) in known.items()}
+    ), rest

@@ -15,16 +15,16 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs.traffic import nema
-from slipstream.envs.traffic.approaches import RANGE, Approaches, Users
+from slipstream.envs.traffic.approaches import SENSOR_RANGE, Approaches, Users
 from slipstream.envs.traffic.plans import Phase, Plan, Timed
 from slipstream.envs.traffic.rows import Traffic
 from slipstream.envs.traffic.simulation import Simulation
-from slipstream.errors import ConfigError, one_line, reading
+from slipstream.errors import ConfigError, explain_read_errors, format_one_line
 from slipstream.rollout import Array
 
-FEWEST_STAGES = 4  # in the spaces, so that a policy fits most other networks
-BANDS = (40.0, 100.0, RANGE)  # metres; moving vehicles are counted in each
-AT_LINE = 12.0  # metres
+MIN_STAGES = 4  # in the spaces, so that a policy fits most other networks
+BANDS = (40.0, 100.0, SENSOR_RANGE)  # metres; moving vehicles are counted in each
+STOP_LINE_METRES = 12.0  # metres
 OF_LINK = 8  # standing, standing at the line, three bands, minutes waited, backlog, standing beyond the junction
 OF_STAGE = 3 * OF_LINK + 1  # over its links with priority, those that yield, and those that are red now; it exists
 GREENS = (0.0, 10.0, 15.0, 20.0)  # the baselines' settings: seconds of minimum green, at least the scenario's
@@ -33,7 +33,7 @@ FACTORS = (0.5, 0.75, 1.5)  # of the plan's green times
 ONLINE = "online"  # SUMO's name of the program whose states are set from outside
 
 
-def plans_in_force(sumo: Any, yellow: float | None, all_controllers: bool = True) -> dict[str, Plan]:
+def read_active_plans(sumo: Any, yellow: float | None, all_controllers: bool = True) -> dict[str, Plan]:
     """The plans of the signals that have stages to choose from; `all_controllers`: see `Run.revised_adapters`."""
     plans, dual_rings = {}, None
     for light in sumo.trafficlight.getIDList():
@@ -44,10 +44,10 @@ def plans_in_force(sumo: Any, yellow: float | None, all_controllers: bool = True
             for p in (logic.phases if logic else ())
         ]
         if all_controllers and logic and logic.type == sumo.TRAFFICLIGHT_TYPE_NEMA:
-            with reading(f"env: the NEMA controller of signal {light!r} cannot be read"):
+            with explain_read_errors(f"env: the NEMA controller of signal {light!r} cannot be read"):
                 files = ",".join(map(sumo.simulation.getOption, ("net-file", "additional-files"))).split(",")
-                dual_rings = dual_rings or nema.programs(filter(None, map(str.strip, files)))
-                phases = nema.cycle(dual_rings[light, program])
+                dual_rings = dual_rings or nema.read_programs(filter(None, map(str.strip, files)))
+                phases = nema.build_cycle(dual_rings[light, program])
         links = enumerate(sumo.trafficlight.getControlledLinks(light))
         crossings = frozenset(k for k, own in links if own and own[0][0].startswith(":"))
         if len((plan := Plan(phases, crossings, yellow, all_controllers)).stages) > 1:
@@ -69,20 +69,20 @@ class Signals:
     def __init__(self, simulation: Simulation, all_controllers: bool = True) -> None:
         simulation.begin(0)
         self.simulation, sumo = simulation, simulation.sumo
-        plans = plans_in_force(sumo, simulation.options.yellow, all_controllers)
+        plans = read_active_plans(sumo, simulation.options.yellow, all_controllers)
         if not plans:
             raise ConfigError("env: this network has no traffic light with phases to choose from")
         self.lights, self.plans = list(plans), list(plans.values())
         self.approaches = Approaches(simulation, self.lights, [name for name in plans if plans[name].meter])
         self.left_out = [light for light in sumo.trafficlight.getIDList() if light not in plans]
         self.counts = np.array([len(plan.stages) for plan in self.plans])
-        n, most = len(plans), max(FEWEST_STAGES, int(self.counts.max()))
+        n, most = len(plans), max(MIN_STAGES, int(self.counts.max()))
         self.serves = np.zeros((n, most, 2, self.approaches.width))  # links with priority, and links that yield
         self.least = np.full((n, most), simulation.options.least_green)
         for i, plan in enumerate(self.plans):
             for k, state in enumerate(plan.states):
                 self.serves[i, k, :, : len(state)] = [[letter == kind for letter in state] for kind in "Gg"]
-                self.least[i, k] = max(self.least[i, k], plan.least_green(k))
+                self.least[i, k] = max(self.least[i, k], plan.get_min_green(k))
             if plan.meter:  # its red serves the main line
                 self.serves[i, 1, 0, -1] = 1
         self.exists = np.arange(most) < self.counts[:, None]
@@ -98,11 +98,11 @@ class Signals:
         self.departed, self.stood = 0, 0.0
 
     def join(self, rows: Traffic) -> None:
-        """The rows are there; signals with fewer stages than others cannot choose the rest."""
+        """Attach the batch of rows, and mask the stages that a signal does not have."""
         self.rows = rows
         rows.fixed[:], rows.masked = self.exists, True
         if self.left_out:
-            names = one_line(", ".join(self.left_out))
+            names = format_one_line(", ".join(self.left_out))
             rows.warnings = (f"signals with fewer than two stages are no agents, and keep their programs: {names}",)
 
     def begin(self, seed: int) -> None:
@@ -112,19 +112,21 @@ class Signals:
             self._show(i)
         self._advance()
         self.rows.there = len(self.lights)
-        self._look(self.approaches.read())
+        self._update_observations(self.approaches.read())
 
-    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
-        """See `Kind.candidates`."""
+    def list_baseline_candidates(self, baseline: str) -> list[Callable[[int], None]]:
+        """See `Kind.list_baseline_candidates`."""
         least = self.simulation.options.least_green
         greens = sorted({max(least, green) for green in GREENS})
         if baseline == "max-pressure":
             return [partial(self._play_max_pressure, green) for green in greens]
         if baseline == "actuated":
-            programs = [partial(Plan.actuated, shortest=green, gap=gap) for green in greens[:2] for gap in GAPS]
+            programs = [
+                partial(Plan.format_actuated_program, shortest=green, gap=gap) for green in greens[:2] for gap in GAPS
+            ]
             return [partial(self._play_program, program) for program in programs]
         factors = FACTORS if baseline == "retimed plan" else ()
-        programs = [partial(Plan.retimed, factor=factor, shortest=least) for factor in factors]
+        programs = [partial(Plan.format_retimed_program, factor=factor, shortest=least) for factor in factors]
         return [self.simulation.play, *(partial(self._play_program, program) for program in programs)]
 
     def _play_program(self, program: Callable[[Plan, str], str], seed: int) -> None:
@@ -144,21 +146,21 @@ class Signals:
         state = self.pending[i][0][0] if i in self.pending else self.plans[i].states[self.stage[i]]
         self.simulation.sumo.trafficlight.setRedYellowGreenState(self.lights[i], state)
 
-    def _change(self, i: int, new: int) -> None:
+    def _change_stage(self, i: int, new: int) -> None:
         key = i, int(self.stage[i]), new
         if key not in self.intergreens:
-            self.intergreens[key] = self.plans[i].intergreen(*key[1:])
+            self.intergreens[key] = self.plans[i].build_intergreen(*key[1:])
         self.stage[i], self.green[i], ends = new, 0.0, self.simulation.time
         if phases := [(state, ends := ends + seconds) for state, seconds in self.intergreens[key]]:
             self.pending[i] = phases
         self._show(i)
 
     def _advance(self) -> None:
-        """One step of SUMO's, and the next phase where an intergreen phase has ended."""
+        """Advance SUMO by one step, and switch the signals whose intergreen phase has ended."""
         simulation = self.simulation
         simulation.advance()
         self.departed += simulation.sumo.simulation.getDepartedNumber()
-        self.rows.infos.add(0, simulation.happened())
+        self.rows.infos.add(0, simulation.measure_step_rates())
         self.green += simulation.options.step
         for i, phases in list(self.pending.items()):
             self.green[i] = 0.0
@@ -175,30 +177,30 @@ class Signals:
         """Begin the changes of stage, and simulate until the next decision."""
         simulation, n = self.simulation, len(self.lights)
         for i in np.flatnonzero((raw > 0) & self.rows.mask[0, np.arange(n), raw]).tolist():
-            self._change(i, int((self.stage[i] + raw[i]) % self.counts[i]))
+            self._change_stage(i, int((self.stage[i] + raw[i]) % self.counts[i]))
         begun = simulation.time
         while simulation.time - begun < simulation.options.every - 1e-6 and not simulation.over:
             self._advance()
         users, elapsed = self.approaches.read(), simulation.time - begun
-        self._look(users)
+        self._update_observations(users)
         queue = int(np.count_nonzero(users.standing))
         self.stood += queue * elapsed
         self.rows.infos.add(0, {"queue": queue / n, "waiting_seconds": self.stood / max(1, self.departed)})
         nobody = np.zeros(n, bool)
-        return (self._rates(users) * elapsed / 10).astype(np.float32), nobody, nobody
+        return (self._compute_reward_rates(users) * elapsed / 10).astype(np.float32), nobody, nobody
 
-    def _look(self, users: Users) -> None:
+    def _update_observations(self, users: Users) -> None:
         n, width = len(self.lights), self.approaches.width
-        near, band = users.distance <= RANGE, np.searchsorted(BANDS, users.distance)
+        near, band = users.distance <= SENSOR_RANGE, np.searchsorted(BANDS, users.distance)
         columns = [
             users.standing & near,
-            users.standing & (users.distance < AT_LINE),
+            users.standing & (users.distance < STOP_LINE_METRES),
             *(~users.standing & (band == k) for k in range(len(BANDS))),
             users.waited / 60,
             ~near,
         ]
         counted = [np.bincount(users.link, column, n * width) for column in columns]
-        links = np.stack([*counted, self.approaches.blocked()], -1).reshape(n, width, OF_LINK)
+        links = np.stack([*counted, self.approaches.count_blocking_vehicles()], -1).reshape(n, width, OF_LINK)
         lights, most = np.arange(n), self.exists.shape[1]
         serves = self.serves[lights[:, None], (self.stage[:, None] + np.arange(most)) % self.counts[:, None]]
         serves = serves * self.exists[:, :, None, None]
@@ -216,7 +218,7 @@ class Signals:
         excess = np.maximum(links[..., 0] + links[..., 2:5].sum(-1) + links[..., 6] - links[..., 7], 0)
         self.pressure = (green * excess[:, None]).sum(-1)
 
-    def _rates(self, users: Users) -> Array:
+    def _compute_reward_rates(self, users: Users) -> Array:
         """The reward per second of each signal: the sum over the road users that approach it."""
         vehicle, n = self.simulation.sumo.vehicle, len(self.lights)
         light, total = users.link // self.approaches.width, np.zeros(n)

@@ -22,7 +22,7 @@ from slipstream.envs.traffic.scene import Scene
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
-STANDING = 0.1  # metres a second below which SUMO, too, says that a vehicle waits
+HALTING_SPEED = 0.1  # metres a second below which SUMO, too, says that a vehicle waits
 
 
 class Simulation:
@@ -39,7 +39,7 @@ class Simulation:
     holder: ClassVar[weakref.ref[Simulation] | None] = None  # who has the one of this process
 
     def __init__(self, scene: Scene, options: Options, outputs: Path | None = None) -> None:
-        tools.home()
+        tools.find_sumo_home()
         self.scene, self.options, self.outputs = scene, options, outputs
         self.render_mode = options.render_mode
         self.sumo: Any = importlib.import_module("libsumo")
@@ -57,16 +57,16 @@ class Simulation:
         Simulation.holder = weakref.ref(self)
 
     @classmethod
-    def taken(cls) -> bool:
+    def is_taken(cls) -> bool:
         """Whether this process has its simulation already."""
         return cls.holder is not None and cls.holder() is not None
 
     def observation_space(self, agent: str) -> Space:
-        """What an agent observes."""
+        """Return an agent's observation space."""
         return self.observed
 
     def action_space(self, agent: str) -> Space:
-        """What an agent does."""
+        """Return an agent's action space."""
         return self.acted
 
     def begin(self, seed: int, *additional: str) -> None:
@@ -78,19 +78,27 @@ class Simulation:
         self._end()
         self.draw, scene = Draw(self.options.diversity, seed), self.scene
         arguments = [
-            *scene.arguments(*additional), *tools.QUIET, "--seed", str(seed), "--step-length", f"{self.options.step:g}",
-            "--duration-log.statistics", "true", "--scale", repr(scene.scale * self.draw.demand),
-        ]  # fmt: skip
+            *scene.build_arguments(*additional),
+            *tools.QUIET,
+            "--seed",
+            str(seed),
+            "--step-length",
+            f"{self.options.step:g}",
+            "--duration-log.statistics",
+            "true",
+            "--scale",
+            repr(scene.scale * self.draw.demand),
+        ]
         if scene.users:
             self.room = tempfile.TemporaryDirectory(prefix="slipstream-sumo-")
-            arguments += tools.redirected(self.room.name)
+            arguments += tools.redirect_outputs(self.room.name)
         Simulation.holder = weakref.ref(self)
         try:
             self.sumo.start(["sumo", *arguments])
             if scene.start > self.sumo.simulation.getTime():
                 self.sumo.simulationStep(scene.start)
         except (self.sumo.TraCIException, self.sumo.FatalTraCIError) as e:
-            raise _rejected(e) from None
+            raise _make_sumo_error(e) from None
         self.time, self.colliding = 0.0, set()
         self.new_collisions = self.collisions = self.teleports = self.most = 0
 
@@ -111,7 +119,7 @@ class Simulation:
                     shutil.move(file, self.outputs / file.name)
 
     def advance(self, vary: bool = True) -> None:
-        """One step of SUMO's; `vary`: all vehicles that depart get the episode's drivers.
+        """Advance SUMO by one step. With `vary`, all departing vehicles get the episode's driver parameters.
 
         Raises:
             ConfigError: SUMO stops for an error in its files, such as a trip without a route.
@@ -120,7 +128,7 @@ class Simulation:
         try:
             self.sumo.simulationStep()
         except (self.sumo.TraCIException, self.sumo.FatalTraCIError) as e:
-            raise _rejected(e) from None
+            raise _make_sumo_error(e) from None
         self.time += self.options.step
         colliding = {frozenset((c.collider, c.victim)) for c in s.getCollisions()}  # one may last for several steps
         self.new_collisions, self.colliding = len(colliding - self.colliding), colliding
@@ -128,15 +136,15 @@ class Simulation:
         self.teleports += s.getStartingTeleportNumber()
         self.most = max(self.most, self.sumo.vehicle.getIDCount())
         if vary and self.draw.drivers:
-            self.vary(self.departed())
+            self.vary(self.list_departed())
 
-    def departed(self) -> list[str]:
+    def list_departed(self) -> list[str]:
         """The vehicles that have entered the network in the last step and are still in it."""
         arrived = self.sumo.simulation.getArrivedIDList()
         return [name for name in self.sumo.simulation.getDepartedIDList() if name not in arrived]
 
     def vary(self, vehicles: Iterable[str]) -> None:
-        """Give vehicles the episode's drivers."""
+        """Apply the episode's driver parameters to vehicles."""
         for name in vehicles if self.draw.drivers else ():
             self.draw.apply(self.sumo.vehicle, name, self.options.step)
 
@@ -152,7 +160,7 @@ class Simulation:
         done = self.time >= self.options.seconds - 1e-6
         return done or self.sumo.simulation.getMinExpectedNumber() == 0
 
-    def happened(self) -> dict[str, float]:
+    def measure_step_rates(self) -> dict[str, float]:
         """The result of the last step of SUMO's, as rates an hour."""
         s, hourly = self.sumo.simulation, 3600 / self.options.step
         return {
@@ -161,7 +169,7 @@ class Simulation:
             "teleports_per_hour": s.getStartingTeleportNumber() * hourly,
         }
 
-    def figures(self) -> dict[str, float]:
+    def summarize_episode(self) -> dict[str, float]:
         """The episode so far, over the vehicles that have arrived, are on the road, or wait to enter.
 
         A vehicle's delay is SUMO's `timeLoss` plus its `departDelay`.
@@ -207,5 +215,5 @@ class Simulation:
             self._end()
 
 
-def _rejected(error: Exception) -> ConfigError:
+def _make_sumo_error(error: Exception) -> ConfigError:
     return ConfigError(f"env: SUMO: {' '.join(str(error).split())}")

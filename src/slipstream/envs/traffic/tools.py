@@ -14,16 +14,30 @@ from slipstream.errors import ConfigError
 from slipstream.system.desktop import get_user_id
 
 INSTALL = "Install it with: pip install 'slipstream-rl[sumo]'"
-PATIENCE = 300.0  # seconds for one of SUMO's programs
+TIMEOUT_SECONDS = 300.0  # seconds for one of SUMO's programs
 QUIET = (
-    "--no-step-log", "true", "--no-warnings", "true", "--duration-log.disable", "true", "--verbose", "false",
-    "--print-options", "false", "--xml-validation", "never", "--random", "false", "--remote-port", "0",
-)  # fmt: skip
+    "--no-step-log",
+    "true",
+    "--no-warnings",
+    "true",
+    "--duration-log.disable",
+    "true",
+    "--verbose",
+    "false",
+    "--print-options",
+    "false",
+    "--xml-validation",
+    "never",
+    "--random",
+    "false",
+    "--remote-port",
+    "0",
+)
 """Arguments of every simulation, whatever its configuration says: no messages, no server, and our seed."""
 
 
-def home() -> Path:
-    """Where SUMO is installed.
+def find_sumo_home() -> Path:
+    """Find the directory in which SUMO is installed.
 
     Raises:
         ConfigError: it is not, or without the library.
@@ -36,7 +50,7 @@ def home() -> Path:
     return place
 
 
-def cache() -> Path:
+def get_cache_directory() -> Path:
     """The directory of generated scenarios and of what is known about users' files."""
     place = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "slipstream" / "traffic"
     try:
@@ -53,7 +67,7 @@ def run(name: str | Path, *arguments: str) -> str:
     Raises:
         ConfigError: it failed; its error, in one line.
     """
-    program = home() / name
+    program = find_sumo_home() / name
     command = [sys.executable, str(program)] if program.suffix == ".py" else [str(program)]
     try:
         done = subprocess.run(
@@ -61,12 +75,12 @@ def run(name: str | Path, *arguments: str) -> str:
             capture_output=True,
             text=True,
             errors="replace",
-            timeout=PATIENCE,
+            timeout=TIMEOUT_SECONDS,
             check=False,
-            cwd=cache(),  # randomTrips.py leaves a file where it is run
+            cwd=get_cache_directory(),  # randomTrips.py leaves a file where it is run
         )
     except subprocess.TimeoutExpired:
-        raise ConfigError(f"env: SUMO's {program.name} was not done after {PATIENCE:g} s") from None
+        raise ConfigError(f"env: SUMO's {program.name} was not done after {TIMEOUT_SECONDS:g} s") from None
     if done.returncode:
         lines = [" ".join(line.split()) for line in (done.stderr or done.stdout).splitlines()]
         start = next((i for i, line in enumerate(lines) if line.startswith("Error")), max(0, len(lines) - 3))
@@ -75,7 +89,7 @@ def run(name: str | Path, *arguments: str) -> str:
     return done.stdout
 
 
-def redirected(directory: str | Path) -> tuple[str, ...]:
+def redirect_outputs(directory: str | Path) -> tuple[str, ...]:
     """Arguments that make SUMO write every output into `directory`, whichever file asks for it and by whatever path.
 
     SUMO puts the prefix between an output's directory and its name, and the parent of the root is the root.

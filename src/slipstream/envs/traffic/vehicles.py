@@ -14,12 +14,12 @@ from gymnasium import spaces
 from slipstream.envs.multi_agent.rows import Seen
 from slipstream.envs.traffic.conflicts import Conflicts
 from slipstream.envs.traffic.rows import Traffic
-from slipstream.envs.traffic.simulation import STANDING, Simulation
+from slipstream.envs.traffic.simulation import HALTING_SPEED, Simulation
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
-AHEAD = 100.0  # metres that a driver looks ahead and back
-SOON = 30.0  # seconds
+SIGHT_METRES = 100.0  # metres that a driver looks ahead and back
+HORIZON_SECONDS = 30.0  # seconds
 FEATURES = (  # each with what it is divided by; with `lanes` one follows: the lane changes that the route needs
     "speed, of what is allowed",
     "speed allowed (30 m/s)",
@@ -37,13 +37,13 @@ FEATURES = (  # each with what it is divided by; with `lanes` one follows: the l
     "there is a lane to the left",
     "time spent standing (30 s)",
 )
-OF_FOES = 10  # the last features, in a network with junctions without signals; see `Vehicles._foes`
+OF_FOES = 10  # the last features, in a network with junctions without signals; see `Vehicles._observe_foes`
 UNMOTORIZED = ("bicycle", "scooter", "wheelchair", "pedestrian", "tram", "subway", "rail", "ship", "cable_car")
 """Beginnings of the names of vehicle classes that are never agents."""
 REQUESTED_ONLY = 0b10_0000_0000  # SUMO's lane change mode: none of its own, and ours only into safe gaps
 TURNS = {"r": -1.0, "R": -0.5, "s": 0.0, "L": 0.5, "l": 1.0, "t": 1.0}
 # Above this fraction of the action range SUMO's driver decides, and also yields to lane changes.
-FREE = 0.77
+FREE_DRIVING_THRESHOLD = 0.77
 CHOICES = {
     "acceleration": np.array([-1.0, -0.6, -0.3, -0.15, 0.0]),  # the third keeps the speed, the last is to drive on
     "speed": np.array([-0.4, -0.1, 0.1, 0.3, 1.0]),  # 3, 9, 17 and 27 % of what is allowed, and all of it
@@ -104,17 +104,17 @@ class Vehicles:
         self.routes: dict[str, tuple[str, ...]] = {}  # roads of each; who is sent elsewhere gets another route
 
     def join(self, rows: Traffic) -> None:
-        """The rows are there."""
+        """Attach the batch of rows after it has been made."""
         self.rows = rows
 
-    def candidates(self, baseline: str) -> list[Callable[[int], None]]:
+    def list_baseline_candidates(self, baseline: str) -> list[Callable[[int], None]]:
         """An episode in which SUMO drives all vehicles."""
         return [self.simulation.play]
 
     # -- roads -------------------------------------------------------------------------------------
 
-    def _survey(self) -> None:
-        """What the lanes and signals of the network are like; it is the same for every episode."""
+    def _survey_network(self) -> None:
+        """Read the lanes and signals of the network, which are the same in every episode."""
         sumo = self.simulation.sumo
         names = self.names = sumo.lane.getIDList()
         self.known = {name: i for i, name in enumerate(names)}
@@ -137,7 +137,7 @@ class Vehicles:
         if coming:
             light, link, far, _ = coming[0]
             self.signal[i], self.signal_at[i] = self.first[light] + link, self.at[i] + far
-        self.sides[i] = self._sides(lane, self.classes[i])
+        self.sides[i] = self._find_adjacent_lanes(lane, self.classes[i])
         if lane.startswith(":"):
             return  # on a junction
         if self.changes_alone and self.steered[i]:
@@ -147,9 +147,9 @@ class Vehicles:
             self.routes[number] = vehicle.getRoute(name)
         route = self.routes[number]
         following = route[place + 1] if 0 <= place < len(route) - 1 else ""
-        self.turn[i] = self._direction(lane, following) if following else 0.0
+        self.turn[i] = self._get_direction(lane, following) if following else 0.0
 
-    def _sides(self, lane: str, kind: str) -> tuple[bool, bool]:
+    def _find_adjacent_lanes(self, lane: str, kind: str) -> tuple[bool, bool]:
         """Whether there is a lane to the right and to the left that vehicles of a class may use; "": any class."""
         if (lane, kind) not in self.beside:
             road, _, number = lane.rpartition("_")
@@ -160,7 +160,7 @@ class Vehicles:
             self.beside[lane, kind] = right, left
         return self.beside[lane, kind]
 
-    def _direction(self, lane: str, following: str) -> float:
+    def _get_direction(self, lane: str, following: str) -> float:
         key = lane.rpartition("_")[0], following
         if key not in self.directions:
             lanes, road = self.simulation.sumo.lane, key[0]
@@ -174,7 +174,7 @@ class Vehicles:
     def begin(self, seed: int) -> None:
         """An episode begins."""
         if not self.known:
-            self._survey()
+            self._survey_network()
         n = self.places
         self.who, self.row, self.free, self.vacated = [""] * n, {}, list(range(n - 1, -1, -1)), []
         self.routes.clear()
@@ -182,23 +182,23 @@ class Vehicles:
         self.driving[:], self.steered[:], self.lane[:] = False, False, -1
         self.share = np.random.default_rng(seed).random()
         self._admit(self.simulation.sumo.vehicle.getIDList())  # those of a saved state
-        self._go_on()
-        self._look()
+        self._simulate_until_agent()
+        self._update_observations()
 
     def _vacate(self) -> None:
         """Rows that were left may be taken again."""
         self.free += self.vacated
         self.vacated, self.taken = [], []
 
-    def _go_on(self) -> None:
-        """Simulate a step, and on until an agent is there or the episode is over."""
+    def _simulate_until_agent(self) -> None:
+        """Simulate one step, and further steps until an agent is present or the episode ends."""
         while True:
             self.simulation.advance(vary=False)
-            self._come_and_go()
+            self._update_vehicle_rows()
             if self.steered.any() or self.simulation.over:
                 return
 
-    def _come_and_go(self) -> None:
+    def _update_vehicle_rows(self) -> None:
         """Rows for those that have departed, none for those that have left."""
         s = self.simulation.sumo.simulation
         arrived = [self.row.pop(name) for name in s.getArrivedIDList() if name in self.row]
@@ -211,12 +211,12 @@ class Vehicles:
         self.vacated += (left := [*arrived, *taken])
         for i in left:
             self.who[i], self.driving[i], self.steered[i], self.lane[i] = "", False, False, -1
-        departed, gone = self.simulation.departed(), s.getArrivedIDList()
+        departed, gone = self.simulation.list_departed(), s.getArrivedIDList()
         self._admit([*departed, *(name for name in s.getEndingTeleportIDList() if name not in gone)])
         self.simulation.vary(name for name in departed if name not in self.row or not self.steered[self.row[name]])
 
     def _admit(self, names: Iterable[str]) -> None:
-        """Give vehicles rows, and make a fraction of the motor vehicles agents."""
+        """Assign rows to vehicles, and make a fraction of the motor vehicles agents."""
         vehicle, o = self.simulation.sumo.vehicle, self.simulation.options
         for name in names:
             if name in self.row or not self.free:
@@ -244,7 +244,7 @@ class Vehicles:
         names, n = [self.who[i] for i in rows.tolist()], len(rows)
         speed = np.fromiter(map(vehicle.getSpeed, names), float, n)
         lane = np.fromiter((self.known.get(on, -1) for on in map(vehicle.getLaneID, names)), int, n)
-        parked, standing = lane < 0, speed < STANDING
+        parked, standing = lane < 0, speed < HALTING_SPEED
         self.halted[rows] = parked
         if parked.any():  # they are on no lane, and keep their last one
             lane[parked], speed[parked] = np.maximum(self.lane[rows[parked]], 0), 0.0
@@ -256,8 +256,8 @@ class Vehicles:
         self.waited[rows] = np.where(waiting, self.waited[rows] + self.simulation.options.step, 0.0)
         return rows, names, lane
 
-    def _look(self) -> None:
-        """Read all columns, and make of them what each vehicle observes."""
+    def _update_observations(self) -> None:
+        """Read the state of all vehicles, and compute each one's observation."""
         vehicle = self.simulation.sumo.vehicle
         rows, names, lane = self._read()
         self.rows.features[:] = 0
@@ -267,7 +267,7 @@ class Vehicles:
         n, speed = len(rows), self.speed[rows]
         at = np.fromiter(map(vehicle.getLanePosition, names), float, n)
         at = np.where(at < 0, self.at[rows], at) if self.revised else at  # SUMO has no position for some parked ones
-        ahead = [vehicle.getLeader(name, AHEAD) for name in names]
+        ahead = [vehicle.getLeader(name, SIGHT_METRES) for name in names]
         self.at[rows] = at
         for k in np.flatnonzero(lane != self.lane[rows]).tolist():
             self._enter(int(rows[k]), names[k], self.names[lane[k]])
@@ -278,37 +278,37 @@ class Vehicles:
         seen[:, [2, 4]] = 1.0
         place = dict(zip(names, range(n), strict=True))
         if self.revised:  # SUMO may report a leader beyond the distance that is asked for
-            ahead = [leader if leader and leader[1] < AHEAD else None for leader in ahead]
+            ahead = [leader if leader and leader[1] < SIGHT_METRES else None for leader in ahead]
             for k, leader in enumerate(ahead):
                 if leader and leader[0] not in place:  # there are more vehicles than rows
-                    seen[k, 2:4] = leader[1] / AHEAD, (vehicle.getSpeed(leader[0]) - speed[k]) / 10
+                    seen[k, 2:4] = leader[1] / SIGHT_METRES, (vehicle.getSpeed(leader[0]) - speed[k]) / 10
         pairs = [(k, place[leader[0]], leader[1]) for k, leader in enumerate(ahead) if leader and leader[0] in place]
         if pairs:
             behind, before, gap = (np.array(column) for column in zip(*pairs, strict=True))
             faster = (speed[before] - speed[behind]) / 10
-            seen[behind, 2], seen[behind, 3] = gap / AHEAD, faster
-            seen[before, 4], seen[before, 5] = gap / AHEAD, -faster
+            seen[behind, 2], seen[behind, 3] = gap / SIGHT_METRES, faster
+            seen[before, 4], seen[before, 5] = gap / SIGHT_METRES, -faster
         seen[:, 6] = 1.0
         lit = np.flatnonzero(self.signal[rows] >= 0)
         if len(lit):
-            colours, left = self._signals()
+            colours, left = self._read_signals()
             link = self.signal[rows[lit]]
-            seen[lit, 6] = np.minimum((self.signal_at[rows[lit]] - at[lit]) / AHEAD, 1.0)
+            seen[lit, 6] = np.minimum((self.signal_at[rows[lit]] - at[lit]) / SIGHT_METRES, 1.0)
             seen[lit, 7], seen[lit, 8] = np.isin(colours[link], (71, 103)), np.isin(colours[link], (89, 121))
-            seen[lit, 9] = np.minimum(left[self.of_light[link]] / SOON, 1.0)
-        seen[:, 10] = np.minimum((self.length[lane] - at) / AHEAD, 1.0)
+            seen[lit, 9] = np.minimum(left[self.of_light[link]] / HORIZON_SECONDS, 1.0)
+        seen[:, 10] = np.minimum((self.length[lane] - at) / SIGHT_METRES, 1.0)
         seen[:, 11], seen[:, 12:14] = self.turn[rows], self.sides[rows]
         if self.changes_alone:
             seen[:, 15] = self.offset[rows]
-        seen[:, 14] = np.minimum(self.waited[rows] / SOON, 1.0)
+        seen[:, 14] = np.minimum(self.waited[rows] / HORIZON_SECONDS, 1.0)
         if self.conflicts:
-            seen[:, -OF_FOES:] = self._foes(
+            seen[:, -OF_FOES:] = self._observe_foes(
                 self.conflicts, np.where(self.halted[rows], -1, self.approach[lane]), seen[:, 10], speed
             )
         self.rows.features[rows] = np.clip(seen, -10, 10) * self.steered[rows, None]
         self.rows.present[0] = self.steered
 
-    def _foes(self, conflicts: Conflicts, approach: Array, way: Array, speed: Array) -> Array:
+    def _observe_foes(self, conflicts: Conflicts, approach: Array, way: Array, speed: Array) -> Array:
         """The conflicting traffic of each vehicle on an `approach`: distance and speed of its first vehicle, distance
         of its last, and their number."""
         on = np.flatnonzero(approach >= 0)
@@ -317,10 +317,10 @@ class Vehicles:
         lanes, first, counts = np.unique(approach[on], return_index=True, return_counts=True)
         features[lanes, 0], features[lanes, 1], features[lanes, 3] = way[on[first]], speed[on[first]] / 10, counts / 10
         np.maximum.at(features[:, 2], approach[on], way[on])
-        foes[on] = conflicts.of_foes(features)[approach[on]]
+        foes[on] = conflicts.select_nearest_foes(features)[approach[on]]
         return foes
 
-    def _signals(self) -> tuple[Array, Array]:
+    def _read_signals(self) -> tuple[Array, Array]:
         """The colours of all links as bytes (GgYyrR…), and seconds until each light changes."""
         light, now = self.simulation.sumo.trafficlight, self.simulation.sumo.simulation.getTime()
         colours = "".join(map(light.getRedYellowGreenState, self.lights)).encode()
@@ -345,9 +345,9 @@ class Vehicles:
             push = chosen[:, 0]
         if o.action == "speed":
             share = ((1 + push) / 2) ** 3  # small speeds are told apart more finely
-            held, wanted = share < FREE, share * self.allowed[rows]
+            held, wanted = share < FREE_DRIVING_THRESHOLD, share * self.allowed[rows]
         else:
-            free = FREE * self.faster[rows]  # where an action is 0
+            free = FREE_DRIVING_THRESHOLD * self.faster[rows]  # where an action is 0
             most = free + np.where(push > 0, self.faster[rows] - free, self.slower[rows] + free) * push
             held, wanted = most < free, np.maximum(self.speed[rows] + most * o.step, 0.0)
         wanted = np.where(held, wanted, -1.0)  # -1: as the driver likes
@@ -376,15 +376,15 @@ class Vehicles:
             if k and o.action == "acceleration":
                 still = np.flatnonzero(acted & ~gone)
                 self._drive(still, raw[still], decided=False)
-            self._go_on()
+            self._simulate_until_agent()
             gone[rows] = [self.who[i] != name for i, name in zip(rows.tolist(), who, strict=True)]
             last = self.simulation.over or k == steps - 1
             if last:
-                self._look()
+                self._update_observations()
             else:
                 self._read()
             stayed = np.flatnonzero(acted & ~gone)
-            reward[stayed] += self._rewards(stayed, before[stayed])
+            reward[stayed] += self._compute_rewards(stayed, before[stayed])
             self._report()
             if last:
                 break
@@ -392,8 +392,8 @@ class Vehicles:
         self.rows.features[taken] = seen[taken]
         return reward, gone & ~taken, taken
 
-    def _rewards(self, rows: Array, before: Array) -> Array:
-        """What a step was worth to the vehicles in `rows`."""
+    def _compute_rewards(self, rows: Array, before: Array) -> Array:
+        """Compute the reward of the last step for the vehicles in `rows`."""
         o, vehicle = self.simulation.options, self.simulation.sumo.vehicle
         speed, share = self.speed[rows], self.speed[rows] / self.allowed[rows]
         total = np.zeros(len(rows))
@@ -405,7 +405,7 @@ class Vehicles:
             elif name == "delay":
                 rate = (np.minimum(share, 1.0) - 1.0) * ~self.halted[rows]
             elif name == "waiting":
-                rate = -((speed < STANDING) & ~self.halted[rows]).astype(float)
+                rate = -((speed < HALTING_SPEED) & ~self.halted[rows]).astype(float)
             elif name == "gentle":
                 rate = -np.square((speed - before) / o.step) / 9
             else:
@@ -417,8 +417,8 @@ class Vehicles:
     def _report(self) -> None:
         """Numbers for the metrics."""
         there = self.driving
-        said = {"vehicles": float(there.sum()), **self.simulation.happened()}
+        said = {"vehicles": float(there.sum()), **self.simulation.measure_step_rates()}
         if there.any():
             said["speed"] = float(self.speed[there].mean())
-            said["standing_share"] = float((self.speed[there] < STANDING).mean())
+            said["standing_share"] = float((self.speed[there] < HALTING_SPEED).mean())
         self.rows.infos.add(0, said)

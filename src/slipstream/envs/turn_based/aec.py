@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.envs.core import infos
 from slipstream.envs.core.spaces import Space
 from slipstream.envs.turn_based import text_image
-from slipstream.envs.turn_based.game import MOST_MOVES
+from slipstream.envs.turn_based.game import MAX_MOVES
 from slipstream.errors import ConfigError, unknown
 
 CHECKS = ("OrderEnforcingWrapper", "AssertOutOfBoundsWrapper", "TerminateIllegalWrapper")  # of moves that we never make
@@ -17,7 +17,7 @@ INFORMATION = ("perfect", "imperfect")
 CARD_GAMES = ("leduc_holdem", "texas_holdem", "gin_rummy")  # PettingZoo's own do not state their information
 
 
-def in_turns(env: object) -> Any:
+def find_aec_env(env: object) -> Any:
     """The AEC environment in `env`, unless its agents act at the same time or it is none."""
     if type(env).__name__ == "turn_based_aec_to_parallel_wrapper":
         return env.aec_env  # type: ignore[attr-defined]
@@ -36,7 +36,7 @@ class AecGame:
 
     def __init__(self, made: Any) -> None:
         """Raises ConfigError where it has no `possible_agents`, or invalid metadata."""
-        self.wrapped, env = made, in_turns(made)
+        self.wrapped, env = made, find_aec_env(made)
         while type(env).__name__ in CHECKS:
             env = env.env
         self.env, about = env, dict(getattr(env, "metadata", None) or {})
@@ -50,7 +50,7 @@ class AecGame:
             raise unknown("env: metadata['information']", str(information), list(INFORMATION))
         self.mixed_strategies = information == "imperfect" and len(self.place) > 1 and about.get("zero_sum", True)
         self.alternating = information == "perfect" and len(self.place) == 2 and bool(about.get("zero_sum"))
-        self.most_moves = int(about.get("max_moves", MOST_MOVES))
+        self.most_moves = int(about.get("max_moves", MAX_MOVES))
         self.writes = "ansi" in about.get("render_modes", ())
         self.draws = "rgb_array" in about.get("render_modes", ())
         self.render_mode = getattr(env, "render_mode", None) if self.draws else "rgb_array"  # else its text is drawn
@@ -60,7 +60,7 @@ class AecGame:
         self.infos: dict[Any, dict[str, Any]] = {}
 
     def observation_space(self, agent: Any) -> Space:
-        """What a player observes."""
+        """Return a player's observation space."""
         return self.env.observation_space(agent)  # type: ignore[no-any-return]
 
     def action_space(self, agent: Any) -> Space:
@@ -74,19 +74,19 @@ class AecGame:
         self._find_mover()
 
     def _find_mover(self) -> None:
-        """Note the players who have left, and take their last steps, which the API asks for."""
+        """Find the next mover, taking the final steps that the API requires of players who have left."""
         env = self.env
         self.infos = dict(getattr(env, "infos", {}))
         out = [a for a in env.agents if env.terminations[a] or env.truncations[a]]
         for agent in out:
-            self.left.setdefault(self._number(agent), None if env.terminations[agent] else env.observe(agent))
+            self.left.setdefault(self._get_player_index(agent), None if env.terminations[agent] else env.observe(agent))
         if len(out) == len(env.agents):
             self.mover = -1
             return
         for _ in out:
             if env.agent_selection in out:
                 env.step(None)
-        self.mover = self._number(env.agent_selection)
+        self.mover = self._get_player_index(env.agent_selection)
         if env.agent_selection in out:
             raise ConfigError(
                 f"env: player {env.agent_selection!r} has left the game but stays selected after step(None); call "
@@ -94,7 +94,7 @@ class AecGame:
             )
         self.left.pop(self.mover, None)  # it may have joined again
 
-    def _number(self, agent: object) -> int:
+    def _get_player_index(self, agent: object) -> int:
         if agent not in self.place:
             raise ConfigError(f"env: player {agent!r} is not among possible_agents {self.possible_agents}")
         return self.place[agent]
@@ -118,7 +118,7 @@ class AecGame:
         return self.infos.get(self.possible_agents[player], {})
 
     def text(self, player: int | None = None) -> str:
-        """What the environment renders as text, unless that may show hidden information; else the observation."""
+        """Return the environment's text rendering, or the observation if the text may reveal hidden information."""
         inner = getattr(self.env, "unwrapped", self.env)
         if self.writes and (player is None or not self.mixed_strategies):
             mode, inner.render_mode = getattr(inner, "render_mode", None), "ansi"
@@ -129,23 +129,23 @@ class AecGame:
         agent = self.possible_agents[max(self.mover, 0) if player is None else player]
         obs = self.env.observe(agent)
         parts = {k: v for k, v in obs.items() if k != infos.MASK} if isinstance(obs, dict) else {"observation": obs}
-        return "\n".join(f"{name} of {agent}:\n{_printed(np.asarray(value))}" for name, value in parts.items())
+        return "\n".join(f"{name} of {agent}:\n{_format_array(np.asarray(value))}" for name, value in parts.items())
 
     def move_name(self, action: int) -> str:
-        """What the environment's `action_name(action)` says, if it has that method."""
+        """Return the environment's `action_name(action)`, if it has that method."""
         name = getattr(getattr(self.env, "unwrapped", self.env), "action_name", None)
         return str(name(action)) if callable(name) else ""
 
     def render(self) -> Any:
         """The environment's own image, or its text as one."""
-        return self.env.render() if self.draws else text_image.drawn(self.text())
+        return self.env.render() if self.draws else text_image.draw_text(self.text())
 
     def close(self) -> None:
         """Close the environment."""
         getattr(self.env, "close", lambda: None)()
 
 
-def _printed(value: Any) -> str:
+def _format_array(value: Any) -> str:
     """An array as text; of a board `[rows, columns, planes]` of flags, the number of each cell's first set plane."""
     if value.ndim == 3 and np.isin(value, (0, 1)).all():
         value = value * ~value.all((0, 1))  # a full plane is a flag, such as whose turn it is

@@ -10,12 +10,12 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.board_games.positions import Game, allowed, check, view
+from slipstream.envs.board_games.positions import Game, check, write_action_mask, write_observation
 from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core import infos
-from slipstream.envs.core.spaces import actions, observations
+from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close
-from slipstream.envs.multi_agent.rows import observed_space
+from slipstream.envs.multi_agent.rows import strip_mask_space
 from slipstream.envs.turn_based.aec import AecGame
 from slipstream.envs.turn_based.game import check_move
 from slipstream.errors import ConfigError
@@ -32,9 +32,9 @@ class DeclaredGame(Game):
         self.build, self.made = build, [one := build()]
         self.spare = [one]  # games that no position uses
         (seen, done), other = (
-            (observed_space(one.observation_space(a)), one.action_space(a)) for a in one.possible_agents
+            (strip_mask_space(one.observation_space(a)), one.action_space(a)) for a in one.possible_agents
         )
-        self.encoder, self.decoder = observations(seen), actions(done)
+        self.encoder, self.decoder = make_observation_encoder(seen), make_action_decoder(done)
         for what, ours, theirs in zip(("observes", "moves in"), (seen, done), other, strict=True):
             if ours != theirs:
                 first, second = one.possible_agents
@@ -86,14 +86,14 @@ class DeclaredPosition:
         return self.game.spiel
 
     def returns(self) -> tuple[float, float]:
-        """What players 0 and 1 have got so far."""
+        """Return the cumulative rewards of players 0 and 1."""
         return self.totals
 
-    def legal(self) -> list[int]:
+    def list_legal_actions(self) -> list[int]:
         """Actions allowed; none when the game is over."""
         return self.allowed
 
-    def chance(self, rng: np.random.Generator) -> None:
+    def sample_chance(self, rng: np.random.Generator) -> None:
         """Begin the game with a random seed; later chance events are the environment's own."""
         if not self.moves:
             self.play(int(rng.integers(2**31)))
@@ -122,8 +122,8 @@ class DeclaredPosition:
         (obs, mask), self.mover = env.observe(), env.mover
         check_move(env, mask, len(self.moves) - 1)
         try:
-            self.obs = self.game.encoder.encode(infos.without_mask(obs)).flatten()
-            whole = np.ones(self.game.actions) if mask is None else infos.whole(mask, self.game.decoder.head)
+            self.obs = self.game.encoder.encode(infos.strip_mask(obs)).flatten()
+            whole = np.ones(self.game.actions) if mask is None else infos.to_full_mask(mask, self.game.decoder.head)
         except ConfigError as e:
             raise ConfigError(
                 f"env: player {env.possible_agents[self.mover]!r}: {str(e).removeprefix('env: ')}"
@@ -135,12 +135,12 @@ class DeclaredPosition:
         out[:] = self.obs
 
     def observation(self, out: Array) -> None:
-        """Write what the player to move observes."""
-        view(self.game, self, out)
+        """Write the observation of the player to move."""
+        write_observation(self.game, self, out)
 
     def mask(self, out: Array) -> None:
         """Write which actions are allowed; all when the game is over."""
-        allowed(self, out)
+        write_action_mask(self, out)
 
     def history(self) -> list[int]:
         """The seed, and all moves so far."""
@@ -162,6 +162,6 @@ class Alternating(Boards):
         return position.env.render()
 
     def close(self) -> None:
-        """Release what the environments hold."""
+        """Close the environments."""
         for env in self.game.made:
             close(env)

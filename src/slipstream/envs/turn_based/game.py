@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.envs.core.spaces import Space
 from slipstream.errors import ConfigError
 
-MOST_MOVES = 5_000  # of a game that does not state its own limit
+MAX_MOVES = 5_000  # of a game that does not state its own limit
 
 
 class TurnGame(Protocol):
@@ -32,7 +32,7 @@ class TurnGame(Protocol):
     left: dict[int, Any]
 
     def observation_space(self, agent: Any) -> Space:
-        """What a player observes."""
+        """Return a player's observation space."""
 
     def action_space(self, agent: Any) -> Space:
         """A player's moves."""
@@ -47,19 +47,19 @@ class TurnGame(Protocol):
         """Make a legal move; returns every player's reward for it."""
 
     def info(self, player: int) -> dict[str, Any]:
-        """What the game reports to a player after a move."""
+        """Return a player's `info` after a move."""
 
     def text(self, player: int | None = None) -> str:
         """The position as a player may see it; None: as a spectator does."""
 
     def move_name(self, action: int) -> str:
-        """What the game calls a move of the mover; may be empty."""
+        """Return the game's name for a move of the mover, which may be empty."""
 
     def render(self) -> Any:
         """An image of the position."""
 
     def close(self) -> None:
-        """Release what the game holds."""
+        """Close the game."""
 
 
 def check_move(game: TurnGame, mask: Any, moves: int) -> None:

@@ -16,16 +16,16 @@ from gymnasium import spaces
 from slipstream.config.values import Json
 from slipstream.envs.board_games.rows import Rival
 from slipstream.envs.core.failures import HEARTBEAT
-from slipstream.envs.core.infos import without_mask
-from slipstream.envs.core.sync_vector import mend
+from slipstream.envs.core.infos import strip_mask
+from slipstream.envs.core.sync_vector import replace_failed_environment
 from slipstream.envs.multi_agent.rows import UNKNOWN, Agents, Episode, Seen
 from slipstream.envs.turn_based.game import TurnGame, check_move
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array, Saved, Step
 
 
-def players_of(env: object) -> int:
-    """The seats of a batch of games; `Boards` has one row for its two."""
+def count_players(env: object) -> int:
+    """Count the players of a batch of games; `Boards` has one row for its two."""
     return env.agents if isinstance(env, Turns) else 2
 
 
@@ -51,7 +51,7 @@ class Turns(Agents):
         self.places = [slice(*ends) for ends in pairwise(self.view.offsets.tolist())]
         self.earned, self.out = np.zeros((copies, self.agents)), np.zeros((2, copies, self.agents), bool)
 
-    def _seat(self, c: int) -> int:
+    def _get_learning_player(self, c: int) -> int:
         """The one player of a game whose moves are learned from; -1: all."""
         return -1 if self.rival is None else int(self.rival.seat[c])
 
@@ -77,7 +77,7 @@ class Turns(Agents):
         check_move(game, mask if discrete else None, len(self.histories[c]))
         try:
             if discrete and len(mask) == len(allowed) == self.decoders[i].head.outputs and encoder.dtype == self.dtype:
-                obs = without_mask(obs)  # this is `_see` in a third of the time
+                obs = strip_mask(obs)  # this is `_see` in a third of the time
                 as_is = type(obs) is np.ndarray and obs.shape == encoder.as_is
                 self.obs[c, self.places[i]], allowed[:] = (obs if as_is else encoder.encode(obs)).ravel(), mask
                 self.waits[c, i] = False
@@ -85,7 +85,7 @@ class Turns(Agents):
                 self._see(c, i, obs, {"action_mask": mask})
         except (ConfigError, ValueError) as e:
             raise ConfigError(f"env: player {self.ids[i]!r}: {str(e).removeprefix('env: ')}") from None
-        self.present[c, i] = self._seat(c) in (-1, i)
+        self.present[c, i] = self._get_learning_player(c) in (-1, i)
 
     def _step(self, c: int, raw: Any) -> Any:
         """Make one move in a game, by the mover's raw action."""
@@ -114,7 +114,7 @@ class Turns(Agents):
             self.out[0, c] |= self.waits[c]
             self.waits[c] = False
 
-    def _over(self, c: int) -> bool:
+    def _is_over(self, c: int) -> bool:
         return self.envs[c].mover < 0
 
     def _answer(self, guarded: Callable[..., None]) -> None:
@@ -123,7 +123,7 @@ class Turns(Agents):
             games = [c for c, game in enumerate(self.envs) if game.mover >= 0 and not self.present[c].any()]
             if not games:
                 return
-            rows, (obs, mask) = [c * self.agents + self.envs[c].mover for c in games], self._rows()
+            rows, (obs, mask) = [c * self.agents + self.envs[c].mover for c in games], self._copy_rows()
             assert mask is not None
             for c, action in zip(games, self.rival.reply(games, (), obs[rows], mask[rows]), strict=True):
                 guarded(self._step, c, action)
@@ -132,8 +132,8 @@ class Turns(Agents):
         """Begin a game everywhere."""
         super().reset()
         self._answer(lambda move, *arguments: move(*arguments))
-        self.ended[:] = [self._over(c) for c in range(self.copies)]
-        return self._rows()
+        self.ended[:] = [self._is_over(c) for c in range(self.copies)]
+        return self._copy_rows()
 
     def step(self, action: Array) -> Step:
         """Move in each game, or begin it again where it is over; replace a game that raises."""
@@ -142,31 +142,31 @@ class Turns(Agents):
         valid, waited = self.present & ~self.ended[:, None], self.waits & ~self.ended[:, None]
         self.earned[:], self.out[:] = 0, False
 
-        def guarded(call: Callable[..., None], c: int, *arguments: object) -> None:
+        def call_or_replace_game(call: Callable[..., None], c: int, *arguments: object) -> None:
             HEARTBEAT.get()()
             try:
                 call(c, *arguments)
             except Exception as e:
-                mend(self, c, e)
+                replace_failed_environment(self, c, e)
                 valid[c] = waited[c] = False
 
         for c, (game, ended) in enumerate(zip(self.envs, self.ended.tolist(), strict=True)):
             if ended:
-                guarded(self._begin, c)
+                call_or_replace_game(self._begin, c)
             else:
-                guarded(self._step, c, chosen[c][game.mover])
-        self._answer(guarded)
+                call_or_replace_game(self._step, c, chosen[c][game.mover])
+        self._answer(call_or_replace_game)
         self.ended[:] = [game.mover < 0 for game in self.envs]
         over: list[Episode] = []
         for c in np.flatnonzero(self.ended).tolist():
-            over += self._finished(c)
+            over += self._summarize_game(c)
             self.infos.end(c, {agent: own for i, agent in enumerate(self.ids) if (own := self.envs[c].info(i))})
         if self.counts_late and self.earned.any():
             self.late[:] = self.earned * ~(valid | waited) * (self.ages > 0)
             if self.rival is not None:  # the pool's seats are not learned from
                 seat = self.rival.seat[:, None]
                 self.late *= (seat < 0) | (seat == np.arange(self.agents))
-        there, (obs, mask) = (valid | waited).reshape(-1), self._rows()
+        there, (obs, mask) = (valid | waited).reshape(-1), self._copy_rows()
         failures, self.failures = tuple(self.failures), []
         return Step(
             obs=obs,
@@ -183,11 +183,11 @@ class Turns(Agents):
             **self.infos.take_of_agents(),
         )
 
-    def _finished(self, c: int) -> tuple[Episode, ...]:
-        seat = self._seat(c)
+    def _summarize_game(self, c: int) -> tuple[Episode, ...]:
+        seat = self._get_learning_player(c)
         if seat < 0 or self.rival is None:
             return self.standing(c)
-        self.rival.over(c, result := float(self.totals[c, seat]))
+        self.rival.record_result(c, result := float(self.totals[c, seat]))
         return ((result, int(self.ages[c, seat]), -int(self.rival.number[c]), UNKNOWN),)
 
     def standing(self, c: int) -> tuple[Episode, ...]:

@@ -11,7 +11,7 @@ COLUMNS, LINES = 80, 30  # the rest is cut off: all frames of a video have one s
 CELL = 10, 18  # pixels
 
 
-def drawn(text: str) -> Array:
+def draw_text(text: str) -> Array:
     """An RGB image `[height, width, 3]`, with each character in a cell of its own.
 
     Raises:

@@ -23,6 +23,6 @@ class Falls(gym.Wrapper[Any, Any, Any, Any]):
         return obs, reward, bool(terminated or not ant.ant_env.is_healthy), truncated, info
 
 
-def with_falls(env: gym.Env[Any, Any], kwargs: dict[str, Any]) -> gym.Env[Any, Any]:
+def add_fall_termination(env: gym.Env[Any, Any], kwargs: dict[str, Any]) -> gym.Env[Any, Any]:
     """The environment, with falls that end it if its arguments ask for that and it does not do so by itself."""
     return Falls(env) if kwargs.get(ASKED) and hasattr(env.unwrapped, "ant_env") else env

@@ -16,7 +16,7 @@ from gymnasium import spaces
 from slipstream.config.values import Json
 from slipstream.envs.core.goals import REACHED, WANTED
 from slipstream.envs.core.infos import SUCCESS, as_reward
-from slipstream.envs.core.spaces import Space, observations
+from slipstream.envs.core.spaces import Space, make_observation_encoder
 from slipstream.envs.gym import EnvFactory
 from slipstream.envs.multi_agent.rows import Agents, Episode, Seen
 from slipstream.errors import ConfigError
@@ -24,7 +24,7 @@ from slipstream.rollout import Array
 
 UPPER, LOWER = "upper", "lower"
 FAILURE_COST = 0.25  # the low-level penalty for a termination without success, in units of `reach`
-MARKED = (1.0, 0.85, 0.0, 1.0)  # the colour of a subgoal, RGBA
+SUBGOAL_COLOUR = (1.0, 0.85, 0.0, 1.0)  # the colour of a subgoal, RGBA
 
 
 class TwoLevels:
@@ -50,9 +50,9 @@ class TwoLevels:
             )
         self.env, self.every, self.reach = env, every, np.float32(reach)
         self.metadata, self.agents = env.metadata, list(self.possible_agents)
-        self.all = observations(space)  # what the high level sees
+        self.all = make_observation_encoder(space)  # what the high level sees
         own = {name: part for name, part in space.spaces.items() if name != WANTED}
-        self.own = observations(spaces.Dict(own))  # the low-level policy does not observe the task's goal
+        self.own = make_observation_encoder(spaces.Dict(own))  # the low-level policy does not observe the task's goal
         self.width = int(np.prod(space[REACHED].shape or (1,)))
         self.place = self.goal = np.zeros(self.width, np.float32)
         self.age = 0
@@ -68,11 +68,11 @@ class TwoLevels:
         return spaces.Box(-np.inf, np.inf, (size,), np.float32)
 
     def action_space(self, agent: str) -> Space:
-        """Where to go from here, or what the environment takes."""
+        """Return a level's action space: an offset to a subgoal, or the environment's own actions."""
         return spaces.Box(-1, 1, (self.width,), np.float32) if agent == UPPER else self.env.action_space
 
     def see(self, obs: dict[str, Any]) -> dict[str, Array]:
-        """What each level observes."""
+        """Return each level's observation."""
         self.place = np.asarray(obs[REACHED], np.float32).reshape(-1)
         way = (self.goal - self.place) / self.reach
         own = self.own.encode({name: value for name, value in obs.items() if name != WANTED})
@@ -85,16 +85,16 @@ class TwoLevels:
         return self.begin(obs), {UPPER: {}, LOWER: info}
 
     def begin(self, obs: dict[str, Any]) -> dict[str, Array]:
-        """What the levels see where an episode begins."""
+        """Return each level's observation at the start of an episode."""
         self.age, self.goal = 0, np.asarray(obs[REACHED], np.float32).reshape(-1)
         return self.see(obs)
 
-    def aim(self, action: object) -> None:
+    def set_subgoal(self, action: object) -> None:
         """Set a subgoal, from where the agent was when that was chosen."""
         self.goal = self.place + self.reach * np.asarray(action, np.float32)
 
     def step(self, actions: Json) -> tuple[Any, Any, Any, Any, Any]:
-        """One step of the environment. A subgoal holds from the next on: the low level has seen the one before."""
+        """Step the environment. A new subgoal applies from the next step, as the low level has observed the old one."""
         obs, reward, terminated, truncated, info = self.env.step(actions[LOWER])
         before = np.linalg.norm(self.goal - self.place)
         self.age += 1
@@ -104,7 +104,7 @@ class TwoLevels:
         if terminated and succeeded and not any(succeeded):
             nearer -= FAILURE_COST
         if UPPER in actions:
-            self.aim(actions[UPPER])
+            self.set_subgoal(actions[UPPER])
         seen, over = self.see(obs), {UPPER: bool(terminated), LOWER: bool(terminated)}
         cut = {UPPER: bool(truncated), LOWER: bool(truncated)}
         if terminated or truncated:
@@ -115,7 +115,7 @@ class TwoLevels:
 
     def render(self) -> Any:
         """As the environment does, with the subgoal as a ball where MuJoCo draws places in a plane or a room."""
-        renderer = _renderer(self.env.unwrapped) if self.width in (2, 3) else None
+        renderer = _find_renderer(self.env.unwrapped) if self.width in (2, 3) else None
         if renderer is None:
             return self.env.render()
         if renderer.viewer is None:  # it is made with the first image
@@ -123,16 +123,18 @@ class TwoLevels:
             if renderer.viewer is None:
                 return drawn
         at = np.append(self.goal, [0.0] * (3 - self.width)).astype(np.float64)
-        renderer.viewer.add_marker(pos=at, size=np.full(3, 0.15 * self.reach), rgba=np.array(MARKED), type=2, label="")
+        renderer.viewer.add_marker(
+            pos=at, size=np.full(3, 0.15 * self.reach), rgba=np.array(SUBGOAL_COLOUR), type=2, label=""
+        )
         return self.env.render()
 
     def close(self) -> None:
-        """Release what the environment holds."""
+        """Close the environment."""
         self.env.close()
 
 
-def _renderer(env: object) -> Any:
-    """What draws an environment of MuJoCo's, or the one that it holds, as a maze does its walker; else None."""
+def _find_renderer(env: object) -> Any:
+    """Find the MuJoCo renderer of an environment or of one inside it, such as a maze's walker; else return None."""
     each = (getattr(holder, "mujoco_renderer", None) for holder in (env, *vars(env).values()))
     return next((renderer for renderer in each if renderer is not None), None)
 
@@ -147,33 +149,40 @@ class Levels(Agents):
         return first
 
     def standing(self, c: int) -> tuple[Episode, ...]:
-        """The episode as it stands."""
+        """Return the returns of the open episode."""
         (_, steps, who, success), *each = super().standing(c)
         return (float(self.totals[c, 0]), steps, who, success), *each
 
-    def shown(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
+    def encode_observations(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:
         """The rows of the first environment while the environment shows this; `forget` says where an episode begins."""
         level: TwoLevels = self.envs[0]
-        return super().shown(level.begin(observations) if level.age < 0 else level.see(observations), masks)
+        return super().encode_observations(
+            level.begin(observations) if level.age < 0 else level.see(observations), masks
+        )
 
-    def decided(self, raw: Array) -> Any:
+    def decode_actions(self, raw: Array) -> Any:
         """The action of the environment, from raw ones of both levels."""
         level: TwoLevels = self.envs[0]
-        chosen = super().decided(raw)
+        chosen = super().decode_actions(raw)
         if level.age % level.every == 0:
-            level.aim(chosen[UPPER])
+            level.set_subgoal(chosen[UPPER])
         level.age += 1
         return chosen[LOWER]
 
     def forget(self) -> None:
-        """What is shown next begins an episode."""
+        """Treat the next observation as the start of an episode."""
         self.envs[0].age = -1
 
 
 def make(
-    env: str | Callable[..., Any], copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int,
-    every: int, reach: float,
-) -> Levels:  # fmt: skip
+    env: str | Callable[..., Any],
+    copies: int,
+    seeds: np.random.SeedSequence,
+    kwargs: dict[str, Any],
+    failures: int,
+    every: int,
+    reach: float,
+) -> Levels:
     """Copies of an environment, given by name or by a callable that makes one, whose agent has two levels.
 
     Raises:

@@ -7,11 +7,11 @@ from typing import Any
 
 import numpy as np
 
-AHEAD = ((1, 0), (0, 1), (-1, 0), (0, -1))  # of who faces right, down, left, up
+FORWARD_VECTORS = ((1, 0), (0, 1), (-1, 0), (0, -1))  # of who faces right, down, left, up
 
 
-def see_at_once() -> None:
-    """Have every environment of MiniGrid in this process see by `view`."""
+def install_fast_views() -> None:
+    """Make every MiniGrid environment in this process use `compute_view`."""
     from minigrid.minigrid_env import MiniGridEnv
 
     base: Any = MiniGridEnv
@@ -23,18 +23,18 @@ def see_at_once() -> None:
     def gen_obs(self: Any) -> Any:
         if type(self).gen_obs_grid is not plain:
             return step_by_step(self)
-        return {"image": view(self), "direction": self.agent_dir, "mission": self.mission}
+        return {"image": compute_view(self), "direction": self.agent_dir, "mission": self.mission}
 
     gen_obs.at_once = True  # type: ignore[attr-defined]
     base.gen_obs = gen_obs
 
 
-def view(env: Any) -> Any:
+def compute_view(env: Any) -> Any:
     """The cells before the agent, `[size, size, 3]`, as `MiniGridEnv.gen_obs` says them."""
     size, cells, width, height = env.agent_view_size, env.grid.grid, env.grid.width, env.grid.height
-    solid = type(wall())
-    (ax, ay), (fx, fy) = (int(n) for n in env.agent_pos), AHEAD[env.agent_dir]
-    seen, half, outside = bytearray(3 * size * size), size // 2, wall()
+    solid = type(make_wall())
+    (ax, ay), (fx, fy) = (int(n) for n in env.agent_pos), FORWARD_VECTORS[env.agent_dir]
+    seen, half, outside = bytearray(3 * size * size), size // 2, make_wall()
     mask, through = 1 << half, env.see_through_walls
     for away in range(size):  # rows, from the agent's own on
         x, y = ax + fx * away + fy * half, ay + fy * away - fx * half
@@ -45,7 +45,7 @@ def view(env: Any) -> Any:
             if cell is None or (type(cell) is not solid and cell.see_behind()):
                 clear |= 1 << i
             x, y = x - fy, y + fx
-        mask, beyond = ((1 << size) - 1,) * 2 if through else spread(mask, clear, size)
+        mask, beyond = ((1 << size) - 1,) * 2 if through else propagate_visibility(mask, clear, size)
         if not away:
             row[half] = env.carrying
         at = 3 * (size - 1 - away)
@@ -54,7 +54,7 @@ def view(env: Any) -> Any:
                 if cell is None:
                     seen[at] = 1
                 else:
-                    seen[at : at + 3] = of_wall(cell.color) if type(cell) is solid else bytes(cell.encode())
+                    seen[at : at + 3] = encode_wall(cell.color) if type(cell) is solid else bytes(cell.encode())
             at += 3 * size
         if not beyond:
             break
@@ -63,21 +63,21 @@ def view(env: Any) -> Any:
 
 
 @cache
-def wall() -> Any:
-    """What is outside of the grid."""
+def make_wall() -> Any:
+    """Make the wall that stands for cells outside the grid."""
     from minigrid.core.world_object import Wall
 
     return Wall()
 
 
 @cache
-def of_wall(color: str) -> bytes:
-    """What a wall looks like."""
-    return bytes(type(wall())(color).encode())
+def encode_wall(color: str) -> bytes:
+    """Return MiniGrid's encoding of a wall."""
+    return bytes(type(make_wall())(color).encode())
 
 
 @cache
-def spread(mask: int, clear: int, size: int) -> tuple[int, int]:
+def propagate_visibility(mask: int, clear: int, size: int) -> tuple[int, int]:
     """Cells of a row that are seen, and those beyond it, as bits: from `mask` on, through those that are `clear`."""
     beyond = 0
     for order, to in ((range(size - 1), 1), (range(size - 1, 0, -1), -1)):

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def left_out() -> Iterator[None]:
-    """Drop what is written to standard output beneath Python."""
+def suppress_native_output() -> Iterator[None]:
+    """Discard the standard output of native code."""
     sys.stdout.flush()
     own, nowhere = os.dup(1), os.open(os.devnull, os.O_WRONLY)
     os.dup2(nowhere, 1)

@@ -9,7 +9,7 @@ from slipstream.rollout import Array
 
 
 def read_at_once() -> None:
-    """Have every environment of gymnasium-robotics in this process read its joints with `positions_and_velocities`."""
+    """Make the environments of gymnasium-robotics in this process use `read_positions_and_velocities`."""
     from gymnasium_robotics.utils import mujoco_utils
 
     one_by_one = mujoco_utils.robot_get_obs
@@ -17,15 +17,15 @@ def read_at_once() -> None:
         return
 
     def robot_get_obs(model: object, data: object, joint_names: Sequence[str]) -> tuple[Array, Array]:
-        state = positions_and_velocities(model, data, joint_names)
+        state = read_positions_and_velocities(model, data, joint_names)
         return one_by_one(model, data, joint_names) if state is None else state
 
     robot_get_obs.at_once = True  # type: ignore[attr-defined]
     mujoco_utils.robot_get_obs = robot_get_obs
 
 
-def positions_and_velocities(model: Any, data: Any, joint_names: Sequence[str]) -> tuple[Array, Array] | None:
-    """Of the joints whose names begin with `robot`; None where not each of several is one number."""
+def read_positions_and_velocities(model: Any, data: Any, joint_names: Sequence[str]) -> tuple[Array, Array] | None:
+    """Read the joints whose names begin with `robot`; return None unless there are several, each with one number."""
     import mujoco
 
     joint = mujoco.mjtObj.mjOBJ_JOINT

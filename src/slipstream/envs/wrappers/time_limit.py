@@ -17,7 +17,7 @@ class Shortened:
         self.make, self.steps = env if callable(env) else EnvFactory(env), steps
 
     def __call__(self, **kwargs: object) -> gym.Env[Any, Any]:
-        """One copy."""
+        """Make one environment."""
         made: gym.Env[Any, Any] = gym.wrappers.TimeLimit(self.make(**kwargs), self.steps)
         return made
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from slipstream.errors import ConfigError, one_line
+from slipstream.errors import ConfigError, format_one_line
 
 SYNONYMS = {
     "observation": "obs",
@@ -47,7 +47,7 @@ class ExpectedColumns:
         return len({self._spellings.get(normalize_name(name)) for name in names} - {None})
 
     def locate(self, names: Sequence[str]) -> dict[str, int]:
-        """Return the index of each expected column that is there.
+        """Return the index of each expected column that is present.
 
         Raises:
             ConfigError: a required one is missing, or several names stand for one.
@@ -60,9 +60,9 @@ class ExpectedColumns:
             f"{' and '.join(repr(names[i]) for i in at)} stand for the same column" for at in places.values() if at[1:]
         ]
         if missing := [name for name in self.required if name not in places]:
-            problems.append(f"it lacks {one_line(', '.join(missing), 150)}")
+            problems.append(f"it lacks {format_one_line(', '.join(missing), 150)}")
         if problems:
-            found = one_line(", ".join(filter(None, names))) or "no header"
-            expected = f"{one_line(', '.join(self.required))}; optional: {', '.join(self.optional)}"
+            found = format_one_line(", ".join(filter(None, names))) or "no header"
+            expected = f"{format_one_line(', '.join(self.required))}; optional: {', '.join(self.optional)}"
             raise ConfigError(f"{problems[0]}. Expected: {expected}. Found: {found}")
         return {name: at[0] for name, at in places.items()}

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from slipstream.errors import ConfigError, brief
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.experience.logs.column_names import ExpectedColumns
 from slipstream.rollout import Array
 
@@ -124,7 +124,8 @@ def _find_decimal_mark(cells: dict[str, str]) -> str:
     if len(marks) != 1:
         example = next(cell for cell in cells[with_comma].split(SEPARATOR) if "," in cell)
         raise ConfigError(
-            f"the comma of {brief(example)} in {with_comma} may be a decimal mark or a thousands separator; write all "
+            f"the comma of {abbreviate_value(example)} in {with_comma} may be a decimal mark or a "
+            f"thousands separator; write all "
             "numbers with one decimal mark and without separators"
         )
     return marks[0]
@@ -145,6 +146,6 @@ def _parse_numbers(name: str, column: str, mark: str, lines: list[int]) -> Array
             numbers[cell] = float(WORDS.get(plain.casefold(), plain) or "nan")
         except ValueError:
             row = cells.index(cell)
-            value = brief(column.split(SEPARATOR)[row])
+            value = abbreviate_value(column.split(SEPARATOR)[row])
             raise ConfigError(f"line {lines[row]:,}: {name} is {value}, which is not a number") from None
     return np.fromiter(map(numbers.__getitem__, cells), np.float64, len(cells))

@@ -10,15 +10,15 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.envs.columns import join_columns, name_columns
-from slipstream.envs.core.spaces import Actions, Observations, bounded, is_text, leaves
-from slipstream.errors import ConfigError, one_line, reading
+from slipstream.envs.core.spaces import Actions, Observations, find_bounded_components, is_text, list_leaves
+from slipstream.errors import ConfigError, explain_read_errors, format_one_line
 from slipstream.experience.logs import csv_file, data_frames
 from slipstream.experience.logs.column_names import ExpectedColumns
 from slipstream.rollout import Array
 
 SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xls")  # a workbook gets the advice to save it as CSV
 FLAGS = ("terminated", "truncated", "done")
-ROUNDING = 1e-3  # the fraction of its range by which a logged action may exceed its bounds
+BOUND_TOLERANCE = 1e-3  # the fraction of its range by which a logged action may exceed its bounds
 LARGEST = float(np.finfo(np.float32).max)
 
 
@@ -54,7 +54,7 @@ def read_steps(file: Path, encoder: Observations, decoder: Actions, option: str,
     if not file.is_file():
         raise ConfigError(f"{option}: there is no file {file}")
     subject = f"{option}: {'the DataFrame' if file.name == data_frames.FILE else file}"
-    with reading(f"{subject} cannot be read"):
+    with explain_read_errors(f"{subject} cannot be read"):
         try:
             return _read_steps(file, encoder, decoder, rewards)
         except ConfigError as error:
@@ -63,7 +63,7 @@ def read_steps(file: Path, encoder: Observations, decoder: Actions, option: str,
 
 def _read_steps(file: Path, encoder: Observations, decoder: Actions, rewards: bool) -> LoggedSteps:
     observations, actions = name_columns("obs", encoder.space), name_columns("action", decoder.space)
-    kinds = (is_text(leaf) for leaf in leaves(encoder.space) for _ in range(math.prod(leaf.shape or ())))
+    kinds = (is_text(leaf) for leaf in list_leaves(encoder.space) for _ in range(math.prod(leaf.shape or ())))
     texts = ("episode", *(name for name, text in zip(observations, kinds, strict=True) if text))
     expected = ExpectedColumns((*observations, *actions, *["reward"] * rewards), ("episode", "step", *FLAGS), texts)
     read, unit = (data_frames.read_columns, "row") if file.name == data_frames.FILE else (csv_file.read_columns, "line")
@@ -76,7 +76,7 @@ def _read_steps(file: Path, encoder: Observations, decoder: Actions, rewards: bo
             raise ConfigError(f"{unit} {lines[valid.argmin()]:,}: {name} {problem}")
     action = np.stack([columns[name] for name in actions], -1)
     if len(outside := find_outside(action, decoder)):
-        shown = f"the action {one_line(action[outside[0]])} is not in {one_line(decoder.space)}"
+        shown = f"the action {format_one_line(action[outside[0]])} is not in {format_one_line(decoder.space)}"
         raise ConfigError(f"{unit} {lines[outside[0]]:,}: {shown}; log actions as the environment executes them")
     order, ends = _order_steps(columns, len(lines))
     obs = encoder.encode(join_columns(encoder.space, [columns[name][order] for name in observations]), (len(order),))
@@ -115,7 +115,7 @@ def find_outside(action: Array, decoder: Actions) -> Array:
         own, flat = np.split(flat, [len(part.head.sizes)], -1)
         if isinstance(space := part.space, spaces.Box):
             low, high = (bound.ravel().astype(np.float64) for bound in (space.low, space.high))
-            slack = np.where(bounded(space), ROUNDING * (high - low), 0)
+            slack = np.where(find_bounded_components(space), BOUND_TOLERANCE * (high - low), 0)
             inside.append((own >= low - slack) & (own <= high + slack))
         else:
             index = part.encode(own)

@@ -31,19 +31,21 @@ from slipstream.exploration.interface import Exploration
 from slipstream.rollout import Array, Batch, Drawn, Rollout, Saved, Source
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word, as_memoryview
-from slipstream.store.messages import sending
+from slipstream.store.messages import find_active_senders
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
 WAIT = int(Phase.WAIT)
-NOWHERE = -1  # a transition outside the replay buffer, which has no priority
-AHEAD = 1 << 19  # bytes of the batches that are sampled at once
-YOUNG = 16  # batches are sampled ahead by at most a sixteenth of the updates so far
+NO_CELL = -1  # a transition outside the replay buffer, which has no priority
+PRESAMPLE_BYTES = 1 << 19  # bytes of the batches that are sampled at once
+UPDATES_PER_PRESAMPLE = 16  # batches are sampled ahead by at most a sixteenth of the updates so far
 MAX_LEAD_UPDATES, MAX_LEAD_ROUNDS = 128, 16  # see `Limiter.compute_lead`
-LATE = 16  # the most batches sampled at once under prioritized replay, whose priorities update after the last
+MAX_PRIORITIZED_PRESAMPLES = (
+    16  # the most batches sampled at once under prioritized replay, whose priorities update after the last
+)
 
 
-def reach(run: Run) -> int:
+def count_sample_steps(run: Run) -> int:
     """The number of timesteps that must be written from a sample's first step on."""
     return 1 if run.chain is None else run.chain.burn_in + run.chain.steps + run.n_step - 1
 
@@ -54,7 +56,7 @@ def normalize_batch(by: Normalizer | Normalizers, batch: Drawn, columns: Array) 
         for seen in batch.seen:
             by.observations(seen, seen, np.resize(columns, len(seen)))
     if by.reward:
-        by.rewards(np.atleast_2d(batch.reward), columns)
+        by.scale_rewards(np.atleast_2d(batch.reward), columns)
 
 
 class Limiter:
@@ -67,12 +69,12 @@ class Limiter:
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
         self.slack += 2 * DEVICE_GROUP_UPDATES * run.stays_on_device  # actors see only published updates
         self.total_steps, self.updates_per_step = run.total_steps, self.per_insert / self.options.batch
-        lead_steps = 0 if run.has_slow_steps else min(MAX_LEAD_ROUNDS * round_, memory.cells // YOUNG)
+        lead_steps = 0 if run.has_slow_steps else min(MAX_LEAD_ROUNDS * round_, memory.cells // UPDATES_PER_PRESAMPLE)
         self.max_lead = min(MAX_LEAD_UPDATES, lead_steps * self.updates_per_step)
         self.unpublished = 0  # updates that this learner has enqueued on its device
         self.start, self.uncounted = self.options.start, run.cloning_steps  # those steps are not in the buffer
         if run.chain is not None:  # not before one can be sampled
-            self.start = max(self.start, reach(run) * memory.columns * memory.actors + round_)
+            self.start = max(self.start, count_sample_steps(run) * memory.columns * memory.actors + round_)
         self.rows, self.made = (
             as_memoryview(memory.numbers[:, i]) for i in (0, 8)
         )  # and environment steps, of each actor
@@ -83,11 +85,11 @@ class Limiter:
         o = self.options
         return float(o.updates_per_step * o.batch or o.samples_per_insert)
 
-    def ahead(self) -> float:
+    def count_allowed_updates(self) -> float:
         """Updates that are allowed but not yet made; negative until the buffer holds `start` steps."""
         slot, o = self.store.current, self.options
         steps: int = slot.steps + sum(self.made) - sum(slot.applied.tolist())
-        if min(steps, self.written()) < self.start:
+        if min(steps, self.count_inserted()) < self.start:
             return -1.0
         if not self.per_insert:
             return 1.0
@@ -102,13 +104,13 @@ class Limiter:
         """
         slot = self.store.current
         left = (self.total_steps - slot.steps) * self.updates_per_step - self.slack
-        return max(0.0, min(self.max_lead, slot.version / YOUNG, left / 2))
+        return max(0.0, min(self.max_lead, slot.version / UPDATES_PER_PRESAMPLE, left / 2))
 
-    def blocked(self, lead: float = 0.0) -> bool:
+    def must_actors_wait(self, lead: float = 0.0) -> bool:
         """Whether actors are so far ahead that they wait for the learner."""
-        return bool(self.per_insert) and self.options.throttle and self.ahead() > self.slack + lead
+        return bool(self.per_insert) and self.options.throttle and self.count_allowed_updates() > self.slack + lead
 
-    def written(self) -> int:
+    def count_inserted(self) -> int:
         """Transitions inserted into the replay buffer, which a resumed run may start without."""
         rows: int = sum(self.rows)
         return rows * self.memory.columns
@@ -125,10 +127,10 @@ class Inserter:
 
     def full(self, rollouts: int) -> bool:
         """Whether the actor must wait before it collects."""
-        self.is_blocked = self.limiter.blocked(0.0 if self.is_blocked else self.lead)
-        return self.is_blocked or self.memory.crowded(self.actor)
+        self.is_blocked = self.limiter.must_actors_wait(0.0 if self.is_blocked else self.lead)
+        return self.is_blocked or self.memory.is_backlog_full(self.actor)
 
-    def free(self, ahead: int = 0) -> Rollout:
+    def get_free_rollout(self, ahead: int = 0) -> Rollout:
         """Memory of the next rollout."""
         return self.rollout
 
@@ -136,7 +138,7 @@ class Inserter:
         """Insert a rollout; returns its bytes."""
         size = self.memory.append(self.actor, rollout)
         self.lead = self.limiter.compute_lead()
-        if not self.lead or self.limiter.ahead() >= self.lead:  # a learner also wakes by itself
+        if not self.lead or self.limiter.count_allowed_updates() >= self.lead:  # a learner also wakes by itself
             for learner in self.learners:
                 if self.memory.store.rows[learner, Counter.PHASE] == WAIT:
                     self.memory.store.bell.ring(learner)
@@ -147,9 +149,16 @@ class ReplayBatches:
     """Samples one learner's batches. With several learners, the first counts the environment steps."""
 
     def __init__(
-        self, run: Run, store: Store, memory: ReplayBuffer, sampler: Sampler, rng: np.random.Generator,
-        sizes: tuple[int, ...] = (), index: int = 0, transforms: tuple[Transform, ...] = (),
-    ) -> None:  # fmt: skip
+        self,
+        run: Run,
+        store: Store,
+        memory: ReplayBuffer,
+        sampler: Sampler,
+        rng: np.random.Generator,
+        sizes: tuple[int, ...] = (),
+        index: int = 0,
+        transforms: tuple[Transform, ...] = (),
+    ) -> None:
         """`sizes` are the parts of moments, `index` the learner's number among the run's processes."""
         self.transforms = transforms
         self.seeds = run.seed, int(Role.NOISE), index
@@ -159,7 +168,7 @@ class ReplayBatches:
         self.limiter = Limiter(run, memory, math.inf if self.counts else run.total_steps)
         self.progress = 0  # environment steps of the weights that are learned from with
         self.steps_each = 1 if run.chain is None else run.chain.steps  # of what is sampled
-        self.each, self.reach = run.replay.batch // self.steps_each, reach(run)
+        self.each, self.reach = run.replay.batch // self.steps_each, count_sample_steps(run)
         # the flag of rows at which that begins, and how far apart these are
         self.opens = VALID if run.chain is None else BEGINS
         self.apart = 1 if run.chain is None else int(run.algo.rollout_steps)
@@ -173,7 +182,7 @@ class ReplayBatches:
         self.sources: tuple[Source, ...] = ()  # the same with the batch, for the record
         self.taken: tuple[tuple[int, int], ...] = ()
         self.cells = self.actor = self.first = np.zeros(0, np.int64)  # of the batch: where, and which row of whom
-        self.rollout = self._empty()
+        self.rollout = self._make_empty_batch()
         self.drawn: Any = self.rollout  # what was sampled at once
         self.used = 0  # how much of it has been in a batch
         self.places: tuple[Array, ...] = self.cells, self.actor, self.first
@@ -181,11 +190,11 @@ class ReplayBatches:
         self.together = 1  # batches drawn at once; all together are a small part of the memory
         if run.chain is None:
             bytes_, batch = 2 * int(np.prod(self.rollout.obs.shape[1:])) * self.rollout.obs.itemsize, run.replay.batch
-            self.together = max(1, min(AHEAD // (bytes_ * batch), memory.cells // (64 * batch)))
+            self.together = max(1, min(PRESAMPLE_BYTES // (bytes_ * batch), memory.cells // (64 * batch)))
             if not sampler.blind:
-                self.together = min(self.together, LATE)
+                self.together = min(self.together, MAX_PRIORITIZED_PRESAMPLES)
 
-    def _empty(self) -> Drawn:
+    def _make_empty_batch(self) -> Drawn:
         return self._gather(np.zeros(0, np.int64), np.zeros(0, np.float32))
 
     def _gather(self, cells: Array, weight: Array) -> Drawn:
@@ -201,10 +210,10 @@ class ReplayBatches:
         row = self.row
         while True:
             row[Counter.BEAT] += 1
-            paused = self.paused()  # while actors are paused, this poll sees all data
+            paused = self.are_actors_paused()  # while actors are paused, this poll sees all data
             row[Counter.PHASE] = Phase.WAIT  # before the poll, so that an actor that sends after it rings
             self.poll()
-            if not paused and self.sampler.size and self.limiter.ahead() >= 1:
+            if not paused and self.sampler.size and self.limiter.count_allowed_updates() >= 1:
                 if self.draw(version):
                     return self.count()
                 continue
@@ -224,21 +233,21 @@ class ReplayBatches:
         if self.limiter.rows.tolist() == self.heads.tolist():  # nothing new, as nearly always
             return
         m, T = self.memory, self.run.algo.rollout_steps
-        heads, margin = m.heads, m.margin(2 * T)
+        heads, margin = m.heads, m.count_expiring_rows(2 * T)
         self.store.fence()
         for actor in np.flatnonzero(heads != self.heads).tolist():
             head = int(heads[actor])
-            new = m.rollouts(actor, int(self.seen[actor]), head)
+            new = m.read_journal(actor, int(self.seen[actor]), head)
             if len(new):  # otherwise an earlier learner polled them, or the parent restored them
                 self.seen[actor] += len(new)
                 if self.counts:
                     self.steps[actor] = new[-1, STEPS]
                 self.new.append((actor, early, new))
             for transform in self.transforms:
-                transform.inserted(actor, int(self.heads[actor]), head)
+                transform.on_insert(actor, int(self.heads[actor]), head)
             known = max(0, int(self.heads[actor]) + 1 - self.reach)  # what begins before could be sampled already
             rows = np.arange(max(known, head - m.rows + margin), head + margin)
-            cells = m.cell(actor, rows[:, None], np.arange(m.columns))
+            cells = m.get_cell_index(actor, rows[:, None], np.arange(m.columns))
             valid = ((m.flat["flags"][cells] & self.opens) > 0) & (rows + self.reach <= head)[:, None]
             self.sampler.put(cells.ravel(), valid.ravel())
         self.heads = heads
@@ -265,7 +274,7 @@ class ReplayBatches:
         beta = o.beta + (1 - o.beta) * done
         before = self.rng.bit_generator.state
         # early updates would otherwise all come from the buffer's first few transitions
-        together = min(self.together, 1 + version // YOUNG) if self.run.whole_signal else self.together
+        together = min(self.together, 1 + version // UPDATES_PER_PRESAMPLE) if self.run.whole_signal else self.together
         cells, weight = self.sampler.sample(self.each, self.rng, beta, together)
 
         def resample(at: Array) -> None:
@@ -276,10 +285,10 @@ class ReplayBatches:
             transform.select(selection)
         drawn = self._gather(cells, weight)
         replaced = [transform.apply(drawn, selection) for transform in self.transforms if isinstance(drawn, Batch)]
-        actor, first, _ = m.place(cells, self.heads)
+        actor, first, _ = m.locate_cells(cells, self.heads)
         behind = version + np.arange(len(cells)) // self.each - m.fields["version"][actor, first % m.rows]
         self.store.fence()
-        if (first < m.oldest(m.heads[actor], hyper.rollout_steps)).any():
+        if (first < m.find_oldest_row(m.heads[actor], hyper.rollout_steps)).any():
             row[Counter.SAMPLES_AGAIN] += len(cells)
             self.rng.bit_generator.state = before  # undo the sampling, which is not recorded
             return False
@@ -290,7 +299,7 @@ class ReplayBatches:
         row[Counter.LAG_MAX] = max(row[Counter.LAG_MAX], float(behind.max()))
         for indices in replaced:
             if indices is not None:
-                first[indices] = NOWHERE
+                first[indices] = NO_CELL
         return True
 
     def normalize(self, by: Normalizer | Normalizers, exploration: Exploration | None = None) -> None:
@@ -304,11 +313,11 @@ class ReplayBatches:
 
     def pass_by(self) -> Drawn:
         """An empty batch that only counts steps."""
-        self.cells, self.rollout = np.zeros(0, np.int64), self._empty()
+        self.cells, self.rollout = np.zeros(0, np.int64), self._make_empty_batch()
         return self.count()
 
     def count(self) -> Drawn:
-        """Count the steps looked at since the last batch with this one."""
+        """Attribute the environment steps that were polled since the last batch to this batch."""
         if not self.new:
             self.sources = self.taken = ()
             return self.rollout
@@ -324,16 +333,16 @@ class ReplayBatches:
         self.counted = now
         return self.rollout
 
-    def paused(self) -> bool:
+    def are_actors_paused(self) -> bool:
         """Whether every actor has obeyed a request to pause."""
         control = self.store.control
-        return bool(control[Word.RESUME] < control[Word.PAUSE]) and not sending(self.store).any()
+        return bool(control[Word.RESUME] < control[Word.PAUSE]) and not find_active_senders(self.store).any()
 
-    def drained(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether the learner is to pause: the actors have, and it has counted all their steps."""
-        return self.paused() and not self.left()
+        return self.are_actors_paused() and not self.count_remaining()
 
-    def left(self) -> int:
+    def count_remaining(self) -> int:
         """Environment steps made and not counted, or rollouts without any that are not in the record."""
         if not self.counts:
             return 0
@@ -362,7 +371,7 @@ class ReplayBatches:
 
     def _wake_actors(self) -> None:
         waiting = [actor for actor, phase in enumerate(self.phases) if phase == WAIT]
-        if waiting and not self.limiter.blocked():  # a needless wake-up costs more than an update
+        if waiting and not self.limiter.must_actors_wait():  # a needless wake-up costs more than an update
             for actor in waiting:
                 self.store.bell.ring(actor)
 
@@ -372,7 +381,7 @@ class ReplayBatches:
         cells, actor, first, error = (np.concatenate(a) for a in zip(*self.td_errors, strict=True))
         self.td_errors = []
         # Cells that the sampler has evicted since may hold other transitions.
-        there = first >= self.memory.oldest(self.heads[actor], 2 * self.run.algo.rollout_steps)
+        there = first >= self.memory.find_oldest_row(self.heads[actor], 2 * self.run.algo.rollout_steps)
         self.sampler.update(cells[there], error[there])
 
     def save(self) -> Saved:
@@ -402,7 +411,7 @@ class ReplayBatches:
             self.heads = arrays["memory.heads"].copy()
             for transform in self.transforms:
                 for actor, head in enumerate(self.heads.tolist()):
-                    transform.inserted(actor, 0, head)
+                    transform.on_insert(actor, 0, head)
             if "places.0" in arrays:
                 drawn: Json = {k[6:]: v for k, v in arrays.items() if k.startswith("drawn.")}
                 self.drawn = Batch(**drawn)

@@ -19,18 +19,18 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
 from slipstream.experience.replay_buffer.redistribute import redistribute
-from slipstream.rollout import Array, Batch, Rollout, Shapes, Source, aligned, stacked
-from slipstream.store.layout import LINE, padded
+from slipstream.rollout import Array, Batch, Rollout, Shapes, Source, allocate_aligned, stacked
+from slipstream.store.layout import CACHE_LINE, pad_to_cache_line
 from slipstream.store.parameters import Store
 
-JOURNAL = 4096  # rollouts of an actor that the learner may be behind,
-WIDE = 2**25  # and bytes that they may take where statistics are large
+MAX_JOURNAL_ROLLOUTS = 4096  # rollouts of an actor that the learner may be behind,
+MAX_JOURNAL_BYTES = 2**25  # and bytes that they may take where statistics are large
 TURNS = 3  # in an actor's counters: whether any agent has waited for its turn
 HEAD, STEPS, MOMENTS = 4, 5, 6  # in the journal, after the four numbers of a `Source`; the last as float64
 
 
-def row_of(arrays: Shapes, stack: int, mask: int) -> Shapes:
-    """Shape and type of what one row holds, of the arrays of a rollout; `mask` is the number of actions."""
+def describe_row(arrays: Shapes, stack: int, mask: int) -> Shapes:
+    """Derive the shapes and dtypes of a buffer row from a rollout's arrays; `mask` is the number of actions."""
     made: Shapes = {name: (arrays[name][0][1:], arrays[name][1]) for name in ("obs", "action", "reward")}
     columns = made["reward"][0]
     made["flags"] = (columns, np.dtype(np.uint8))
@@ -43,18 +43,18 @@ def row_of(arrays: Shapes, stack: int, mask: int) -> Shapes:
     return made
 
 
-def size(row: Shapes, actors: int, rows: int, moments: int = 0) -> int:
+def count_buffer_bytes(row: Shapes, actors: int, rows: int, moments: int = 0) -> int:
     """Bytes of the whole memory; `moments`: elements of the statistics that come with each rollout."""
-    each = 2 * LINE + 8 * (MOMENTS + moments) * behind(moments)
-    return each * actors + sum(padded(actors * rows * _bytes(*v)) for v in row.values())
+    each = 2 * CACHE_LINE + 8 * (MOMENTS + moments) * count_max_backlog(moments)
+    return each * actors + sum(pad_to_cache_line(actors * rows * _count_bytes(*v)) for v in row.values())
 
 
-def behind(moments: int) -> int:
+def count_max_backlog(moments: int) -> int:
     """Rollouts of an actor that the learner may be behind."""
-    return min(JOURNAL, max(64, WIDE // (8 * (MOMENTS + moments))))
+    return min(MAX_JOURNAL_ROLLOUTS, max(64, MAX_JOURNAL_BYTES // (8 * (MOMENTS + moments))))
 
 
-def _bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
+def _count_bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
     return int(np.prod(shape)) * dtype.itemsize
 
 
@@ -62,17 +62,17 @@ class ReplayBuffer:
     """One process's view of the replay buffer."""
 
     def __init__(self, store: Store, row: Shapes, stack: int, planar: bool = False) -> None:
-        """`row`: what a row holds (`row_of`); `stack`: frames in an observation; `planar`: as in `stacked`."""
+        """`row` comes from `describe_row`, `stack` is the frames per observation, and `planar` is as in `stacked`."""
         self.store, self.row, self.stack, self.planar = store, row, stack, planar
         self.actors, self.rows = store.layout.actors, store.layout.replay[0]
-        self.columns, self.row_bytes = row["reward"][0][0], sum(_bytes(*v) for v in row.values())
+        self.columns, self.row_bytes = row["reward"][0][0], sum(_count_bytes(*v) for v in row.values())
         memory, at = store.replay
         # rows written, and environment steps among them, of each actor; a line each
         self.numbers = np.frombuffer(memory, np.int64, 16 * self.actors, at).reshape(self.actors, 16)
-        at += 2 * LINE * self.actors
+        at += 2 * CACHE_LINE * self.actors
         # of each rollout written: from where it is (`Source`), the two numbers above with it, and its statistics
         wide = MOMENTS + store.layout.moments
-        self.behind = behind(store.layout.moments)
+        self.behind = count_max_backlog(store.layout.moments)
         journal = np.frombuffer(memory, np.int64, wide * self.behind * self.actors, at)
         self.journal = journal.reshape(-1, self.behind, wide)
         at += self.journal.nbytes
@@ -81,7 +81,7 @@ class ReplayBuffer:
             shape = (self.actors, self.rows, *shape)
             made = np.frombuffer(memory, dtype, int(np.prod(shape)), at).reshape(shape)
             self.fields[name] = made
-            at += padded(_bytes(shape, dtype))
+            at += pad_to_cache_line(_count_bytes(shape, dtype))
         # by cell; versions are those of rows
         self.flat = {
             n: a.reshape(self.cells // (1 if n != "version" else self.columns), *a.shape[2 + (n != "version") :])
@@ -90,7 +90,7 @@ class ReplayBuffer:
 
     @property
     def cells(self) -> int:
-        """How many transitions there is room for."""
+        """The capacity in transitions."""
         return self.actors * self.rows * self.columns
 
     @property
@@ -100,7 +100,7 @@ class ReplayBuffer:
 
     @property
     def filled(self) -> NDArray[np.int64]:
-        """Of the rows of each actor those that were put there by `fill`."""
+        """The number of each actor's rows that `fill` has restored."""
         return np.asarray(self.numbers[:, 1].copy())
 
     @property
@@ -113,7 +113,7 @@ class ReplayBuffer:
         T, rows, head = len(r.action), self.rows, int(self.numbers[actor, 0])
         self.store.fence()  # a reader that sees an overwritten row also sees the new head
         f = {name: a[actor] for name, a in self.fields.items()}
-        goes_on, before = self._goes_on(f, head, r), 0
+        goes_on, before = self._continues_previous_rollout(f, head, r), 0
         if head and not goes_on:  # keep the last next-observation, and end its episode there
             f["flags"][head % rows] = 0
             head += 1
@@ -148,7 +148,7 @@ class ReplayBuffer:
         return T * self.row_bytes
 
     def _enter(self, actor: int, head: int, r: Rollout) -> None:
-        """Put a rollout into the journal; it counts once the number of rows says so."""
+        """Append a rollout to the journal. It becomes visible when the actor's row count is advanced."""
         n, s = int(self.numbers[actor, 2]), r.source or Source(actor, 0, 0, 0)
         if self.journal[actor, n % self.behind, HEAD] <= self.numbers[actor, 0]:
             n += 1  # else the last entry is of an actor that was killed at this point
@@ -159,39 +159,39 @@ class ReplayBuffer:
         self.store.fence()
         self.numbers[actor, 2] = n
 
-    def rollouts(self, actor: int, after: int, head: int) -> Array:
+    def read_journal(self, actor: int, after: int, head: int) -> Array:
         """The journal `[n, numbers]` of an actor's rollouts after the first `after` that end by row `head`."""
         last = int(self.numbers[actor, 2])
         entries = self.journal[actor, np.arange(max(after, last - self.behind) + 1, last + 1) % self.behind]
         return np.asarray(entries[entries[:, HEAD] <= head])
 
-    def crowded(self, actor: int) -> bool:
+    def is_backlog_full(self, actor: int) -> bool:
         """Whether an actor must wait for the learner to poll its rollouts."""
         return int(self.numbers[actor, 2] - self.store.current.noted[actor]) > self.behind - 4
 
-    def _goes_on(self, f: dict[str, Array], head: int, r: Rollout) -> bool:
+    def _continues_previous_rollout(self, f: dict[str, Array], head: int, r: Rollout) -> bool:
         """Whether a rollout continues the previous one, rather than coming from a restarted worker or environment."""
         at = head % self.rows
         if not head or not np.array_equal(f["obs"][at], r.obs[self.stack - 1]):
             return False
         return np.array_equal((f["flags"][at] & STARTS) > 0, r.starts[0])
 
-    def margin(self, steps: int) -> int:
+    def count_expiring_rows(self, steps: int) -> int:
         """Rows, the oldest first, some frame of which may go while an actor writes `steps` more."""
         return steps + 2 * self.stack  # the row after the newest, frames written before others, frames needed
 
-    def oldest(self, head: Any, steps: int) -> Any:
+    def find_oldest_row(self, head: Any, steps: int) -> Any:
         """The oldest row that stays whole while an actor that has written `head` rows writes `steps` more."""
-        return np.maximum(head - self.rows + self.margin(steps), 0)
+        return np.maximum(head - self.rows + self.count_expiring_rows(steps), 0)
 
-    def place(self, cells: NDArray[np.int64], heads: NDArray[np.int64]) -> tuple[Array, Array, Array]:
+    def locate_cells(self, cells: NDArray[np.int64], heads: NDArray[np.int64]) -> tuple[Array, Array, Array]:
         """(actor, row counted from its first, column) of each cell, when the actors had written `heads` rows."""
         rows, column = np.divmod(cells, self.columns)
         actor, place = np.divmod(rows, self.rows)
         newest = heads[actor] - 1
         return actor, newest - (newest - place) % self.rows, column
 
-    def cell(self, actor: Array | int, row: Array | int, column: Array | int) -> Any:
+    def get_cell_index(self, actor: Array | int, row: Array | int, column: Array | int) -> Any:
         """Number of a cell."""
         return (actor * self.rows + row % self.rows) * self.columns + column
 
@@ -204,11 +204,11 @@ class ReplayBuffer:
         and sums the rewards in between.
         """
         turns = bool(self.numbers[:, TURNS].any())
-        actor, first, column = self.place(cells, heads)
+        actor, first, column = self.locate_cells(cells, heads)
         row, alive = first.copy(), np.ones(len(cells), bool)
         reward, discount = np.zeros(len(cells), np.float32), np.ones(len(cells), np.float32)
         for _ in range(steps):
-            at = self.cell(actor, row, column)
+            at = self.get_cell_index(actor, row, column)
             flags = self.flat["flags"][at]
             alive &= ((flags & VALID) > 0) & (row < heads[actor])
             reward += np.where(alive, discount * self.flat["reward"][at], 0).astype(np.float32)
@@ -220,7 +220,7 @@ class ReplayBuffer:
                 self._pass_turns(
                     actor, row, column, heads=heads, alive=alive, reward=reward, discount=discount, before=before
                 )
-        then = self.cell(actor, row, column)
+        then = self.get_cell_index(actor, row, column)
         return Batch(
             obs=self.observations(actor, first, column),
             action=self.flat["action"][cells],
@@ -233,15 +233,22 @@ class ReplayBuffer:
         )
 
     def _pass_turns(
-        self, actor: Array, row: Array, column: Array, heads: Array, alive: Array, reward: Array, discount: Array,
+        self,
+        actor: Array,
+        row: Array,
+        column: Array,
+        heads: Array,
+        alive: Array,
+        reward: Array,
+        discount: Array,
         before: Array,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Advance waiting agents, in place, to their next turn, the episode's end or the newest row.
 
         `before`: the discount of the step that lasts so long.
         """
         while True:
-            at = self.cell(actor, row, column)
+            at = self.get_cell_index(actor, row, column)
             flags = self.flat["flags"][at]
             waits = np.flatnonzero(alive & (row < heads[actor]) & ((flags & WAITS) > 0))
             if not len(waits):
@@ -254,21 +261,21 @@ class ReplayBuffer:
     def observations(self, actor: Array, row: Array, column: Array) -> Array:
         """The stacked observations at rows `[N]`, without frames of an earlier episode."""
         if self.stack == 1:
-            return np.asarray(self.flat["obs"][self.cell(actor, row, column)])
+            return np.asarray(self.flat["obs"][self.get_cell_index(actor, row, column)])
         places = np.empty((len(row), self.stack), np.int64)
         back = row.copy()
         for k in range(self.stack - 1, -1, -1):
-            places[:, k] = at = self.cell(actor, back, column)
+            places[:, k] = at = self.get_cell_index(actor, back, column)
             back -= (self.flat["flags"][at] & STARTS) == 0
         return stacked(self.flat["obs"], places, planar=self.planar)
 
     def save(self, heads: NDArray[np.int64]) -> dict[str, Array]:
-        """Everything in it, of the rows up to `heads` and what is seen after the last."""
+        """Return the contents of the rows up to `heads`, with the observation that follows the last."""
         filled = min(self.rows, int(heads.max(initial=0)) + 1)
         return {"heads": heads, **{name: a[:, :filled] for name, a in self.fields.items()}}
 
     def fill(self, arrays: dict[str, Array]) -> bool:
-        """Continue from what `save` gave, of any number of actors; False, and nothing is done, if rows are others."""
+        """Load the result of `save`, from any number of actors. If the row format differs, only return False."""
         if any(arrays[n].shape[2:] != a.shape[2:] for n, a in self.fields.items()):
             return False
         actors, filled = arrays["flags"].shape[:2]
@@ -284,27 +291,27 @@ class ReplayBuffer:
 
 
 def apart(store: Store, described: Json) -> Store:
-    """The same store with a replay buffer of its own, as empty, of the form `described`."""
+    """Return a view of the store with a separate, empty replay buffer of the form `described`."""
     other = copy(store)
-    row, _ = form(described)
-    bytes_ = size(row, store.layout.actors, store.layout.replay[0], store.layout.moments)
-    other.replay = aligned((bytes_,), np.dtype(np.uint8)), 0
+    row, _ = read_row_format(described)
+    bytes_ = count_buffer_bytes(row, store.layout.actors, store.layout.replay[0], store.layout.moments)
+    other.replay = allocate_aligned((bytes_,), np.dtype(np.uint8)), 0
     return other
 
 
 def refill(store: Store, described: Json, saved: dict[str, Array]) -> bool:
-    """Put what a learner saved (`ReplayBatches.save`) into memory of the form `described`; False if it does not fit."""
+    """Load the result of `ReplayBatches.save` into a buffer of the form `described`; tell whether it fits."""
     arrays = {k[7:]: v for k, v in saved.items() if k.startswith("memory.")}
     return bool(arrays) and open_replay(store, described).fill(arrays)
 
 
 def open_replay(store: Store, described: Json) -> ReplayBuffer:
     """The memory of a store, of the form that `describe` gave."""
-    return ReplayBuffer(store, *form(described))
+    return ReplayBuffer(store, *read_row_format(described))
 
 
-def form(described: Json) -> tuple[Shapes, int]:
-    """Rows and frames in an observation of what `describe` gave."""
+def read_row_format(described: Json) -> tuple[Shapes, int]:
+    """Read the row's arrays and the number of stacked frames from the result of `describe`."""
     row = {name: (tuple(shape), np.dtype(dtype)) for name, (shape, dtype) in described["row"].items()}
     return row, described["stack"]
 

@@ -15,10 +15,10 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config import telemetry
-from slipstream.config.archives import DEFLATE, open_zip, read_arrays
-from slipstream.config.machine import free_memory
+from slipstream.config.archives import MAX_DEFLATE_RATIO, open_zip, read_arrays
+from slipstream.config.machine import measure_free_memory
 from slipstream.envs.core.spaces import Actions, Observations
-from slipstream.errors import ConfigError, one_line, reading
+from slipstream.errors import ConfigError, explain_read_errors, format_one_line
 from slipstream.experience.logs.steps import LARGEST, LoggedSteps, find_outside, is_table, read_steps
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.rollout import Array, Batch
@@ -48,9 +48,9 @@ class Episodes:
 
     def restore_units(self, encoder: Observations) -> None:
         """Undo the run's `observation_offset` and `observation_scale`, which another run does not have."""
-        if (affine := encoder.affine(slice(None), (-1,))) is not None:
+        if (affine := encoder.get_affine(slice(None), (-1,))) is not None:
             for obs in self.done["obs"]:
-                numbers = encoder.numbers(obs.reshape(len(obs), -1))
+                numbers = encoder.view_floats(obs.reshape(len(obs), -1))
                 numbers[:] = numbers / affine[1] + affine[0]
 
     def save(self, file: Path) -> None:
@@ -68,7 +68,7 @@ class Episodes:
 
 
 def keep(source: str, directory: Path, encoder: Observations, decoder: Actions) -> None:
-    """Put a run's demonstrations into its directory; those that are there stay.
+    """Copy a run's demonstrations into its directory, unless it has them already.
 
     Raises:
         ConfigError: there are none, or they are of another environment.
@@ -91,8 +91,8 @@ def load(source: str, encoder: Observations, decoder: Actions) -> dict[str, Arra
         arrays = read(Path(source))
     else:
         arrays = from_minari(source, encoder)
-    arrays["obs"] = _observations(arrays["obs"], encoder, source)
-    arrays["action"] = _actions(arrays["action"], decoder, source)
+    arrays["obs"] = _encode_observations(arrays["obs"], encoder, source)
+    arrays["action"] = _check_actions(arrays["action"], decoder, source)
     return arrays
 
 
@@ -111,15 +111,15 @@ def _join_transitions(log: LoggedSteps, source: str) -> dict[str, Array]:
     }
 
 
-def _same_axes(a: tuple[int, ...], b: tuple[int, ...]) -> bool:
+def _has_same_axes(a: tuple[int, ...], b: tuple[int, ...]) -> bool:
     return [n for n in a if n != 1] == [n for n in b if n != 1]
 
 
-def _observations(obs: Array, encoder: Observations, source: str) -> Array:
+def _encode_observations(obs: Array, encoder: Observations, source: str) -> Array:
     """Logged observations of any dtype, encoded already or as a discrete space has them, as the network's."""
     space = encoder.space
     try:
-        if _same_axes(obs.shape[1:], encoder.shape):
+        if _has_same_axes(obs.shape[1:], encoder.shape):
             if obs.dtype == encoder.dtype or encoder.dtype == np.float32:
                 return obs.astype(encoder.dtype, copy=False).reshape(len(obs), *encoder.shape)
             return encoder.encode(obs, (len(obs),))
@@ -133,19 +133,20 @@ def _observations(obs: Array, encoder: Observations, source: str) -> Array:
     )
 
 
-def _actions(action: Array, decoder: Actions, source: str) -> Array:
+def _check_actions(action: Array, decoder: Actions, source: str) -> Array:
     """Logged actions with the shape of their space; raises ConfigError where one is outside it."""
     space, shape = (
         decoder.space,
         (sum(len(part.head.sizes) for part in decoder.parts),) if decoder.parts else decoder.space.shape or (),
     )
-    if not _same_axes(action.shape[1:], shape):
+    if not _has_same_axes(action.shape[1:], shape):
         raise ConfigError(f"{FIELD}: actions in {source} have the shape {action.shape[1:]}, those of the run {shape}")
     action = action.reshape(len(action), *shape)
     if len(outside := find_outside(action, decoder)):
         raise ConfigError(
-            f"{FIELD}: {len(outside):,} of {len(action):,} actions in {source} are not in {one_line(space)}, such as "
-            f"{one_line(action[outside[0]])} at step {outside[0]}; log them as the environment executes them"
+            f"{FIELD}: {len(outside):,} of {len(action):,} actions in {source} are not in "
+            f"{format_one_line(space)}, such as "
+            f"{format_one_line(action[outside[0]])} at step {outside[0]}; log them as the environment executes them"
         )
     return action if decoder.parts or isinstance(space, spaces.Box) else action.astype(np.int64)
 
@@ -159,15 +160,17 @@ def read(file: Path) -> dict[str, Array]:
     if not file.exists():
         raise ConfigError(f"{FIELD}: there is no file {file}")
     how = f"`slipstream eval --save` or numpy.savez writes one, with the arrays {', '.join(FIELDS)}"
-    with reading(f"{FIELD}: {file} cannot be read"):
+    with explain_read_errors(f"{FIELD}: {file} cannot be read"):
         if not zipfile.is_zipfile(file):
             raise ConfigError(f"{FIELD}: {file} is not an .npz archive, or is cut off; {how}")
-        with open_zip(file, DEFLATE, free_memory() * 2**20 / 2) as archive:
+        with open_zip(file, MAX_DEFLATE_RATIO, measure_free_memory() * 2**20 / 2) as archive:
             stored = read_arrays(archive)
     arrays = {}
     for name, meaning in FIELDS.items():
         if name not in stored or stored[name].dtype.kind not in "biuf":
-            has = one_line(", ".join(key for key, array in stored.items() if array.dtype.kind in "biuf")) or "none"
+            has = (
+                format_one_line(", ".join(key for key, array in stored.items() if array.dtype.kind in "biuf")) or "none"
+            )
             raise ConfigError(f"{FIELD}: {file} has no array of numbers {name!r} ({meaning}); it has {has}")
         arrays[name] = array = np.atleast_1d(stored[name]) if name in ("obs", "action") else stored[name].ravel()
         if array.size and not -LARGEST < float(array.min()) <= float(array.max()) < LARGEST:
@@ -250,7 +253,7 @@ class Demonstrations(Transform):
         return self.mix(batch, selection.rng)
 
     def mix(self, batch: Batch, rng: np.random.Generator) -> Array:
-        """Put demonstrations into a batch; returns their indices."""
+        """Mix demonstrations into a batch, and return their indices."""
         rows = np.flatnonzero(rng.random(len(batch.obs)) < self.share)
         drawn = rng.integers(len(self.at), size=len(rows))
         batch.obs[rows], batch.next_obs[rows] = self.obs[self.at[drawn]], self.obs[self.next_obs[drawn]]

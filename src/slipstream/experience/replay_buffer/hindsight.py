@@ -14,7 +14,7 @@ from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import STARTS, VALID
 from slipstream.rollout import Array, Batch
 
-AGAIN = 3  # resampling attempts for an uninformative transition
+MAX_RESAMPLES = 3  # resampling attempts for an uninformative transition
 
 
 class Hindsight:
@@ -29,56 +29,56 @@ class Hindsight:
         self.last = np.full(memory.cells, -1, np.int64)  # at that cell: the newest row of the episode
         self.begun = np.full((memory.actors, memory.columns), -1, np.int64)
 
-    def note(self, actor: int, start: int, stop: int) -> None:
+    def index_rows(self, actor: int, start: int, stop: int) -> None:
         """Index an actor's new rows."""
         m = self.memory
         rows, columns = np.arange(max(start, stop - m.rows), stop)[:, None], np.arange(m.columns)
-        cells = m.cell(actor, rows, columns)
+        cells = m.get_cell_index(actor, rows, columns)
         flags = m.flat["flags"][cells]
         begun = np.maximum.accumulate(np.where(flags & STARTS, rows, -1), 0)
         begun = np.maximum(begun, self.begun[actor])
         known = (flags & VALID > 0) & (begun >= 0)
         self.first[cells] = begun
         # of equal places the last counts, which is the newest row
-        self.last[m.cell(actor, begun, columns)[known]] = np.broadcast_to(rows, known.shape)[known]
+        self.last[m.get_cell_index(actor, begun, columns)[known]] = np.broadcast_to(rows, known.shape)[known]
         if len(rows):
             self.begun[actor] = begun[-1]
 
-    def still(self, cells: Array, heads: Array) -> Array:
-        """Which transitions belong to episodes whose achieved goal has not changed so far."""
+    def find_unmoved(self, cells: Array, heads: Array) -> Array:
+        """Mark the transitions of episodes whose achieved goal has not changed so far."""
         m = self.memory
-        actor, row, column = m.place(cells, heads)
-        first, last = self._episode(actor, row, column, cells)
-        first = np.maximum(first, np.maximum(heads[actor] - m.rows + m.margin(1), 0))
-        before, after = (self.goals.reached(m.observations(actor, at, column)) for at in (first, last + 1))
-        return self._there(before, after)
+        actor, row, column = m.locate_cells(cells, heads)
+        first, last = self._find_episode_bounds(actor, row, column, cells)
+        first = np.maximum(first, np.maximum(heads[actor] - m.rows + m.count_expiring_rows(1), 0))
+        before, after = (self.goals.get_achieved(m.observations(actor, at, column)) for at in (first, last + 1))
+        return self._is_goal_reached(before, after)
 
     def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
         """Replace some sampled cells, where one kind of transition would be too rare."""
 
-    def _episode(self, actor: Array, row: Array, column: Array, cells: Array) -> tuple[Array, Array]:
+    def _find_episode_bounds(self, actor: Array, row: Array, column: Array, cells: Array) -> tuple[Array, Array]:
         """First and last row of the episode of each cell; the step's own where no more is known."""
         first = self.first[cells]
-        last = self.last[self.memory.cell(actor, first, column)]
+        last = self.last[self.memory.get_cell_index(actor, first, column)]
         # the place of an episode's first row may hold another's by now
         known = (first >= 0) & (last >= row) & (last < first + self.memory.rows)
         return np.where(first >= 0, first, row), np.where(known, last, row)
 
-    def _drawn(
+    def _sample_goal_steps(
         self, actor: Array, row: Array, first: Array, last: Array, heads: Array, rng: np.random.Generator
     ) -> Array:
         """Sample steps of the same episodes, whose next achieved goals become the new goals."""
         m = self.memory
         if self.kind == "final":
             return last
-        least = np.maximum(first, heads[actor] - m.rows + m.margin(1)) if self.kind == "episode" else row
+        least = np.maximum(first, heads[actor] - m.rows + m.count_expiring_rows(1)) if self.kind == "episode" else row
         least = np.minimum(np.maximum(least, 0), row)
         return np.asarray(least + (rng.random(len(row)) * (last - least + 1)).astype(np.int64))
 
     def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
-        """Give some transitions of a batch, which begin at `cells`, a goal that was reached in their episode."""
+        """Relabel some transitions of a batch, which begin at `cells`, with a goal achieved in their episode."""
         chosen = np.flatnonzero(rng.random(len(cells)) < self.share)
-        self.give(batch, chosen, self._other_goals(cells[chosen], heads, rng), cells)
+        self.give(batch, chosen, self._sample_achieved_goals(cells[chosen], heads, rng), cells)
 
     def filter(
         self, cells: Array, heads: Array, rng: np.random.Generator, redraw: Callable[[Array], None]
@@ -89,54 +89,56 @@ class Hindsight:
         `redraw` resamples the cells at the given indices.
         """
         m, at = self.memory, np.arange(len(cells))
-        chosen, seen = rng.random(len(cells)) < self.share, m.observations(*m.place(cells, heads))
-        goals = self.goals.wanted(seen).copy()
-        for left in range(AGAIN, -1, -1):
+        chosen, seen = rng.random(len(cells)) < self.share, m.observations(*m.locate_cells(cells, heads))
+        goals = self.goals.get_desired(seen).copy()
+        for left in range(MAX_RESAMPLES, -1, -1):
             others = at[chosen[at]]
-            goals[others] = self._other_goals(cells[others], heads, rng)
-            if not left or not len(at := at[self._there(self.goals.reached(seen), goals[at])]):
+            goals[others] = self._sample_achieved_goals(cells[others], heads, rng)
+            if not left or not len(at := at[self._is_goal_reached(self.goals.get_achieved(seen), goals[at])]):
                 break
             redraw(at)
-            seen = m.observations(*m.place(cells[at], heads))
-            goals[at] = self.goals.wanted(seen)
+            seen = m.observations(*m.locate_cells(cells[at], heads))
+            goals[at] = self.goals.get_desired(seen)
         return np.flatnonzero(chosen), goals[chosen]
 
-    def _there(self, reached: Array, goals: Array) -> Array:
-        """Where the achieved goal already earns the reward of the desired goal."""
-        return np.asarray(self.goals.rewards(reached, goals) >= self.goals.rewards(goals, goals))
+    def _is_goal_reached(self, reached: Array, goals: Array) -> Array:
+        """Mark the rows whose achieved goal already earns the reward of the desired goal."""
+        return np.asarray(self.goals.compute_rewards(reached, goals) >= self.goals.compute_rewards(goals, goals))
 
-    def _other_goals(self, cells: Array, heads: Array, rng: np.random.Generator) -> Array:
-        """For each transition, a goal that was achieved in its episode."""
-        actor, row, column = self.memory.place(cells, heads)
-        first, last = self._episode(actor, row, column, cells)
-        drawn = self._drawn(actor, row, first, last, heads, rng)
-        return self.goals.reached(self.memory.observations(actor, drawn + 1, column))
+    def _sample_achieved_goals(self, cells: Array, heads: Array, rng: np.random.Generator) -> Array:
+        """Sample for each transition a goal that was achieved in its episode."""
+        actor, row, column = self.memory.locate_cells(cells, heads)
+        first, last = self._find_episode_bounds(actor, row, column, cells)
+        drawn = self._sample_goal_steps(actor, row, first, last, heads, rng)
+        return self.goals.get_achieved(self.memory.observations(actor, drawn + 1, column))
 
     def give(self, batch: Batch, chosen: Array, goals: Array, cells: Array | None = None) -> None:
         """Relabel the `chosen` transitions of a batch, which begins at `cells`: goals, rewards and terminations."""
-        reached, kept = self.goals.reached(batch.next_obs)[chosen], self.memory.flat.get("kept_info")
+        reached, kept = self.goals.get_achieved(batch.next_obs)[chosen], self.memory.flat.get("kept_info")
         info = None if kept is None or cells is None else kept[cells[chosen]]
-        otherwise = self._otherwise(batch, chosen, reached, info)
+        otherwise = self._find_other_terminations(batch, chosen, reached, info)
         for seen in batch.seen:
-            self.goals.want(seen, chosen, goals)
-        batch.reward[chosen] = self.scale * self.goals.rewards(reached, goals, info)
-        if (over := self._ends(reached, goals, info)) is not None:
+            self.goals.set_desired(seen, chosen, goals)
+        batch.reward[chosen] = self.scale * self.goals.compute_rewards(reached, goals, info)
+        if (over := self._compute_terminated(reached, goals, info)) is not None:
             batch.discount[chosen] = np.where(over | otherwise, 0, self.gamma)
 
-    def _otherwise(self, batch: Batch, rows: Array, reached: Array, info: Array | None = None) -> Array:
-        """Which transitions terminated for a reason other than their goal, and so terminate under any goal."""
+    def _find_other_terminations(self, batch: Batch, rows: Array, reached: Array, info: Array | None = None) -> Array:
+        """Mark the transitions that terminated for a reason other than their goal, and so terminate under any goal."""
         over: Array = batch.discount[rows] == 0
-        wanted = self.goals.wanted(batch.next_obs)[rows[over]]
-        if (by_goal := self._ends(reached[over], wanted, None if info is None else info[over])) is not None:
+        wanted = self.goals.get_desired(batch.next_obs)[rows[over]]
+        if (
+            by_goal := self._compute_terminated(reached[over], wanted, None if info is None else info[over])
+        ) is not None:
             over[over] = ~by_goal
         return over
 
-    def _ends(self, reached: Array, goals: Array, info: Array | None = None) -> Array | None:
+    def _compute_terminated(self, reached: Array, goals: Array, info: Array | None = None) -> Array | None:
         """Whether each relabelled transition terminates; None if goals never terminate an episode.
 
         Without this the agent would learn to stay near a goal instead of entering it.
         """
         if self.ending is None and len(goals):
-            over = self.goals.ends(goals[:1], goals[:1])
+            over = self.goals.compute_terminated(goals[:1], goals[:1])
             self.ending = over is not None and bool(over.any())
-        return self.goals.ends(reached, goals, info) if self.ending else None
+        return self.goals.compute_terminated(reached, goals, info) if self.ending else None

@@ -10,16 +10,16 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.envs.core.goals import REACHED, Goals, places
+from slipstream.envs.core.goals import REACHED, Goals, locate_entries
 from slipstream.envs.wrappers.hierarchy import TwoLevels
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.hindsight import Hindsight
 from slipstream.rollout import Array, Batch
 
 UPPER, LOWER = 0, 1  # columns of each environment, and numbers of the networks
-OFTEN = 0.5  # the fraction of low-level samples replaced by their high-level step; see `balance`
-SWAPPED = 0.5  # the fraction of relabelled low-level steps that get another step's offset
-CHOSEN = 0.5  # the fraction of relabelled high-level steps that keep their subgoal
+HIGH_LEVEL_FRACTION = 0.5  # the fraction of low-level samples replaced by their high-level step; see `balance`
+SWAPPED_OFFSET_FRACTION = 0.5  # the fraction of relabelled low-level steps that get another step's offset
+KEPT_SUBGOAL_FRACTION = 0.5  # the fraction of relabelled high-level steps that keep their subgoal
 
 
 class LevelsHindsight(Hindsight):
@@ -32,83 +32,101 @@ class LevelsHindsight(Hindsight):
         super().__init__(memory, goals, kind, share, scale, gamma)
         self.every, self.reach = level.every, level.reach
         self.places = memory.flat["obs"][:, goals.parts[REACHED]]  # of the high level's rows: a view, no copy
-        self.place = places(level.own)[REACHED]  # in what the low level observes
+        self.place = locate_entries(level.own)[REACHED]  # in what the low level observes
         self.way = slice(level.own.shape[0], level.own.shape[0] + level.width)
 
-    def still(self, cells: Array, heads: Array) -> Array:
-        """Which transitions belong to episodes whose achieved goal has not changed so far."""
-        return super().still(cells - cells % 2, heads)
+    def find_unmoved(self, cells: Array, heads: Array) -> Array:
+        """Mark the transitions of episodes whose achieved goal has not changed so far."""
+        return super().find_unmoved(cells - cells % 2, heads)
 
     def balance(self, cells: Array, heads: Array, rng: np.random.Generator) -> None:
         """Sample the high level as often as the low level, which acts far more often."""
-        mine = np.flatnonzero((cells % 2 == LOWER) & (rng.random(len(cells)) < OFTEN))
+        mine = np.flatnonzero((cells % 2 == LOWER) & (rng.random(len(cells)) < HIGH_LEVEL_FRACTION))
         m = self.memory
-        actor, row, column = (a[mine] for a in m.place(cells, heads))
+        actor, row, column = (a[mine] for a in m.locate_cells(cells, heads))
         first = self.first[cells[mine]]
         turn = first + (row - first) // self.every * self.every
-        known = (first >= 0) & (turn >= m.oldest(heads[actor], 2 * self.every)) & (turn + self.every < heads[actor])
-        cells[mine[known]] = m.cell(actor, turn, column - LOWER)[known]
+        known = (
+            (first >= 0)
+            & (turn >= m.find_oldest_row(heads[actor], 2 * self.every))
+            & (turn + self.every < heads[actor])
+        )
+        cells[mine[known]] = m.get_cell_index(actor, turn, column - LOWER)[known]
 
     def relabel(self, batch: Batch, cells: Array, heads: Array, rng: np.random.Generator) -> None:
-        """Give some transitions of a batch, which begin at `cells`, what was reached as goal or subgoal."""
+        """Relabel some transitions of a batch, which begin at `cells`, with an achieved goal or subgoal."""
         chosen = rng.random(len(cells)) < self.share
         number = cells % 2
-        for level, relabel in ((UPPER, self._upper), (LOWER, self._lower)):
+        for level, relabel in ((UPPER, self._relabel_high_level), (LOWER, self._relabel_low_level)):
             mine = np.flatnonzero(chosen & (number == level))
             if len(mine):
-                actor, row, column = (a[mine] for a in self.memory.place(cells, heads))
+                actor, row, column = (a[mine] for a in self.memory.locate_cells(cells, heads))
                 # the low level acts at each step, so its rows say how long an episode was
                 column += LOWER - level
-                first, last = self._episode(actor, row, column, self.memory.cell(actor, row, column))
+                first, last = self._find_episode_bounds(
+                    actor, row, column, self.memory.get_cell_index(actor, row, column)
+                )
                 relabel(batch, mine, (actor, row, column - LOWER), first, last, heads, rng)
 
-    def _reached(self, actor: Array, row: Array, column: Array) -> Array:
+    def _get_achieved(self, actor: Array, row: Array, column: Array) -> Array:
         """Places `[N, width]`, by the high level's rows."""
-        return np.asarray(self.places[self.memory.cell(actor, row, column)])
+        return np.asarray(self.places[self.memory.get_cell_index(actor, row, column)])
 
-    def _upper(
-        self, batch: Batch, mine: Array, at: tuple[Array, Array, Array], first: Array, last: Array, heads: Array,
+    def _relabel_high_level(
+        self,
+        batch: Batch,
+        mine: Array,
+        at: tuple[Array, Array, Array],
+        first: Array,
+        last: Array,
+        heads: Array,
         rng: np.random.Generator,
-    ) -> None:  # fmt: skip
+    ) -> None:
         actor, row, column = at
-        goals = self._reached(actor, self._drawn(actor, row, first, last, heads, rng) + 1, column)
-        otherwise = self._otherwise(batch, mine, self.goals.reached(batch.next_obs)[mine])
+        goals = self._get_achieved(actor, self._sample_goal_steps(actor, row, first, last, heads, rng) + 1, column)
+        otherwise = self._find_other_terminations(batch, mine, self.goals.get_achieved(batch.next_obs)[mine])
         for seen in batch.seen:
-            self.goals.want(seen, mine, goals)
+            self.goals.set_desired(seen, mine, goals)
         then = np.minimum(row + self.every, last + 1)  # its next turn, or the end
         steps = row + 1 + np.arange(self.every)[:, None]
         n, counted = len(row), steps <= then
-        places = self._reached(*(np.broadcast_to(a, steps.shape)[counted] for a in (actor, steps, column)))
+        places = self._get_achieved(*(np.broadcast_to(a, steps.shape)[counted] for a in (actor, steps, column)))
         wanted = np.broadcast_to(goals, (self.every, *goals.shape))[counted]
         earned, ended = np.zeros(steps.shape, np.float32), np.zeros(steps.shape, bool)
-        earned[counted] = self.goals.rewards(places, wanted)
-        if (over := self._ends(places, wanted)) is not None:
+        earned[counted] = self.goals.compute_rewards(places, wanted)
+        if (over := self._compute_terminated(places, wanted)) is not None:
             ended[counted] = over
             earned[1:][np.logical_or.accumulate(ended, 0)[:-1]] = 0  # the episode would have been over
             batch.discount[mine] = np.where(ended.any(0) | otherwise, 0, self.gamma)
         batch.reward[mine] = self.scale * earned.sum(0)
-        way = (self._reached(actor, then, column) - self._reached(actor, row, column)) / self.reach
-        other = rng.random(n) >= CHOSEN
+        way = (self._get_achieved(actor, then, column) - self._get_achieved(actor, row, column)) / self.reach
+        other = rng.random(n) >= KEPT_SUBGOAL_FRACTION
         batch.action[mine[other], : way.shape[1]] = np.clip(way, -1, 1)[other]
 
-    def _lower(
-        self, batch: Batch, mine: Array, at: tuple[Array, Array, Array], first: Array, last: Array, heads: Array,
+    def _relabel_low_level(
+        self,
+        batch: Batch,
+        mine: Array,
+        at: tuple[Array, Array, Array],
+        first: Array,
+        last: Array,
+        heads: Array,
         rng: np.random.Generator,
-    ) -> None:  # fmt: skip
+    ) -> None:
         actor, row, column = at
         drawn = row + (rng.random(len(row)) * np.minimum(last - row + 1, self.every)).astype(np.int64)
-        goal = self._reached(actor, drawn + 1, column)
-        swapped = rng.random(len(row)) < SWAPPED
+        goal = self._get_achieved(actor, drawn + 1, column)
+        swapped = rng.random(len(row)) < SWAPPED_OFFSET_FRACTION
         others = batch.obs[mine, self.place] + self.reach * batch.obs[rng.permutation(mine), self.way]
         goal[swapped] = others[swapped]
         moved = (batch.next_obs[mine, self.place] - batch.obs[mine, self.place]) / self.reach
-        earned = -_nearer(batch.obs[mine, self.way], moved)
+        earned = -_measure_progress(batch.obs[mine, self.way], moved)
         for seen in batch.seen:
             seen[mine, self.way] = (goal - seen[mine, self.place]) / self.reach
-        earned += _nearer(batch.obs[mine, self.way], moved)
+        earned += _measure_progress(batch.obs[mine, self.way], moved)
         batch.reward[mine] += self.scale * earned  # other rewards, such as for a fall, remain
 
 
-def _nearer(way: Array, moved: Array) -> Array:
+def _measure_progress(way: Array, moved: Array) -> Array:
     """The progress that these moves make along the offsets `[N, width]`."""
     return np.asarray(np.linalg.norm(way, axis=1) - np.linalg.norm(way - moved, axis=1))

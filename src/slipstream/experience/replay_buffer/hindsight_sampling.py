@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from slipstream.experience.replay_buffer.hindsight import AGAIN, Hindsight
+from slipstream.experience.replay_buffer.hindsight import MAX_RESAMPLES, Hindsight
 from slipstream.experience.replay_buffer.transforms import Selection, Transform
 from slipstream.rollout import Array, Batch
 
@@ -19,9 +19,9 @@ class HindsightSampling(Transform):
     moved: bool
     filtered: bool
 
-    def inserted(self, actor: int, start: int, stop: int) -> None:
-        """See `Transform.inserted`."""
-        self.hindsight.note(actor, start, stop)
+    def on_insert(self, actor: int, start: int, stop: int) -> None:
+        """See `Transform.on_insert`."""
+        self.hindsight.index_rows(actor, start, stop)
 
     def select(self, selection: Selection) -> None:
         """See `Transform.select`."""
@@ -44,8 +44,8 @@ class HindsightSampling(Transform):
 
     def _prefer_moved(self, selection: Selection, at: Array) -> None:
         """Resample, a few times, the transitions of episodes whose achieved goal ends where it started."""
-        for _ in range(AGAIN if self.moved else 0):
-            at = at[self.hindsight.still(selection.cells[at], selection.heads)]
+        for _ in range(MAX_RESAMPLES if self.moved else 0):
+            at = at[self.hindsight.find_unmoved(selection.cells[at], selection.heads)]
             if not len(at):
                 return
             selection.resample(at)

@@ -12,23 +12,28 @@ from numpy.typing import NDArray
 from slipstream.config.options import Chain
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.flags import BEGINS, FLIP, STARTS, TERMINATED, TRUNCATED, VALID, WAITS
-from slipstream.returns import by_turns
+from slipstream.returns import merge_steps_into_turns
 from slipstream.rollout import Array, Sequences
 
 
 def gather(
-    memory: ReplayBuffer, cells: NDArray[np.int64], heads: NDArray[np.int64], chain: Chain, steps: int, gamma: float,
+    memory: ReplayBuffer,
+    cells: NDArray[np.int64],
+    heads: NDArray[np.int64],
+    chain: Chain,
+    steps: int,
+    gamma: float,
     weight: Array,
-) -> Sequences:  # fmt: skip
+) -> Sequences:
     """The sequences that begin at cells, which hold the first rows of rollouts; returns are up to `steps` steps long.
 
     A sequence ends where rows are missing between what an actor did before and what it did after: when it was killed,
     or had its environment replaced. (An episode's end is no such place.)
     """
     L, first = chain.steps, chain.burn_in
-    actor, row, column = memory.place(cells, heads)
+    actor, row, column = memory.locate_cells(cells, heads)
     rows = row + np.arange(first + L + steps)[:, None]
-    at = memory.cell(actor, rows, column)
+    at = memory.get_cell_index(actor, rows, column)
     flags = memory.flat["flags"][at]
     starts, known, waits = ((flags & bit) > 0 for bit in (STARTS, VALID, WAITS))
     over = (flags & (TERMINATED | TRUNCATED)) > 0
@@ -40,7 +45,7 @@ def gather(
     earned, terminated = memory.flat["reward"][at], (flags & TERMINATED) > 0
     lands = np.broadcast_to(np.arange(1, len(at) + 1)[:, None], at.shape)
     if waits.any():
-        earned, lands, terminated, over = by_turns(earned, lands, terminated, over, waits)
+        earned, lands, terminated, over = merge_steps_into_turns(earned, lands, terminated, over, waits)
     onward = np.where(flags & FLIP, -gamma, gamma) * ~terminated
     valid = alive = known[first : first + L]
     reward, discount = np.zeros(alive.shape, np.float32), np.ones(alive.shape, np.float32)

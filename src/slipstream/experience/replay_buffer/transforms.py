@@ -1,4 +1,4 @@
-"""The interface of what changes batches between the replay buffer and the loss: HER and demonstrations."""
+"""The interface of transforms between the replay buffer and the loss: HER and demonstrations."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ class Selection:
 
 
 class Transform:
-    """Does nothing; a transform overrides what it needs."""
+    """The identity transform. A subclass overrides the methods that it needs."""
 
-    def inserted(self, actor: int, start: int, stop: int) -> None:
+    def on_insert(self, actor: int, start: int, stop: int) -> None:
         """An actor has written the rows from `start` to `stop`."""
 
     def select(self, selection: Selection) -> None:

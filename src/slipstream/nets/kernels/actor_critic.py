@@ -14,16 +14,16 @@ from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.distributions import Distribution
 from slipstream.nets.kernels.layers import ACTIVATIONS, Layer, Layers, as_inputs, plan_of
 from slipstream.nets.kernels.library import Library
-from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, linear, mlp
+from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, list_linear_shapes, list_mlp_shapes
 from slipstream.nets.relative_goals import RelativeGoals
 from slipstream.rollout import Array
 
 
-def shapes(features: int, head: Head, net: Net, critics: Critics) -> Shapes:
+def list_parameter_shapes(features: int, head: Head, net: Net, critics: Critics) -> Shapes:
     """The parameters of the actor, then of the Q-networks."""
     named: Shapes = [("log_std", (head.deviations,)) if head.deviations else ("log_temperature", ())]
     actor = [features, *net.hidden]
-    named += mlp("torso", actor) + linear("pi", actor[-1], head.outputs)
+    named += list_mlp_shapes("torso", actor) + list_linear_shapes("pi", actor[-1], head.outputs)
     layers = list(enumerate(pairwise([features + head.action_shape[0], *net.critic_widths, critics.quantiles])))
     named += [(f"weights.{i}", (critics.count, *pair)) for i, pair in layers]
     return named + [(f"biases.{i}", (critics.count, 1, pair[1])) for i, pair in layers]
@@ -35,25 +35,30 @@ class CompiledActorCritic:
     state_size = 0
 
     def __init__(
-        self, library: Library, shape: tuple[int, ...], head: Head, net: Net, critics: Critics,
+        self,
+        library: Library,
+        shape: tuple[int, ...],
+        head: Head,
+        net: Net,
+        critics: Critics,
         relative: RelativeGoals | None = None,
-    ) -> None:  # fmt: skip
-        self.library = library = copy(library)  # its own, for `Library.recording`
+    ) -> None:
+        self.library = library = copy(library)  # its own, for `Library.record_calls`
         self.head, self.relative, self.features = head, relative, math.prod(shape)
         self.recordable = relative is None  # kernels alone compute its gradient from observations of float32
-        self.flat = flat = Parameters(library, shapes(self.features, head, net, critics))
+        self.flat = flat = Parameters(library, list_parameter_shapes(self.features, head, net, critics))
         self.distribution, self.components = Distribution(library, head), head.action_shape[0]
         self.noisy, self.quantiles = bool(head.deviations), critics.quantiles
         self.initial_log_std = net.log_std if critics.noise is None else math.log(max(critics.noise, 1e-20))
-        self.log_temperature = None if self.noisy else flat.weight("log_temperature").reshape(1)
-        self.by_log_temperature = None if self.noisy else flat.grad("log_temperature").reshape(1)
+        self.log_temperature = None if self.noisy else flat.get_weight("log_temperature").reshape(1)
+        self.by_log_temperature = None if self.noisy else flat.get_gradient("log_temperature").reshape(1)
         self.beginnings = (0,)  # of each network in the flat vector
         self.resting = ((0, flat.places["weights.0"].offset),)
         actor = plan_of(flat, "torso.", net.activation) + plan_of(flat, "pi.")
         self.actor = Layers(flat, [layer._replace(skip_zeros=bool(net.sparse)) for layer in actor])
-        self.critics = [Layers(flat, self._critic(c, net, critics.layer_norm)) for c in range(critics.count)]
+        self.critics = [Layers(flat, self._plan_critic(c, net, critics.layer_norm)) for c in range(critics.count)]
 
-    def _critic(self, c: int, net: Net, layer_norm: bool) -> list[Layer]:
+    def _plan_critic(self, c: int, net: Net, layer_norm: bool) -> list[Layer]:
         plan = []
         for i in range(len(net.critic_widths) + 1):
             weights, biases, hidden = (

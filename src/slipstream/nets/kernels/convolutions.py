@@ -15,22 +15,22 @@ import numpy as np
 
 from slipstream.nets import images
 from slipstream.nets.kernels.layers import ACTIVATIONS
-from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, linear
-from slipstream.rollout import Array, aligned
+from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, list_linear_shapes
+from slipstream.rollout import Array, allocate_aligned
 
-PATCHES = 32_768  # floats gathered at a time, which stay in the L2 cache
-PART = 32  # images at a time where nothing is kept
+PATCH_BLOCK_FLOATS = 32_768  # floats gathered at a time, which stay in the L2 cache
+IMAGES_PER_PASS = 32  # images at a time where nothing is kept
 
 
-def shapes(shape: tuple[int, ...], torso: str, background: bool) -> Shapes:
+def list_parameter_shapes(shape: tuple[int, ...], torso: str, background: bool) -> Shapes:
     """The parameters of a torso of `images.CONVOLUTIONS`, with its fully connected layer."""
-    channels, height, width, _ = images.checked_layout(shape)
+    channels, height, width, _ = images.require_image_layout(shape)
     layers, features = images.CONVOLUTIONS[torso]
     named: Shapes = [("torso.background", (channels, height, width))] if background else []
     for i, (outputs, side, stride) in enumerate(layers):
         named += [(f"torso.layers.{i}.weight", (outputs, channels, side, side)), (f"torso.layers.{i}.bias", (outputs,))]
         channels, height, width = outputs, (height - side) // stride + 1, (width - side) // stride + 1
-    return named + linear("torso.fc", channels * height * width, features)
+    return named + list_linear_shapes("torso.fc", channels * height * width, features)
 
 
 @dataclass
@@ -49,22 +49,22 @@ class Convolutions:
 
     def __init__(self, parameters: Parameters, shape: tuple[int, ...], torso: str, centre: bool) -> None:
         self.parameters, self.library, self.centre = parameters, parameters.library, centre
-        *planar, self.channels_last = images.checked_layout(shape)
+        *planar, self.channels_last = images.require_image_layout(shape)
         self.layers = images.CONVOLUTIONS[torso][0]
         stored = "torso.background" in parameters.places
-        self.background = parameters.weight("torso.background") if stored else np.zeros(planar, F32)
-        self.patches = aligned((PATCHES,), F32)
+        self.background = parameters.get_weight("torso.background") if stored else np.zeros(planar, F32)
+        self.patches = allocate_aligned((PATCH_BLOCK_FLOATS,), F32)
         self.kept: tuple[Array, Array, list[Stage]] | None = None  # images, their channels' means, and the layers
 
-    def planar(self, obs: Array) -> Array:
+    def to_planar(self, obs: Array) -> Array:
         """Observations `[N, *shape]` as contiguous `[N, channels, height, width]`."""
         return np.ascontiguousarray(obs.transpose(0, 3, 1, 2) if self.channels_last else obs)
 
     def set_background(self, obs: Array) -> None:
         """Make each pixel's median over observations `[N, *shape]` the background."""
-        self.background[:] = np.rint(np.median(self.planar(obs), 0))
+        self.background[:] = np.rint(np.median(self.to_planar(obs), 0))
 
-    def density(self, obs: Array) -> float:
+    def measure_density(self, obs: Array) -> float:
         """The fraction of the first layer's windows that these observations have to compute."""
         self.forward(obs, keep=True)
         assert self.kept is not None
@@ -72,9 +72,11 @@ class Convolutions:
 
     def forward(self, obs: Array, keep: bool = False) -> Array:
         """Features `[N, channels * height * width]` of observations `[N, *shape]`."""
-        if len(obs) > PART and not keep:
-            return np.concatenate([self.forward(obs[i : i + PART]) for i in range(0, len(obs), PART)])
-        library, pixels = self.library, self.planar(obs)
+        if len(obs) > IMAGES_PER_PASS and not keep:
+            return np.concatenate(
+                [self.forward(obs[i : i + IMAGES_PER_PASS]) for i in range(0, len(obs), IMAGES_PER_PASS)]
+            )
+        library, pixels = self.library, self.to_planar(obs)
         n = len(pixels)
         changed, mean = np.empty((n, *pixels.shape[2:]), np.uint8), np.zeros(pixels.shape[:2], F32)
         library.compare_pixels(pixels, self.background, changed, mean if self.centre else None)
@@ -84,11 +86,11 @@ class Convolutions:
             active, rows = np.empty(size, np.uint8), np.empty(size, np.int32)
             windows = np.empty((rows.size + n, 3), np.int32)
             count = int(library.select_windows(changed, side, stride, active, rows, windows))
-            weights, bias = (self.parameters.weight(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
+            weights, bias = (self.parameters.get_weight(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
             weights = (weights.transpose(0, 2, 3, 1) if i else weights).reshape(channels, -1)
             stage = Stage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
             stages.append(stage)
-            for part, patches in self._gathered(pixels, mean, stages, count):
+            for part, patches in self._gather_patches(pixels, mean, stages, count):
                 library.product(patches, weights.T, bias, False, stage.outputs[part])
             library.activate(ACTIVATIONS["relu"], stage.outputs)
             changed = active
@@ -98,10 +100,12 @@ class Convolutions:
             self.kept = pixels, mean, stages
         return maps.reshape(n, -1)
 
-    def _gathered(self, pixels: Array, mean: Array, stages: list[Stage], count: int) -> Iterator[tuple[slice, Array]]:
+    def _gather_patches(
+        self, pixels: Array, mean: Array, stages: list[Stage], count: int
+    ) -> Iterator[tuple[slice, Array]]:
         """The first `count` windows of the last of `stages`, in parts: their rows, and their patches `[rows, K]`."""
         stage, width = stages[-1], stages[-1].weights.shape[1]
-        step = PATCHES // width
+        step = PATCH_BLOCK_FLOATS // width
         for first in range(0, count, step):
             part = slice(first, min(first + step, count))
             windows = stage.windows[part]
@@ -121,12 +125,12 @@ class Convolutions:
         by_maps = by_features.reshape(learned, grad.shape[1], -1)
         library.scatter_maps(grad, last.rows[:learned].reshape(learned, -1), by_maps)
         for i, stage in reversed(list(enumerate(stages))):
-            dw, db = (self.parameters.grad(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
+            dw, db = (self.parameters.get_gradient(f"torso.layers.{i}.{name}") for name in ("weight", "bias"))
             library.relu_backward(stage.outputs, grad, db)
             count = len(pixels) + int(np.searchsorted(stage.windows[len(pixels) :, 0], learned))
             by_weights = np.zeros_like(stage.weights)
             by_inputs = np.zeros_like(stages[i - 1].outputs) if i else grad
-            for part, patches in self._gathered(pixels, mean, stages[: i + 1], count):
+            for part, patches in self._gather_patches(pixels, mean, stages[: i + 1], count):
                 library.product(grad[part].T, patches, None, True, by_weights)
                 if i:
                     library.product(grad[part], stage.weights, None, False, patches)

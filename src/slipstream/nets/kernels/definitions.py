@@ -39,17 +39,17 @@ UPDATE_PATH = (
 INERT = re.compile(r'^class Hyperparameters\b.*?(?=^\S)|^ *""".*?"""|(?:^| )#[^\n]*', re.M | re.S)
 
 
-def checksum(source: str) -> int:
-    """Of the code that can change a gradient."""
+def compute_checksum(source: str) -> int:
+    """Compute a checksum of the code that can change a gradient."""
     return crc32("\n".join(filter(None, map(str.rstrip, INERT.sub("", source).splitlines()))).encode())
 
 
-def _of_file(name: str) -> int:
-    return checksum((PACKAGE / f"{name}.py").read_text(encoding="utf-8"))
+def _checksum_file(name: str) -> int:
+    return compute_checksum((PACKAGE / f"{name}.py").read_text(encoding="utf-8"))
 
 
 @functools.cache
-def edited(algorithm: str = "") -> str:
+def find_edited_file(algorithm: str = "") -> str:
     """The first file of the networks, or of this algorithm's loss, that has other code; empty if there is none."""
     return _find_edit((*LOSSES.get(algorithm, ()), *NETWORKS))
 
@@ -62,10 +62,10 @@ def find_edited_update_path() -> str:
 
 def _find_edit(names: tuple[str, ...]) -> str:
     known = json.loads(CHECKSUMS.read_bytes())
-    return next((f"{name}.py" for name in names if _of_file(name) != known[name]), "")
+    return next((f"{name}.py" for name in names if _checksum_file(name) != known[name]), "")
 
 
 def write() -> None:
     """Declare that the kernels compute what the files now define."""
-    checksums = {name: _of_file(name) for name in sorted({*NETWORKS, *UPDATE_PATH}.union(*LOSSES.values()))}
+    checksums = {name: _checksum_file(name) for name in sorted({*NETWORKS, *UPDATE_PATH}.union(*LOSSES.values()))}
     CHECKSUMS.write_text(json.dumps(checksums, indent=1) + "\n", encoding="utf-8")

@@ -28,13 +28,13 @@ class Distribution:
             return self.squash(params, key)[0]
         action = np.empty((len(params), self.components), F32)
         if kind == "noisy":
-            return self._noisy(params, key, action)
-        self.library.sample(self.sizes, params, None if mask is None else _rows(mask), key, action)
+            return self._add_action_noise(params, key, action)
+        self.library.sample(self.sizes, params, None if mask is None else _to_contiguous_mask(mask), key, action)
         if kind == "categorical":
             return action.astype(np.int64).reshape(-1)
         return action.astype(np.int64) if kind == "multi" else action
 
-    def _noisy(self, params: Array, key: int, action: Array) -> Array:
+    def _add_action_noise(self, params: Array, key: int, action: Array) -> Array:
         means = params.copy()
         means[:, : self.components] = self.tanh(params[:, : self.components])
         self.library.sample(self.sizes, means, None, key, action)
@@ -58,7 +58,7 @@ class Distribution:
         n, width = params.shape
         log_prob, entropy, kept = np.empty(n, F32), np.empty(n, F32), np.empty((n, 2 * width), F32)
         actions = np.ascontiguousarray(action, F32).reshape(n, self.components)
-        self.library.evaluate(self.sizes, params, _rows(mask), actions, log_prob, entropy, kept)
+        self.library.evaluate(self.sizes, params, _to_contiguous_mask(mask), actions, log_prob, entropy, kept)
         return log_prob, entropy, kept
 
     def backward(self, kept: Array, by_log_prob: Array, by_entropy: Array) -> Array:
@@ -72,5 +72,5 @@ class Distribution:
         return self.evaluate(params.reshape(-1, params.shape[-1]), action, mask)[0].reshape(params.shape[:-1])
 
 
-def _rows(mask: Array | None) -> Array | None:
+def _to_contiguous_mask(mask: Array | None) -> Array | None:
     return None if mask is None else np.ascontiguousarray(mask, bool)

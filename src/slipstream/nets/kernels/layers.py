@@ -9,7 +9,7 @@ import numpy as np
 
 from slipstream.nets.kernels.parameters import F32, Parameters
 from slipstream.nets.relative_goals import RelativeGoals
-from slipstream.rollout import Array, aligned
+from slipstream.rollout import Array, allocate_aligned
 
 ACTIVATIONS = {"none": 0, "tanh": 1, "relu": 2, "silu": 3}  # as in c/layers.h
 
@@ -42,7 +42,7 @@ def as_inputs(obs: Array, rows: int, relative: RelativeGoals | None = None) -> A
     x = obs if obs.ndim == 2 and len(obs) == rows else obs.reshape(rows, -1)
     if x.dtype != F32:
         x = x.astype(F32) / np.float32(255) if x.dtype == np.uint8 else x.astype(F32)
-    return x if relative is None else relative.of_array(x)
+    return x if relative is None else relative.transform_array(x)
 
 
 class Layers:
@@ -64,7 +64,7 @@ class Layers:
         if keep:
             self.x = x
             if rows > self.rows:  # each layer's activations begin on a cache line
-                self.rows, self.memory = rows, aligned((rows * self.kept_per_row + 16 * len(self.plan),), F32)
+                self.rows, self.memory = rows, allocate_aligned((rows * self.kept_per_row + 16 * len(self.plan),), F32)
         self.library.layers_forward(self.plan, self.weights, x, self.memory if keep else None, out)
         return out
 
@@ -82,7 +82,7 @@ class Layers:
             self.plan, self.weights, self.gradient, self.x, self.memory, grad, first, rows, by_inputs
         )
 
-    def through(self, grad: Array) -> Array:
+    def backpropagate_to_inputs(self, grad: Array) -> Array:
         """As `backward` for the first rows; returns the gradient of their inputs."""
         by_inputs = np.empty((len(grad), self.inputs), F32)
         self.backward(grad, by_inputs=by_inputs)

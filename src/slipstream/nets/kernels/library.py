@@ -22,7 +22,7 @@ ARRAYS = {"float": "f", "double": "d", "bool": "?", "uint8_t": "B", "int32_t": "
 OTHERS = {"Input": "m", "Output": "m", "Index": "I", "Key": "I", "double": "D"}
 STATEMENT = re.compile(r"\s*(OPTIONAL )?(const )?(\w+) (.*?)(?: OF\((.*)\))?\s*")
 PARAMETER = struct.Struct("c??B4s")  # `Parameter` of module.c
-MATRIX_SLOTS, MOST_SLOTS, MOST_ARRAYS = 5, 48, 20
+MATRIX_SLOTS, MAX_SLOTS, MAX_ARRAYS = 5, 48, 20
 Calls = list[tuple[Callable[..., float], tuple[object, ...]]]
 
 
@@ -41,7 +41,7 @@ class Library:
 
     def __reduce__(self) -> tuple[Callable[[], Library | None], tuple[()]]:
         """Another process takes its own kernels, if it has any."""
-        return loaded, ()
+        return get_library, ()
 
     def __copy__(self) -> Library:
         made = object.__new__(Library)
@@ -49,7 +49,7 @@ class Library:
         return made
 
     @contextmanager
-    def recording(self, calls: Calls | None = None) -> Iterator[Calls]:
+    def record_calls(self, calls: Calls | None = None) -> Iterator[Calls]:
         """Collect the calls of kernels for `repeat`, in place of making them; threads must not share this instance.
 
         The recorded code may allocate and view arrays, but must compute with kernels alone.
@@ -84,8 +84,8 @@ def parameters(declaration: str) -> bytes:
         declared += [one] * len(names.split(","))
     first = sum(MATRIX_SLOTS if kind == "m" else 1 for kind, *_ in declared)
     slots = {name: first + i for i, name in enumerate(re.findall(r"\w+", sizes)[1:])}
-    assert first + len(slots) <= MOST_SLOTS
-    assert sum(bool(shape) for *_, shape in declared) <= MOST_ARRAYS
+    assert first + len(slots) <= MAX_SLOTS
+    assert sum(bool(shape) for *_, shape in declared) <= MAX_ARRAYS
     return b"".join(
         PARAMETER.pack(kind.encode(), writable, optional, len(shape), bytes(slots[name] for name in shape))
         for kind, writable, optional, shape in declared
@@ -101,7 +101,7 @@ def find() -> Library | str:
     return _find(os.environ.get(VARIABLE, "").strip().lower())
 
 
-def loaded() -> Library | None:
+def get_library() -> Library | None:
     """The library for this machine, if there is one."""
     library = find()
     return library if isinstance(library, Library) else None

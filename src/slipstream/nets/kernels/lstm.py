@@ -13,7 +13,7 @@ from slipstream.rollout import Array
 NAMES = [f"core.cell.{name}_l0" for name in ("weight_ih", "weight_hh", "bias_ih", "bias_hh")]
 
 
-def shapes(inputs: int, size: int) -> Shapes:
+def list_parameter_shapes(inputs: int, size: int) -> Shapes:
     """The parameters of the core."""
     return list(zip(NAMES, [(4 * size, inputs), (4 * size, size), (4 * size,), (4 * size,)], strict=True))
 

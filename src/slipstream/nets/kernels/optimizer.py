@@ -37,6 +37,6 @@ class CompiledArithmetic:
         else:
             self.library.sgd(gradient, *before, *after, rate)
 
-    def polyak(self, weights: Array, before: Array, after: Array, tau: float) -> None:
+    def update_target(self, weights: Array, before: Array, after: Array, tau: float) -> None:
         """Move the target network the fraction `tau` towards the weights."""
         self.library.polyak(weights, before, after, tau)

@@ -20,7 +20,7 @@ from slipstream.rollout import Array, Saved
 
 
 class Compressor(Protocol):
-    """One worker's way of sending gradients `[size]`; state (residual, random bits) is the sender's alone."""
+    """One worker's compressor of gradients `[size]`. Only the sender has state: residuals and random bits."""
 
     capacity: int
     """The most bytes that `encode` returns."""
@@ -33,7 +33,7 @@ class Compressor(Protocol):
         ...
 
     def decode(self, payload: NDArray[np.uint8], out: NDArray[np.float32]) -> None:
-        """Fill `out` `[n]` with what `encode` sent for a gradient of n elements; uses no state."""
+        """Decode a gradient of n elements into `out [n]`, without using any state."""
         ...
 
     def save(self) -> Saved:
@@ -41,7 +41,7 @@ class Compressor(Protocol):
         ...
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` of a compressor of the same spec and size returned."""
+        """Restore the state that a compressor with the same spec and size has saved."""
         ...
 
 

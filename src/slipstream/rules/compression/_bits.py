@@ -1,4 +1,4 @@
-"""What compressors share: working in pieces that fit the cache, packing small integers, refusing arguments."""
+"""Helpers for compressors: cache-sized blocks, packing of small integers, and argument checks."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ class Stateless:
     """A compressor that keeps nothing from one gradient to the next."""
 
     def save(self) -> Saved:
-        """Nothing."""
+        """Return an empty state."""
         return {}, {}
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Nothing to do."""
+        """Do nothing, as there is no state."""
 
 
 def bare(name: str, argument: str, options: list[str]) -> None:
-    """Reject what was given to a compressor that takes nothing.
+    """Reject any argument or option of a compressor that takes none.
 
     Raises:
         ConfigError: an argument or options were given.

@@ -1,4 +1,4 @@
-"""Which k of n elements: finding the greatest magnitudes, and writing their positions in few bytes."""
+"""Finds the k greatest magnitudes among n elements, and encodes their positions compactly."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SAMPLE = 32_768
 
 @cache
 def places(n: int) -> Positions:
-    """Where an n-vector is sampled: at random, as a stride could fall in with a layer's width; always the same."""
+    """Return fixed random positions for sampling an n-vector; a stride could coincide with a layer's width."""
     return np.random.default_rng(0).integers(0, n, SAMPLE)
 
 

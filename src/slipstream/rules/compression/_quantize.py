@@ -30,13 +30,13 @@ from slipstream.rollout import Array, Saved
 from slipstream.rules.compression._bits import BLOCK, MAX, Bytes, Floats, pack, packed, unpack
 
 POOL = BLOCK + BLOCK // 4
-LEAST = 2.0**-100
+MIN_NORM = 2.0**-100
 Norm = Literal["l2", "max"]
 
 
 @contextmanager
 def rows_of(bucket: int) -> Iterator[None]:
-    """Within this, products of a block with the steps of its buckets take 7 us where they took 18.
+    """Tune NumPy for rows of one bucket, so that a block's product with its steps takes 7 us instead of 18.
 
     NumPy copies factors that a row shares into a buffer, element by element, where a row is shorter than that.
     """
@@ -106,8 +106,8 @@ class Quantizer:
             rough = ~((squares > 1e-30) & (squares < 1e38))
             if rough.any():
                 norm[rough] = np.linalg.norm(rows[rough].astype(np.float64), axis=1)
-        if norm.min() < LEAST:
-            norm[norm < LEAST] = 0
+        if norm.min() < MIN_NORM:
+            norm[norm < MIN_NORM] = 0
         norm *= (1 + 2.0**-21) / self.levels
         return np.minimum(norm, MAX, out=norm)
 

@@ -18,7 +18,7 @@ class NoCompression(Stateless):
         return gradient.copy().view(np.uint8)
 
     def decode(self, payload: Bytes, out: Floats) -> None:
-        """Bit for bit what was sent."""
+        """Copy the sent values bit for bit."""
         out.view(np.uint8)[:] = payload
 
 

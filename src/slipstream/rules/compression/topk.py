@@ -32,16 +32,16 @@ from slipstream.rules import compression
 from slipstream.rules.compression import _positions as positions
 from slipstream.rules.compression._bits import MAX, Bytes, Floats
 
-START = 0.25
+WARMUP_FRACTION = 0.25
 """Share sent when a warm-up begins."""
-HEAD = 8
+HEADER_BYTES = 8
 """Bytes before the positions: k and the number of bytes of the positions, both uint32."""
 OPTIONS = ("feedback", "momentum", "warmup")
 
 
 @dataclass(frozen=True)
 class Settings:
-    """What a spec asks for."""
+    """The parsed options of a topk spec."""
 
     ratio: float
     values: str = "none"
@@ -52,8 +52,8 @@ class Settings:
     def count(self, size: int, steps: int) -> int:
         """k for a gradient of `size` elements after `steps` environment steps."""
         ratio = self.ratio
-        if ratio < START and steps < self.warmup:
-            ratio = START * (ratio / START) ** (max(0, steps) / self.warmup)
+        if ratio < WARMUP_FRACTION and steps < self.warmup:
+            ratio = WARMUP_FRACTION * (ratio / WARMUP_FRACTION) ** (max(0, steps) / self.warmup)
         return max(1, min(size, round(ratio * size)))
 
 
@@ -64,7 +64,7 @@ class TopK:
         self.settings, self.size = settings, size
         most = settings.count(size, 0)
         self.values = compression.make(settings.values, most, seed)
-        self.capacity = HEAD + positions.length(size, most) + self.values.capacity
+        self.capacity = HEADER_BYTES + positions.length(size, most) + self.values.capacity
         self.residual = np.zeros(size if settings.feedback else 0, np.float32)
         self.velocity = np.zeros(size if settings.momentum else 0, np.float32)
         self.magnitude = np.empty(size, np.float32)
@@ -101,15 +101,15 @@ class TopK:
 
     def decode(self, payload: Bytes, out: Floats) -> None:
         """Zeros but for the elements sent."""
-        k, size = (int(x) for x in payload[:HEAD].view(np.uint32))
-        where = positions.read(payload[HEAD : HEAD + size], len(out), k)
+        k, size = (int(x) for x in payload[:HEADER_BYTES].view(np.uint32))
+        where = positions.read(payload[HEADER_BYTES : HEADER_BYTES + size], len(out), k)
         value = np.empty(k, np.float32)
-        self.values.decode(payload[HEAD + size :], value)
+        self.values.decode(payload[HEADER_BYTES + size :], value)
         out[:] = 0
         out[where] = value
 
     def save(self) -> Saved:
-        """Residual, velocity, and the state of what sends the values (which has no arrays)."""
+        """Return the residual, the velocity, and the state of the values' compressor, which has no arrays."""
         return self.values.save()[0], {"residual": self.residual.copy(), "velocity": self.velocity.copy()}
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
@@ -137,7 +137,7 @@ def parse(argument: str, options: list[str]) -> partial[TopK]:
         parsed[field] = READ[field](value if equals else option)
     settings = Settings(**parsed)
     if settings.momentum and not settings.feedback:
-        raise ConfigError("compress: momentum of topk lives in what is kept, so it needs 'feedback=yes'")
+        raise ConfigError("compress: topk momentum requires error feedback, 'feedback=yes'")
     return partial(TopK, settings)
 
 
@@ -160,7 +160,7 @@ def feedback(text: str) -> bool:
 
 
 def momentum(text: str) -> float:
-    """From 0 to below 1."""
+    """Parse a momentum in [0, 1)."""
     return number("momentum", text, 0, 1 - 1e-9, "from 0 to below 1")
 
 

@@ -1,4 +1,4 @@
-"""What a run's algorithm and environment imply for its network, however that is computed."""
+"""Derives a run's network architecture from its algorithm and environment, for both compute paths."""
 
 from __future__ import annotations
 
@@ -6,31 +6,31 @@ from dataclasses import replace
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net, Run
-from slipstream.config.seeding import Role, seeds
-from slipstream.envs.core.goals import REACHED, WANTED, places_of_goals
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.goals import REACHED, WANTED, locate_goals
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.nets.relative_goals import RelativeGoals
 
 
-def by_value(run: Run) -> bool:
+def is_value_based(run: Run) -> bool:
     """Whether the algorithm is value-based and epsilon-greedy."""
     return find_algorithm(run.algorithm).by_value
 
 
-def weights_seed(run: Run) -> int:
+def derive_weights_seed(run: Run) -> int:
     """The seed of the initial weights."""
-    return int(seeds(run, Role.WEIGHTS).generate_state(1)[0])
+    return int(derive_seeds(run, Role.WEIGHTS).generate_state(1)[0])
 
 
-def architecture(run: Run, env: Description) -> Net:
-    """`run.net` with what follows from the algorithm and the observations.
+def resolve_architecture(run: Run, env: Description) -> Net:
+    """Complete `run.net` with the options that the algorithm and the observations imply.
 
     Raises:
         ConfigError: the algorithm does not fit the actions or the critic.
     """
     net = run.net
-    if by_value(run):
+    if is_value_based(run):
         if env.head.kind != "categorical":
             raise ConfigError(
                 f"algorithm: {run.algorithm!r} is value-based, so it needs a Discrete action space; this "
@@ -43,13 +43,13 @@ def architecture(run: Run, env: Description) -> Net:
     return replace(net, torso=env.torso) if net.parts and net.torso == "auto" and env.single_box else net
 
 
-def relative_goals(env: Description, mlp: bool) -> RelativeGoals:
-    """What gives a network the offset to its goal as an input.
+def make_relative_goals(env: Description, mlp: bool) -> RelativeGoals:
+    """Make the transform that gives a network the offset to its goal as an input.
 
     Raises:
         ConfigError: there is no such offset, or the torso is no `mlp`.
     """
-    both = places_of_goals(env) if env.goals else None
+    both = locate_goals(env) if env.goals else None
     if both is None or not mlp:
         raise ConfigError(
             "net.relative_goals: true is for a single, non-hierarchical agent with an MLP, which observes "

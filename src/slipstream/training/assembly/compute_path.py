@@ -9,47 +9,49 @@ from dataclasses import replace
 import numpy as np
 
 from slipstream.algos.compiled import GRADIENTS
-from slipstream.config.registry import defaults_of, find_algorithm, names
+from slipstream.config.registry import find_algorithm, get_defaults_name, names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
-from slipstream.nets.images import CONVOLUTIONS, image_like
+from slipstream.nets.images import CONVOLUTIONS, is_large_image
 from slipstream.nets.kernels import library
-from slipstream.nets.kernels.definitions import LOSSES, PACKAGE, edited
+from slipstream.nets.kernels.definitions import LOSSES, PACKAGE, find_edited_file
 from slipstream.nets.kernels.library import Library
 
 
-def kernels_of(run: Run) -> Library | None:
+def get_kernels(run: Run) -> Library | None:
     """The kernels, if the run uses them and this machine has them. The optimizer uses them under any network."""
-    return library.loaded() if run.kernels else None
+    return library.get_library() if run.kernels else None
 
 
 def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Library | str:
     """The kernels if they compute this run's network, or why torch does. Without `env`, by the options alone."""
-    if file := edited(run.algorithm):
+    if file := find_edited_file(run.algorithm):
         return f"{file} has been edited"
     if not run.kernels:
         return "kernels is false" if run.kernels is False else "the run is of a format without kernels"
     kernels = library.find()
     if isinstance(kernels, str):
         return f"there are no kernels: {kernels}"
-    if uncovered := _of_options(run, objects) or ("" if env is None else _of_environment(run, env)):
+    if uncovered := _find_uncovered_option(run, objects) or (
+        "" if env is None else _find_uncovered_env_feature(run, env)
+    ):
         return f"the kernels do not cover {uncovered}"
     return kernels
 
 
 def covers_original(run: Run) -> bool:
     """Whether the kernels would compute the run if its loss were not copied or edited; that keeps its schedule."""
-    return kernels_of(run) is not None and not _of_options(
-        replace(run, algorithm=defaults_of(run.algorithm)), UserObjects()
+    return get_kernels(run) is not None and not _find_uncovered_option(
+        replace(run, algorithm=get_defaults_name(run.algorithm)), UserObjects()
     )
 
 
 def is_modified(run: Run) -> bool:
     """Whether the run's loss or network is not one that Slipstream ships."""
-    return run.algorithm not in names("algorithm") or bool(edited(run.algorithm))
+    return run.algorithm not in names("algorithm") or bool(find_edited_file(run.algorithm))
 
 
-def patches(run: Run) -> list[str]:
+def list_patched_functions(run: Run) -> list[str]:
     """Warnings of functions of the loss that this program has replaced in their modules."""
     modules = (sys.modules.get(f"slipstream.{file.replace('/', '.')}") for file in LOSSES.get(run.algorithm, ()))
     return [
@@ -63,19 +65,19 @@ def patches(run: Run) -> list[str]:
     ]
 
 
-def described(path: Library | str) -> str:
-    """What `choose` gave, for the log."""
+def describe_compute_path(path: Library | str) -> str:
+    """Describe the result of `choose` for the log."""
     return f"computed by torch, as {path}" if isinstance(path, str) else f"computed by compiled kernels ({path.name})"
 
 
-def torso_of(run: Run, env: Description) -> str:
+def get_torso_name(run: Run, env: Description) -> str:
     """The name of the torso, which may depend on the observations."""
     if run.net.torso != "auto":
         return run.net.torso
-    return env.torso if run.net.parts else "nature" if image_like(env.shape) else "mlp"
+    return env.torso if run.net.parts else "nature" if is_large_image(env.shape) else "mlp"
 
 
-def _of_options(run: Run, objects: UserObjects) -> str:
+def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
     net, algorithm = run.net, find_algorithm(run.algorithm)
     by_values = algorithm.explore is not None
     uncovered = {
@@ -97,8 +99,8 @@ def _of_options(run: Run, objects: UserObjects) -> str:
     return next((name for name, applies in uncovered.items() if applies), "")
 
 
-def _of_environment(run: Run, env: Description) -> str:
-    torso = torso_of(run, env)
+def _find_uncovered_env_feature(run: Run, env: Description) -> str:
+    torso = get_torso_name(run, env)
     images = torso in CONVOLUTIONS
     uncovered = {
         "agents with different networks": len(env.groups) > 1,

@@ -14,14 +14,14 @@ from slipstream.config import arguments
 from slipstream.config.contracts import Critics
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import registry
 from slipstream.envs.core import generators, instances, module_state, registrations
 from slipstream.envs.core.infos import KeptInfo
-from slipstream.envs.core.spaces import Space, bounded, leaves
+from slipstream.envs.core.spaces import Space, find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
-from slipstream.envs.multi_agent.policy_mapping import joined
+from slipstream.envs.multi_agent.policy_mapping import join_action_spaces
 from slipstream.envs.multi_agent.rows import Agents, Seen
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
@@ -40,7 +40,7 @@ Described = Environment | Description
 def request(
     run: Run, objects: UserObjects, copies: int, sequence: np.random.SeedSequence, first: int = 0
 ) -> registry.Request:
-    """What the registry is asked for; `first`: `env_index` of the first environment, among those of the run."""
+    """Build the registry's request; `first` is the `env_index` of its first environment."""
     registrations.register(objects.registered)
     module_state.apply(objects.module_state)
     env = objects.env or run.env
@@ -48,7 +48,9 @@ def request(
         env=env,
         copies=copies,
         seeds=sequence,
-        kwargs={} if isinstance(env, instances.Instance) else arguments.joined(run.env_kwargs, objects.arguments),
+        kwargs={}
+        if isinstance(env, instances.Instance)
+        else arguments.join_arguments(run.env_kwargs, objects.arguments),
         failures=run.limits.max_env_failures,
         seen=Seen(run.policies, run.agent_id, run.net.critic == "central"),
         images_apart=bool(run.net.parts) and objects.torso is None and run.net.torso in ("auto", *TORSOS),
@@ -92,14 +94,14 @@ def make_environment(
     )
     if training and objects.stand_in is not None:
         asked = replace(asked, env=objects.stand_in, kwargs={})
-    family = registry.family_of(asked.env)
+    family = registry.find_family(asked.env)
     if family.copies is not None and run.copies > family.copies:
         raise ConfigError(
             f"copies: {run.copies}: a worker has one simulation of {family.name}; more --workers simulate more"
         )
     made: Environment = objects.opened or registry.make(asked)
     if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
-        generators.seed_copies(sequence, single_environments(made))
+        generators.seed_copies(sequence, list_single_environments(made))
     try:
         if training and made.copies != copies and family.copies is None:
             raise ConfigError(f"copies: {copies} is not the {made.copies} of the vectorized environment")
@@ -116,7 +118,7 @@ def make_environment(
     return made
 
 
-def single_environments(env: Environment) -> list[object]:
+def list_single_environments(env: Environment) -> list[object]:
     """The user's objects in a batch, where it is made of single ones."""
     return list(env.envs) if isinstance(env, Copies | Agents) else []
 
@@ -124,20 +126,20 @@ def single_environments(env: Environment) -> list[object]:
 def seed_worker(
     run: Run, objects: UserObjects, sequence: np.random.SeedSequence, env: Environment | None = None
 ) -> None:
-    """Give a worker process random numbers of its own: before it makes `env`, and after, as an import may seed them."""
+    """Seed a worker's global generators: before it makes `env`, and afterwards, as an import may reseed them."""
     if run.backend == "process" and run.revised_adapters and objects.opened is None:
-        generators.seed_process(sequence, *(() if env is None else (single_environments(env), objects.arguments)))
+        generators.seed_process(sequence, *(() if env is None else (list_single_environments(env), objects.arguments)))
 
 
-def description_of(run: Run, objects: UserObjects) -> Description:
+def get_description(run: Run, objects: UserObjects) -> Description:
     """The description that the run was given; without one, an environment is made for a moment."""
     if objects.description is not None:
         return describe(objects.description)
-    with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0))) as env:
+    with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))) as env:
         return describe(env)
 
 
-def indices(run: Run) -> dict[str, int]:
+def assign_env_indices(run: Run) -> dict[str, int]:
     """The first `env_index` of each user of environments; workers have those from 0."""
     if run.exclusive:
         return dict.fromkeys(("learners", "evaluation", "video", "end"), 0)
@@ -148,7 +150,7 @@ def indices(run: Run) -> dict[str, int]:
 
 
 def fit(run: Run, env: Any) -> None:
-    """Have an environment's observations and actions look as the run takes them; raises as `check_bounds`."""
+    """Adapt an environment's observations and actions to the run's options; raises as `check_bounds`."""
     if run.observation_offset:
         if isinstance(env, Agents) or len(run.observation_offset) != env.encoder.floats:
             raise ConfigError(
@@ -156,20 +158,20 @@ def fit(run: Run, env: Any) -> None:
                 f"single agent's observations in {run.env}"
             )
         env.encoder = replace(env.encoder, offset=run.observation_offset, scale=run.observation_scale)
-    critics = critics_of(run)
+    critics = describe_critics(run)
     if critics is None:
         return
     if isinstance(env, Agents):
         for decoder in env.decoders:
             check_bounds(run, decoder.head, decoder.space)
-        env.parts = tuple(replace(part, head=squashed(part.head, critics)) for part in env.parts)
-        env.head = joined(env.parts)
+        env.parts = tuple(replace(part, head=make_squashed_head(part.head, critics)) for part in env.parts)
+        env.head = join_action_spaces(env.parts)
     else:
         check_bounds(run, env.head, env.decoder.space)
-        env.head = squashed(env.head, critics)
+        env.head = make_squashed_head(env.head, critics)
 
 
-def critics_of(run: Run) -> Critics | None:
+def describe_critics(run: Run) -> Critics | None:
     """The Q-networks of continuous actions, where the algorithm has them."""
     made = find_algorithm(run.algorithm).critics
     return None if made is None else made(run.algo)
@@ -187,14 +189,14 @@ def check_bounds(run: Run, head: Head, space: Space) -> None:
             f"algorithm: {run.algorithm!r} needs continuous actions (a Box); those of {run.env} are "
             f"{head.kind} ({others}{', and dqn' if head.kind == 'categorical' else ''})"
         )
-    for leaf in leaves(space):
-        if isinstance(leaf, spaces.Box) and not bounded(leaf).all():
+    for leaf in list_leaves(space):
+        if isinstance(leaf, spaces.Box) and not find_bounded_components(leaf).all():
             raise ConfigError(
                 f"algorithm: {run.algorithm!r} needs actions with finite bounds, those of {run.env} are {leaf}; wrap "
                 "the environment in gymnasium.wrappers.TransformAction, or use a3c, ppo, impala or appo"
             )
 
 
-def squashed(head: Head, critics: Critics) -> Head:
-    """The same actions, as the policies of SAC, TD3 and TQC take them."""
+def make_squashed_head(head: Head, critics: Critics) -> Head:
+    """Return the head of the same action space for the policies of SAC, TD3 and TQC."""
     return Head("squashed" if critics.noise is None else "noisy", head.sizes)

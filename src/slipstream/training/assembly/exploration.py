@@ -22,7 +22,7 @@ from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, is_discrete
 from slipstream.exploration.ucb import UCB
 from slipstream.nets import distributions
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import AnyNetwork, Compiled
 
@@ -57,14 +57,14 @@ def make_exploration(run: Run, source: Described) -> Exploration:
 
 
 def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: int) -> Sample:
-    """How actions are sampled from the network's outputs."""
+    """Make the function that samples actions from the network's outputs."""
     sample = network.distribution.sample if isinstance(network, Compiled) else partial(distributions.sample, head)
     if find_algorithm(run.algorithm).explore is None:
         correlated = run.correlated_noise and head.kind in ("gaussian", "mixed")
         return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample) if correlated else sample
     return (
         EpsilonGreedy(head, envs, Q_TEMPERATURE * bool(run.teacher))
-        if by_value(run)
+        if is_value_based(run)
         else ActionNoise(head, envs, sample)
     )
 
@@ -74,7 +74,7 @@ def marks_revisits(run: Run, env: Description) -> bool:
     return run.explore == "rnd" and not run.has_replay and is_discrete(env.observation_space)
 
 
-def epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArray[np.float32]:
+def compute_epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArray[np.float32]:
     """Epsilon of each of `rows`, out of `total` in the run.
 
     A low-level policy acts at random only during the initial random steps. Otherwise noise would free it from walls,

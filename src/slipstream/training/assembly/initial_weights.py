@@ -1,4 +1,4 @@
-"""The weights that every run of a seed begins with, and what the store must know of its network."""
+"""Builds the initial weights of a seed, and describes their network for the store."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import numpy as np
 from slipstream.config.run import Run
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.rollout import Array, Environment
-from slipstream.training.assembly.architecture import weights_seed
+from slipstream.training.assembly.architecture import derive_weights_seed
 from slipstream.training.assembly.network import Compiled, FlatNetwork
 
 BACKGROUND_STEPS = 100
@@ -24,12 +24,12 @@ class Traits:
     decaying: tuple[tuple[int, int], ...]
 
 
-def _seen(run: Run, network: Compiled, env: Environment) -> Array:
+def _sample_observations(run: Run, network: Compiled, env: Environment) -> Array:
     """Observations of random play; an episode's first frame is often a title screen that no later one resembles.
 
     An environment that exists once, which may be a robot, is only reset; so is one in which a policy is fine-tuned.
     """
-    rng, (obs, mask) = np.random.default_rng(weights_seed(run)), env.reset()
+    rng, (obs, mask) = np.random.default_rng(derive_weights_seed(run)), env.reset()
     seen, uniform = [obs], np.zeros((len(obs), env.head.parameters), np.float32)
     for t in range(0 if run.exclusive or run.init else BACKGROUND_STEPS):
         step = env.step(network.distribution.sample(uniform, rng, mask))
@@ -39,39 +39,39 @@ def _seen(run: Run, network: Compiled, env: Environment) -> Array:
     return np.concatenate(seen)
 
 
-def density(run: Run, network: Compiled, env: Environment) -> float:
+def measure_density(run: Run, network: Compiled, env: Environment) -> float:
     """The fraction of the first convolution's windows that differ from the background in random play; 0 for an MLP."""
     if not isinstance(network, CompiledPolicy) or network.convolutions is None:
         return 0.0
-    seen = _seen(run, network, env)
+    seen = _sample_observations(run, network, env)
     if run.net.background:
         network.convolutions.set_background(seen)
-    return network.convolutions.density(seen)
+    return network.convolutions.measure_density(seen)
 
 
 def initialize(run: Run, flat: FlatNetwork, env: Environment, own_torso: bool = False) -> Traits:
     """Fill the weights; a CNN's background comes from the first observations. A torso of the user's keeps its own."""
-    traits = _orthogonal(run, flat, env)
-    rng, pieces = np.random.default_rng(weights_seed(run)), {piece.name: piece for piece in flat.pieces}
+    traits = _initialize_orthogonal(run, flat, env)
+    rng, pieces = np.random.default_rng(derive_weights_seed(run)), {piece.name: piece for piece in flat.pieces}
     for name, piece in () if run.net.orthogonal else pieces.items():
         weight = pieces.get(f"{name.rpartition('.')[0]}.weight")
         if weight is not None and weight.decays and not (own_torso and ("torso." in name or "encoder." in name)):
-            piece.of(flat.weights)[...] = rng.uniform(-1, 1, piece.shape) / np.sqrt(np.prod(weight.shape[1:]))
+            piece.view_in(flat.weights)[...] = rng.uniform(-1, 1, piece.shape) / np.sqrt(np.prod(weight.shape[1:]))
     return traits
 
 
-def _orthogonal(run: Run, flat: FlatNetwork, env: Environment) -> Traits:
+def _initialize_orthogonal(run: Run, flat: FlatNetwork, env: Environment) -> Traits:
     network = flat.network
     background = not run.normalize_observations and any(piece.name.endswith("background") for piece in flat.pieces)
     if isinstance(network, Compiled):
-        network.flat.initialize(weights_seed(run), network.initial_log_std)
+        network.flat.initialize(derive_weights_seed(run), network.initial_log_std)
         convolutions = network.convolutions if isinstance(network, CompiledPolicy) else None
         if convolutions is not None and background:
-            convolutions.set_background(_seen(run, network, env))
+            convolutions.set_background(_sample_observations(run, network, env))
         decaying = tuple((piece.offset, piece.end) for piece in flat.pieces if piece.decays)
         return Traits(mlp=convolutions is None, images=convolutions is not None, decaying=decaying)
 
-    from slipstream.nets.policy import decaying as decaying_of
+    from slipstream.nets.policy import list_weight_decay_spans as decaying_of
     from slipstream.nets.torsos import MLP, Joined
     from slipstream.training.assembly.torch_network import has_torso, show_first
 

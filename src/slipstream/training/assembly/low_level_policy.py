@@ -23,7 +23,7 @@ MOMENTS = "moments"
 
 
 def read(run: Run, directory: Path | None) -> Arrays:
-    """The parameters of the low level by name, and `moments`, the statistics of what it observes.
+    """Read the low level's parameters by name, and the statistics of its observations under `moments`.
 
     Raises:
         ConfigError: `run.hierarchy.lower` has no such level, or its options are incompatible with this run's.
@@ -33,8 +33,10 @@ def read(run: Run, directory: Path | None) -> Arrays:
         return checkpoint.read_part(file)[1]
     source = run.hierarchy.lower
     try:
-        loaded = checkpoint.policy_of(Path(source))
-        parts = checkpoint.newest(checkpoint.home(Path(source))).state["parts"]  # which a best policy has not
+        loaded = checkpoint.read_stored_policy(Path(source))
+        parts = checkpoint.load_newest(checkpoint.find_run_directory(Path(source))).state[
+            "parts"
+        ]  # which a best policy has not
     except ConfigError as e:
         raise ConfigError(f"{FIELD}: {e}") from None
     config = loaded.state["config"]
@@ -52,13 +54,13 @@ def read(run: Run, directory: Path | None) -> Arrays:
     weights, by_name = loaded.arrays["weights"], {}
     for one in (Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]):
         if _is_lower(one):
-            by_name[one.name] = one.of(weights)
+            by_name[one.name] = one.view_in(weights)
     size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the high level's are before them
     return by_name | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
 
 
 def put(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source: str) -> None:
-    """Give a policy's flat weights this low level.
+    """Copy a low-level policy into the flat weights.
 
     Raises:
         ConfigError: it is of another form.
@@ -69,20 +71,20 @@ def put(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source
     for name in here | there:
         if here.get(name) != there.get(name):
             raise ConfigError(
-                f"{FIELD}: the lower level of {source} has another form: {name} is {_said(there, name)}, here "
-                f"{_said(here, name)}; what it observes, its actions and the options of net must be the same"
+                f"{FIELD}: the lower level of {source} has another form: {name} is {_format_shape(there, name)}, here "
+                f"{_format_shape(here, name)}; what it observes, its actions and the options of net must be the same"
             )
     for piece in places:
-        piece.of(weights)[...] = level[piece.name]
+        piece.view_in(weights)[...] = level[piece.name]
 
 
 def keep(level: Arrays, directory: Path) -> None:
-    """Put it into a run's directory."""
+    """Save a low-level policy in a run's directory."""
     if not (directory / FILE).exists():
         checkpoint.write_part(directory / FILE, {}, level)
 
 
-def moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
+def load_moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
     """The statistics that a run begins with, whose parts have these sizes."""
     made, kept = np.zeros(sum(sizes)), level[MOMENTS]
     if len(kept):
@@ -95,7 +97,7 @@ def moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
 
 
 def begin(pieces: list[Piece]) -> int:
-    """Where the low level begins in a policy's flat weights; it is the last."""
+    """Return the offset of the low level, which is the last network, in the flat weights."""
     return next(piece.offset for piece in pieces if _is_lower(piece))
 
 
@@ -103,5 +105,5 @@ def _is_lower(piece: Piece) -> bool:
     return piece.name.startswith(f"members.1_{LOWER}.")
 
 
-def _said(shapes: dict[str, tuple[int, ...]], name: str) -> str:
+def _format_shape(shapes: dict[str, tuple[int, ...]], name: str) -> str:
     return str(list(shapes[name])) if name in shapes else "missing"

@@ -20,8 +20,8 @@ from slipstream.nets.pieces import Piece
 from slipstream.rollout import Array, Forward
 from slipstream.store.optimizer import TargetUpdate
 from slipstream.training.assembly import compute_path
-from slipstream.training.assembly.architecture import architecture, relative_goals
-from slipstream.training.assembly.environment import Described, critics_of
+from slipstream.training.assembly.architecture import make_relative_goals, resolve_architecture
+from slipstream.training.assembly.environment import Described, describe_critics
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import Network
@@ -40,41 +40,43 @@ class FlatNetwork:
     pieces: list[Piece]
     run: Run
 
-    def acting(self) -> tuple[Forward, Forward]:
+    def make_acting_functions(self) -> tuple[Forward, Forward]:
         """The functions for the distribution parameters and for the values of one step."""
         if isinstance(self.network, Compiled):
             return self.network.act, self.network.value
-        from slipstream.nets.acting import compiled_forward, forward_for
+        from slipstream.nets.acting import forward_for, make_compiled_forward
 
         if not self.run.autograd:
-            from slipstream.compat.numpy_acting import numpy_forward
+            from slipstream.compat.numpy_acting import make_numpy_forward
 
-            return forward_for(self.network, numpy_forward)
-        if kernels := compute_path.kernels_of(self.run):
-            return forward_for(self.network, partial(compiled_forward, kernels, self.weights))
+            return forward_for(self.network, make_numpy_forward)
+        if kernels := compute_path.get_kernels(self.run):
+            return forward_for(self.network, partial(make_compiled_forward, kernels, self.weights))
         return forward_for(self.network)
 
 
-def flat_network(run: Run, objects: UserObjects, source: Described, on_device: bool = False) -> FlatNetwork:
+def make_flat_network(run: Run, objects: UserObjects, source: Described, on_device: bool = False) -> FlatNetwork:
     """The run's network, to be filled with weights. `on_device`: they are copied to the run's device."""
     env = describe(source)
     path = compute_path.choose(run, objects, env)
     if isinstance(path, Library) and not (on_device and run.device != "cpu"):
-        network = compiled_network(path, run, env)
+        network = make_compiled_network(path, run, env)
         return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
     from slipstream.nets.device import select_device
-    from slipstream.nets.policy import flatten, pieces
+    from slipstream.nets.policy import flatten, locate_parameters
     from slipstream.training.assembly.torch_network import make_network
 
     module = make_network(run, objects, env)
-    return FlatNetwork(module, *flatten(module, on_device and select_device(run.device)), pieces(module)[0], run)
+    return FlatNetwork(
+        module, *flatten(module, on_device and select_device(run.device)), locate_parameters(module)[0], run
+    )
 
 
-def compiled_network(library: Library, run: Run, env: Description) -> Compiled:
+def make_compiled_network(library: Library, run: Run, env: Description) -> Compiled:
     """The network of a run that the kernels cover; its weights are 0."""
-    net, (group,), critics = architecture(run, env), env.groups, critics_of(run)
-    net = replace(net, torso=compute_path.torso_of(run, env))
-    relative = relative_goals(env, net.torso == "mlp") if net.relative_goals else None
+    net, (group,), critics = resolve_architecture(run, env), env.groups, describe_critics(run)
+    net = replace(net, torso=compute_path.get_torso_name(run, env))
+    relative = make_relative_goals(env, net.torso == "mlp") if net.relative_goals else None
     if critics is not None:
         return CompiledActorCritic(library, group.shape, group.head, net, critics, relative)
     if net.critic == "auto":
@@ -89,7 +91,7 @@ def magnet_update(run: Run) -> float | None:
 
 
 def target_update(run: Run) -> TargetUpdate | None:
-    """How the target network follows the online one (see `SharedOptimizer`), where the algorithm has one."""
+    """Return the update schedule of the target network (see `SharedOptimizer`), if the algorithm has one."""
     if (tau := magnet_update(run)) is not None:
         return lambda since: tau
     rule: Callable[..., float] | None = find_algorithm(run.algorithm).target_update

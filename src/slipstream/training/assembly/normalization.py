@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 
 from slipstream.config.run import Run
-from slipstream.envs.core.goals import places_of_goals
+from slipstream.envs.core.goals import locate_goals
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import Normalizer, Normalizers
-from slipstream.training.assembly.environment import Described, critics_of
+from slipstream.training.assembly.environment import Described, describe_critics
 from slipstream.training.assembly.exploration import make_exploration
 
 
@@ -21,30 +21,30 @@ def make_normalizer(run: Run, source: Described) -> Normalizer | Normalizers:
         raise ConfigError(f"normalize_observations: the observations are {what}, scaled by 255 instead")
     options = env.shape, run.normalize_observations, run.normalize_rewards, run.algo.gamma, run.normalize_epsilon
     invariant, whole = run.unit_invariant, bool(run.whole_signal)
-    support = critics.support if (critics := critics_of(run)) is not None else 0.0
+    support = critics.support if (critics := describe_critics(run)) is not None else 0.0
     if env.team is not None:
         network, frozen = np.array(env.team.network), run.hierarchy.frozen
         return Normalizers(
             *options[:-1], network, run.normalize_epsilon, frozen, invariant=invariant, whole=whole, support=support
         )
     # the achieved goal takes the place of the desired one
-    alike = places_of_goals(env) if env.relabels and relabels(run) else None
+    alike = locate_goals(env) if env.relabels and uses_hindsight(run) else None
     if run.net.relative_goals:  # otherwise the offset would not be 0 at the goal
-        alike = places_of_goals(env)
+        alike = locate_goals(env)
     return Normalizer(*options, alike, invariant=invariant, whole=whole, support=support)
 
 
-def relabels(run: Run) -> bool:
+def uses_hindsight(run: Run) -> bool:
     """Whether the run uses hindsight experience replay (HER) where the environment has goals."""
     return run.replay.hindsight != "none" if run.has_replay else bool(getattr(run.algo, "hindsight", 0))
 
 
-def moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
+def get_moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
     """Sizes of the parts of a slot's moments: observations, rewards, each of every network."""
-    return (*normalizer_sizes(make_normalizer(run, env)), *make_exploration(run, env).sizes)
+    return (*get_normalizer_sizes(make_normalizer(run, env)), *make_exploration(run, env).sizes)
 
 
-def normalizer_sizes(n: Normalizer | Normalizers) -> tuple[int, ...]:
-    """The first of `moment_sizes`, which are the normalizer's."""
+def get_normalizer_sizes(n: Normalizer | Normalizers) -> tuple[int, ...]:
+    """The first of `get_moment_sizes`, which are the normalizer's."""
     count = len(n.each) if isinstance(n, Normalizers) else 1
     return tuple(s for s in (n.obs_size // count, (n.size - n.obs_size) // count) for _ in range(count) if s)

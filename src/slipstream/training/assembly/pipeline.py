@@ -8,8 +8,8 @@ import numpy as np
 
 from slipstream.config.registry import find_algorithm, find_sampler
 from slipstream.config.run import Run
-from slipstream.config.seeding import Role, seeds
-from slipstream.envs.core.goals import goals_in, goals_of
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.core.goals import find_goals, make_goals
 from slipstream.envs.description import describe
 from slipstream.envs.wrappers import hierarchy
 from slipstream.errors import ConfigError
@@ -19,7 +19,7 @@ from slipstream.experience.hindsight_rollouts import HindsightRollouts
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
-from slipstream.experience.replay_buffer.buffer import ReplayBuffer, row_of
+from slipstream.experience.replay_buffer.buffer import ReplayBuffer, describe_row
 from slipstream.experience.replay_buffer.demonstrations import Demonstrations
 from slipstream.experience.replay_buffer.hindsight import Hindsight
 from slipstream.experience.replay_buffer.hindsight_levels import LevelsHindsight
@@ -27,26 +27,26 @@ from slipstream.experience.replay_buffer.hindsight_sampling import HindsightSamp
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
-from slipstream.rollout import Environment, Rollout, Shapes, aligned, shapes
+from slipstream.rollout import Environment, Rollout, Shapes, allocate_aligned, get_rollout_shapes
 from slipstream.store.parameters import Store
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_sampler, marks_revisits
 from slipstream.training.assembly.network import AnyNetwork, Compiled
-from slipstream.training.assembly.normalization import moment_sizes, relabels
+from slipstream.training.assembly.normalization import get_moment_sizes, uses_hindsight
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.worker_context import WorkerContext
 
 RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]
 
 
-def rollout_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
+def get_ring_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
     """The arrays of a rollout in an actor's ring, and the frames stacked in an observation."""
     env = describe(source)
     stack = stack_of(env, run.normalize_observations)
     dtype = np.float32 if run.normalize_observations else env.dtype
     behaviour = not run.has_replay
     columns = run.columns * env.agents
-    made = shapes(
+    made = get_rollout_shapes(
         env,
         run.algo.rollout_steps,
         columns,
@@ -59,25 +59,25 @@ def rollout_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Sha
     return made, stack
 
 
-def buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
-    """What a row of the replay buffer holds, and the frames stacked in an observation."""
-    arrays, stack = rollout_shapes(run, env, policy)
-    return row_of(arrays, stack, env.head.choices), stack
+def describe_buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
+    """Return the arrays of a replay buffer row, and the number of frames in an observation."""
+    arrays, stack = get_ring_shapes(run, env, policy)
+    return describe_row(arrays, stack, env.head.choices), stack
 
 
-def inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
-    """The arrays of what a collector asks of the inference server, and of the answer."""
+def get_inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
+    """Return the array shapes of a request to the inference server and of its response."""
     dtype = np.float32 if run.normalize_observations else env.dtype
-    return inference_client.shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
+    return inference_client.get_mailbox_shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
 
 
 def make_sink(run: Run, store: Store, env: Described, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
     """An actor's end of its ring, or of the replay buffer."""
-    arrays, stack = rollout_shapes(run, env, policy)
+    arrays, stack = get_ring_shapes(run, env, policy)
     if not run.has_replay:
         return RolloutRing(store, actor, arrays, stack)
-    memory = ReplayBuffer(store, buffer_row(run, env, policy)[0], stack)
-    return Inserter(run, memory, actor, {name: aligned(*form) for name, form in arrays.items()})
+    memory = ReplayBuffer(store, describe_buffer_row(run, env, policy)[0], stack)
+    return Inserter(run, memory, actor, {name: allocate_aligned(*form) for name, form in arrays.items()})
 
 
 def make_source(
@@ -85,20 +85,20 @@ def make_source(
 ) -> RolloutQueue | ReplayBatches:
     """The learner's end of all rings, or of the replay buffer."""
     run, index, incarnation = context.run, context.index, context.incarnation
-    rng = np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, index, incarnation)))
-    sizes = moment_sizes(run, env)
+    rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.ACTIONS, index, incarnation)))
+    sizes = get_moment_sizes(run, env)
     if run.has_replay:
         planar = isinstance(policy, Compiled) or run.device != "cpu"
-        memory = ReplayBuffer(store, *buffer_row(run, env, policy), planar=planar)
+        memory = ReplayBuffer(store, *describe_buffer_row(run, env, policy), planar=planar)
         sampler = find_sampler(run.replay.kind).Sampler(memory.cells, run.replay)
-        transforms = tuple(_batch_transforms(context, env, memory))
+        transforms = tuple(_make_batch_transforms(context, env, memory))
         return ReplayBatches(run, store, memory, sampler, rng, sizes=sizes, index=index, transforms=transforms)
-    arrays, stack = rollout_shapes(run, env, policy)
+    arrays, stack = get_ring_shapes(run, env, policy)
     return SCHEDULES[run.split.schedule](run, store, arrays, stack, env.shape, sizes=sizes, rng=rng)
 
 
-def _batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
-    """What changes the batches from the replay buffer, in order."""
+def _make_batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuffer) -> Iterator[Transform]:
+    """Make the transforms of batches from the replay buffer, in their order."""
     run, described = context.run, describe(env)
     if (her := make_her(run, env, buffer)) is not None:
         yield HindsightSampling(her, run.replay.moved, run.replay.filtered)
@@ -114,18 +114,18 @@ def _batch_transforms(context: WorkerContext, env: Described, buffer: ReplayBuff
         )
 
 
-def rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normalizers) -> list[RolloutTransform]:
-    """What changes a rollout before its gradients are computed, in order."""
+def make_rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normalizers) -> list[RolloutTransform]:
+    """Make the transforms that a rollout passes before its gradients are computed, in their order."""
     her = make_rollout_her(run, env)
     if her is None:
         return []
 
-    def normalized(rollout: Rollout, rng: np.random.Generator) -> Rollout:  # goals are relabelled in raw units
+    def normalize_rollout(rollout: Rollout, rng: np.random.Generator) -> Rollout:  # goals are relabelled in raw units
         obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])
         normalizer.observations(obs, out=obs)
         return rollout
 
-    return [her, normalized] if normalizer.obs else [her]
+    return [her, normalize_rollout] if normalizer.obs else [her]
 
 
 def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None:
@@ -134,7 +134,7 @@ def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None
     if kind == "none":
         return None
     levels = env if isinstance(env, hierarchy.Levels) else None
-    goals = goals_of(env) if levels is None else goals_in(levels.level.all, levels.level.env)
+    goals = find_goals(env) if levels is None else make_goals(levels.level.all, levels.level.env)
     if goals is None:
         if kind != "auto":
             raise ConfigError(
@@ -166,7 +166,7 @@ def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
     times = 0 if run.has_replay else getattr(run.algo, "hindsight", 0)
     if not times:
         return None
-    goals = goals_of(env)
+    goals = find_goals(env)
     if goals is None:
         raise ConfigError(
             f"algo.hindsight: {times} is for goal-conditioned environments, whose observations are a Dict with "
@@ -193,19 +193,21 @@ def normalizes_late(run: Run) -> bool:
         run.processes.joint_batch and find_algorithm(run.algorithm).prepare is not None
     )
     normalizes = run.unit_invariant and (run.normalize_observations or run.normalize_rewards)
-    return parts and normalizes and not relabels(run) and run.explore != "counts"  # those add to normalized rewards
+    return (
+        parts and normalizes and not uses_hindsight(run) and run.explore != "counts"
+    )  # those add to normalized rewards
 
 
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
     """A collector of one worker; `number` tells it from the worker's other collector."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
-    act, value = policy.flat.acting()
+    act, value = policy.flat.make_acting_functions()
     if run.explore == "ucb" and not isinstance(network, Compiled):  # the ensemble's members, too
-        from slipstream.nets.acting import torch_forward
+        from slipstream.nets.acting import make_torch_forward
 
-        act = torch_forward(network, whole=True)[0]
+        act = make_torch_forward(network, whole=True)[0]
     key = (context.index, context.incarnation, *((number,) if number else ()))
-    deferred = run.has_replay or relabels(run)  # the learner normalizes
+    deferred = run.has_replay or uses_hindsight(run)  # the learner normalizes
     sampler = make_sampler(run, network, env.head, envs)
     selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
     return Collector(
@@ -214,7 +216,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         act=act,
         value=value,
         selector=selector,
-        rng=np.random.Generator(np.random.PCG64(seeds(run, Role.ACTIONS, *key))),
+        rng=np.random.Generator(np.random.PCG64(derive_seeds(run, Role.ACTIONS, *key))),
         state_size=network.state_size,
         normalizer=policy.normalizer,
         row=context.row,

@@ -1,4 +1,4 @@
-"""What a policy file holds of a run, and the run that a policy file stands for."""
+"""Converts between a run and the contents of a policy file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.registry import find_algorithm, names, short_name
+from slipstream.config.registry import find_algorithm, names, shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
@@ -21,8 +21,8 @@ from slipstream.errors import ConfigError
 from slipstream.nets.pieces import Piece
 from slipstream.rollout import Array
 from slipstream.store.policy_file import OPTIONS, PolicyFile
-from slipstream.training.assembly.environment import critics_of
-from slipstream.training.assembly.user_objects import environment_given, places
+from slipstream.training.assembly.environment import describe_critics
+from slipstream.training.assembly.user_objects import locate_callables, resolve_environment
 
 # Names that only select an environment of an installed library; any other with a colon may import a module.
 REGISTERED = re.compile(
@@ -30,19 +30,21 @@ REGISTERED = re.compile(
 )
 
 
-def contents(run: Run, objects: UserObjects, pieces: list[Piece], weights: Array, moments: Array) -> PolicyFile:
+def collect_policy_contents(
+    run: Run, objects: UserObjects, pieces: list[Piece], weights: Array, moments: Array
+) -> PolicyFile:
     """The policy of a run, without its description and its counts."""
     config = run_to_dict(run)
-    options = {name: config[name] for name in OPTIONS} | _built_in(run)
+    options = {name: config[name] for name in OPTIONS} | _find_equivalent_algorithm(run)
     custom = run.net.torso if not run.net.torso.isalnum() else ""
     options["net"]["torso"] = "auto" if custom else run.net.torso
     options["hierarchy"] |= {"lower": "", "frozen": False}
     if objects.torso is not None:
-        custom = places(objects)["torso"]["defined"]
+        custom = locate_callables(objects)["torso"]["defined"]
     stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())
     return PolicyFile(
         options,
-        weights={piece.name: piece.of(weights).copy() for piece in pieces},
+        weights={piece.name: piece.view_in(weights).copy() for piece in pieces},
         moments=moments.copy(),
         env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
         env_kwargs=config["env_kwargs"] if stored else None,
@@ -50,12 +52,12 @@ def contents(run: Run, objects: UserObjects, pieces: list[Piece], weights: Array
     )
 
 
-def _built_in(run: Run) -> Json:
-    """For a custom algorithm: the built-in one that has the same network and acts in the same way."""
+def _find_equivalent_algorithm(run: Run) -> Json:
+    """Find the built-in algorithm with the same network and the same way of acting as a custom one."""
     if run.algorithm in names("algorithm"):
         return {}
     algo: Json = {"gamma": run.algo.gamma}
-    if (critics := critics_of(run)) is not None:
+    if (critics := describe_critics(run)) is not None:
         if critics.support:
             shape = {"critic_hidden": list(critics.hidden or run.net.hidden), "atoms": critics.quantiles}
             return {"algorithm": "xqc", "algo": algo | shape | {"critics": critics.count, "support": critics.support}}
@@ -72,7 +74,7 @@ def _built_in(run: Run) -> Json:
 
 
 class NotIncluded:
-    """In the place of an environment that a policy file names but does not make."""
+    """A placeholder for an environment that a policy file names but cannot make."""
 
     def __init__(self, path: Path, name: str) -> None:
         self.path, self.__name__ = path, name
@@ -94,12 +96,14 @@ def run_of(file: PolicyFile, path: Path, env: object, torso: Callable[..., Any] 
         raise ConfigError(f"{path} has the custom torso {file.custom_torso!r}; give it as torso= in Python")
     name = str(file.env)
     by_name = file.env_kwargs is not None and REGISTERED.fullmatch(name) and not factories.is_file(name)
-    options = {**file.options, "env": name if by_name else short_name(name.replace(":", ".")), "workers": 1}
+    options = {**file.options, "env": name if by_name else shorten_name(name.replace(":", ".")), "workers": 1}
     try:
         run = run_from_dict(options | ({"env_kwargs": file.env_kwargs} if by_name else {}))
     except ConfigError as e:
         raise ConfigError(f"{path}: {e}") from None
-    given = registry.find(env) if isinstance(env, str) else environment_given(env, borrow=bool(run.exclusive))
+    given = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=bool(run.exclusive))
     if given is not None and given != run.env:  # the arguments were those of the other environment
         run = replace(run, env_kwargs={})
-    return run, UserObjects(given or (None if by_name else NotIncluded(path, name)), torso, registrations.own())
+    return run, UserObjects(
+        given or (None if by_name else NotIncluded(path, name)), torso, registrations.list_user_registrations()
+    )

@@ -7,18 +7,18 @@ from slipstream.store.layout import Snapshot
 from slipstream.training.assembly import low_level_policy
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.exploration import make_exploration
-from slipstream.training.assembly.network import AnyNetwork, flat_network, magnet_update, target_update
+from slipstream.training.assembly.network import AnyNetwork, magnet_update, make_flat_network, target_update
 from slipstream.training.assembly.normalization import make_normalizer
 
 
 class PolicyCopy:
-    """What a pull fills: `snapshot.weights` is the memory that `network` computes with."""
+    """A process's copy of the policy. A pull fills `snapshot.weights`, on which `network` computes."""
 
     def __init__(self, run: Run, objects: UserObjects, env: Described, learns: bool) -> None:
         """`learns`: gradients are made too, with a target network where the algorithm has one."""
-        self.flat = flat_network(run, objects, env, learns)
+        self.flat = make_flat_network(run, objects, env, learns)
         self.network, weights, self.gradient = self.flat.network, self.flat.weights, self.flat.gradient
-        target = flat_network(run, objects, env, learns) if learns and target_update(run) is not None else None
+        target = make_flat_network(run, objects, env, learns) if learns and target_update(run) is not None else None
         follower = None if target is None else target.network
         self.target: AnyNetwork | None = follower if magnet_update(run) is None else None
         self.magnets = () if follower is self.target else (follower,)  # for `prepare`, where the loss gets a target

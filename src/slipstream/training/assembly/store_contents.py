@@ -13,50 +13,64 @@ import numpy as np
 from gymnasium import spaces
 from numpy.typing import NDArray
 
-from slipstream.config.checks import unused
+from slipstream.config.checks import list_unused_options
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.envs.board_games import rows as boards
-from slipstream.envs.board_games.programs import program
+from slipstream.envs.board_games.programs import make_program
 from slipstream.envs.core import instances, module_state
-from slipstream.envs.core.fingerprint import fingerprint
-from slipstream.envs.core.goals import REACHED, WANTED, GoalFunction, goals_of, info_needed, outermost
+from slipstream.envs.core.fingerprint import compute_fingerprint
+from slipstream.envs.core.goals import (
+    REACHED,
+    WANTED,
+    GoalFunction,
+    find_goals,
+    find_needed_info,
+    find_outermost_method,
+)
 from slipstream.envs.core.infos import KeptInfo
 from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
-from slipstream.envs.core.spaces import is_image, leaves
+from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent import rows as agents
-from slipstream.envs.space_changes import space_changes
+from slipstream.envs.space_changes import list_space_changes
 from slipstream.envs.turn_based.alternating import Alternating
-from slipstream.envs.turn_based.rows import Turns, players_of
+from slipstream.envs.turn_based.rows import Turns, count_players
 from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ConfigError, one_line, reading
+from slipstream.errors import ConfigError, explain_read_errors, format_one_line
 from slipstream.experience import inference_client
 from slipstream.experience.replay_buffer import demonstrations
+from slipstream.experience.replay_buffer.buffer import count_buffer_bytes as memory_size
 from slipstream.experience.replay_buffer.buffer import describe
-from slipstream.experience.replay_buffer.buffer import size as memory_size
-from slipstream.experience.rollout_queue import slot_bytes
+from slipstream.experience.rollout_queue import count_slot_bytes
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Environment
 from slipstream.store.layout import Layout
-from slipstream.store.optimizer import state_layout
+from slipstream.store.optimizer import get_state_layout
 from slipstream.training.assembly import compute_path, low_level_policy
-from slipstream.training.assembly.environment import critics_of, make_environment
+from slipstream.training.assembly.environment import describe_critics, make_environment
 from slipstream.training.assembly.fine_tuning import source, transfer
 from slipstream.training.assembly.initial_weights import initialize
-from slipstream.training.assembly.network import AnyNetwork, flat_network, target_update
-from slipstream.training.assembly.normalization import moment_sizes, relabels
-from slipstream.training.assembly.pipeline import buffer_row, inference_shapes, make_rollout_her, rollout_shapes
-from slipstream.training.assembly.updates import exchanged_sums, make_compressor, step_size_of, weight_decay
+from slipstream.training.assembly.network import AnyNetwork, make_flat_network, target_update
+from slipstream.training.assembly.normalization import get_moment_sizes, uses_hindsight
+from slipstream.training.assembly.pipeline import (
+    describe_buffer_row,
+    get_inference_shapes,
+    get_ring_shapes,
+    make_rollout_her,
+)
+from slipstream.training.assembly.updates import count_exchanged_sums, get_weight_decay, make_compressor, step_size_of
 
 
-def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tuple[Layout, NDArray[np.float32], Json]:
-    """What the store must hold, the first weights, and a description of the parts.
+def plan_store(
+    run: Run, objects: UserObjects, directory: Path | None = None
+) -> tuple[Layout, NDArray[np.float32], Json]:
+    """Return the store's layout, the initial weights, and a description of the run's parts.
 
     `directory` is the run's, where it keeps its demonstrations.
     """
@@ -64,16 +78,16 @@ def layout(run: Run, objects: UserObjects, directory: Path | None = None) -> tup
         from slipstream.nets import device
 
         device.find_device(run.device)
-    with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
-        return _layout(run, objects, env, directory)
+    with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
+        return _build_layout(run, objects, env, directory)
 
 
-def _layout(
+def _build_layout(
     run: Run, objects: UserObjects, env: Environment, directory: Path | None
 ) -> tuple[Layout, NDArray[np.float32], Json]:
     check_opponents(run, env)
     make_rollout_her(run, env)
-    flat = flat_network(run, objects, env)
+    flat = make_flat_network(run, objects, env)
     policy, places, weights, traits = (
         flat.network,
         flat.pieces,
@@ -84,9 +98,9 @@ def _layout(
     if run.init:
         trained = source.read(run.init, directory)
         started = transfer.put_weights(trained, run, description.describe(env), flat)
-        with reading(f"init: {run.init} has no valid spaces"):
-            before = description.stored({"environment": trained.description})
-        warnings += space_changes(before, description.describe(env)) if before is not None else []
+        with explain_read_errors(f"init: {run.init} has no valid spaces"):
+            before = description.read_description({"environment": trained.description})
+        warnings += list_space_changes(before, description.describe(env)) if before is not None else []
         if directory is not None and not (directory / source.FILE).exists():
             trained.write(directory / source.FILE)
     if run.hierarchy.lower:
@@ -97,7 +111,7 @@ def _layout(
     notes = keep_info(run, env)
     if run.stagger and not isinstance(env, Copies):
         warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
-    taken, left = (one_line(", ".join(names)) for names in module_state.apply(objects.module_state))
+    taken, left = (format_one_line(", ".join(names)) for names in module_state.apply(objects.module_state))
     if taken:
         notes.append(f"the workers take {taken} from this program; only env_kwargs are stored with the run")
     if left:
@@ -111,30 +125,30 @@ def _layout(
             "train the new code, and this program evaluates the old; reload the module, or restart the program"
         )
     if isinstance(batch := env.batch if isinstance(env, FirstOfBatch) else env, Native) and not batch.declares_mode:
-        warnings += [UNDECLARED_MODE] * registry.family_of(objects.env or run.env).wraps
+        warnings += [UNDECLARED_MODE] * registry.find_family(objects.env or run.env).wraps
     described = description.describe(env)
     goals = described.goals or bool(run.hierarchy.every)
     path = compute_path.choose(run, objects, described)
     if compute_path.is_modified(run):
-        notes.append(compute_path.described(path))
-    elif run.kernels and compute_path.kernels_of(run) is None:
-        notes.append(f"this run is slower than it could be: {compute_path.described(path)}")
+        notes.append(compute_path.describe_compute_path(path))
+    elif run.kernels and compute_path.get_kernels(run) is None:
+        notes.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")
     if isinstance(path, Library) and (file := find_edited_update_path()):
         notes.append(f"every update is made in Python, as {file} has been edited")
     parts: Json = {
         "environment": described.to_dict(),
-        "fingerprint": _fingerprint(run, objects, env),
+        "fingerprint": _fingerprint_environment(run, objects, env),
         "observations": {"shape": list(env.shape), "dtype": str(env.dtype)},
         "actions": {"kind": env.head.kind, "sizes": list(env.head.sizes)},
         "parameters": sum(int(np.prod(p.shape)) for p in places),
         "pieces": [[p.name, list(p.shape), p.offset] for p in places],
-        "moment_sizes": moment_sizes(run, env),
-        "kernels": compute_path.kernels_of(run) is not None,
+        "moment_sizes": get_moment_sizes(run, env),
+        "kernels": compute_path.get_kernels(run) is not None,
         "compiled": isinstance(path, Library),
-        "path": compute_path.described(path) + f"; torch learns on {run.device}" * (run.device != "cpu"),
+        "path": compute_path.describe_compute_path(path) + f"; torch learns on {run.device}" * (run.device != "cpu"),
         "init": started,
-        "said": [*scaled(run, described), *notes, *shortened(run)],
-        "ignored": [*unused(run, traits.mlp, env.head.deviations > 0, traits.images, goals), *warnings],
+        "said": [*describe_scaling(run, described), *notes, *describe_shortened_episodes(run)],
+        "ignored": [*list_unused_options(run, traits.mlp, env.head.deviations > 0, traits.images, goals), *warnings],
     }
     if isinstance(env, agents.Agents):
         parts["agents"] = env.names
@@ -147,7 +161,7 @@ def _layout(
             check_demonstrations(run, env)
             if directory is not None:
                 demonstrations.keep(run.replay.demonstrations, directory, described.encoder, described.decoder)
-        row, stack = buffer_row(run, env, policy)
+        row, stack = describe_buffer_row(run, env, policy)
         rows = run.replay_rows // env.agents
         if rows < run.least_rows:
             least = run.least_rows * env.agents * run.worker_count * run.copies
@@ -155,13 +169,13 @@ def _layout(
                 f"replay.capacity: {run.replay.capacity} is too small for {env.agents} agents in each of {run.copies} "
                 f"copies of {run.worker_count} actors: the minimum is {least}"
             )
-        replay = rows, memory_size(row, run.worker_count, rows, sum(moment_sizes(run, env)))
+        replay = rows, memory_size(row, run.worker_count, rows, sum(get_moment_sizes(run, env)))
         parts["memory"] = describe(row, stack)
     replicas = run.worker_count if run.update_rule.replicated else 0
-    networks, projected = policy.beginnings, (critics := critics_of(run)) is not None and critics.support
+    networks, projected = policy.beginnings, (critics := describe_critics(run)) is not None and critics.support
     made = Layout(
         weights=len(weights),
-        optimizer=state_layout(
+        optimizer=get_state_layout(
             run.algo.optimizer,
             len(weights),
             run.rule_options,
@@ -169,24 +183,24 @@ def _layout(
             replicas,
             by_kl=step_size_of(run) is not None,
         ),
-        moments=sum(moment_sizes(run, env)),
+        moments=sum(get_moment_sizes(run, env)),
         workers=run.worker_count + len(run.processes.hubs),
         offers=run.update_rule.meets,
         in_place=run.update_rule.in_place,
         checksums=run.check_reads,
-        uplink=_uplink(run, len(weights)),
-        rollouts=_ring(run, env, policy),
+        uplink=_plan_uplink(run, len(weights)),
+        rollouts=_plan_ring(run, env, policy),
         replay=replay,
-        questions=run.halves * inference_client.size(inference_shapes(run, env, policy))
+        questions=run.halves * inference_client.count_mailbox_bytes(get_inference_shapes(run, env, policy))
         if run.split.inference == "server"
         else 0,
         pieces=tuple(p.offset for p in places) if len(places) <= 1000 else (),
         learners=run.replay.learners,
         replicas=replicas,
         resting=policy.resting,
-        decaying=traits.decaying if weight_decay(run) else (),
+        decaying=traits.decaying if get_weight_decay(run) else (),
         kept=run.slots_per_actor if run.processes.topology is Topology.ROUNDS else 0,
-        sums=exchanged_sums(run, len(networks)),
+        sums=count_exchanged_sums(run, len(networks)),
         networks=networks if len(networks) > 1 else (),
         unit_columns=tuple(
             (p.offset, *p.shape) for p in places if projected and p.name.split(".")[-2:-1] == ["weights"]
@@ -195,46 +209,46 @@ def _layout(
     return made, weights, parts
 
 
-def _fingerprint(run: Run, objects: UserObjects, env: Environment) -> str | None:
+def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:
     """The checksum of an environment that may be the user's own code."""
-    if not registry.family_of(objects.env or run.env).wraps:
+    if not registry.find_family(objects.env or run.env).wraps:
         return None
     own = [env.env] if isinstance(env, Native) else getattr(env, "envs", None)
-    return fingerprint(own[0], callable(objects.env)) if own else None
+    return compute_fingerprint(own[0], callable(objects.env)) if own else None
 
 
 def keep_info(run: Run, env: Environment) -> list[str]:
-    """Have an environment keep the `info` that HER passes to its `compute_reward`; returns what to say about it.
+    """Make an environment keep the `info` that HER passes to `compute_reward`, and return notes for the user.
 
     Raises:
         ConfigError: it has goals that HER cannot relabel.
     """
-    if not relabels(run):
+    if not uses_hindsight(run):
         return []
-    if isinstance(env, Levels) and run.hindsight_info and info_needed(env.level.env):
+    if isinstance(env, Levels) and run.hindsight_info and find_needed_info(env.level.env):
         return ["compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"]
-    if isinstance(env, Copies) and goals_of(env) is not None and run.hindsight_info:
-        shapes = info_needed(env.envs[0])
+    if isinstance(env, Copies) and find_goals(env) is not None and run.hindsight_info:
+        shapes = find_needed_info(env.envs[0])
         env.kept_info = KeptInfo(shapes, env.copies) if shapes else None
     return []
 
 
-def reward_model(run: Run, objects: UserObjects) -> bytes:
+def copy_reward_model(run: Run, objects: UserObjects) -> bytes:
     """A copy of a closed environment for learners to call `compute_reward` on, where the real one exists once.
 
     Raises:
         ConfigError: its `compute_reward` needs the open environment.
     """
-    rows: Any = make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0))
+    rows: Any = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))
     with closing(rows):
         env = rows.level.env if isinstance(rows, Levels) else rows.envs[0]
         obs, _ = env.reset(seed=0)
         info = {key: np.zeros(shape) for key, shape in objects.description.info.items()}
         arguments = obs[REACHED], obs[WANTED], info
-        expected = cast(GoalFunction, outermost(env, "compute_reward"))(*arguments)
+        expected = cast(GoalFunction, find_outermost_method(env, "compute_reward"))(*arguments)
     try:
-        data = instances.snapshot(env, hollow=True)
-        if cast(GoalFunction, outermost(instances.copy_of(data), "compute_reward"))(*arguments) == expected:
+        data = instances.pickle_environment(env, hollow=True)
+        if cast(GoalFunction, find_outermost_method(instances.copy_of(data), "compute_reward"))(*arguments) == expected:
             return data
         why = "it gives another reward"
     except Exception as e:
@@ -245,36 +259,36 @@ def reward_model(run: Run, objects: UserObjects) -> bytes:
     )
 
 
-def first_moments(run: Run, parts: Json, directory: Path | None = None) -> NDArray[np.float64]:
-    """The statistics that a run begins with, after `layout` has described its parts."""
+def make_initial_moments(run: Run, parts: Json, directory: Path | None = None) -> NDArray[np.float64]:
+    """The statistics that a run begins with, after `plan_store` has described its parts."""
     if run.init:
-        return transfer.moments(
+        return transfer.transfer_moments(
             source.read(run.init, directory), run, parts["moment_sizes"], len(parts.get("networks", [0]))
         )
     sizes = tuple(parts["moment_sizes"])
     return (
-        low_level_policy.moments(low_level_policy.read(run, directory), sizes)
+        low_level_policy.load_moments(low_level_policy.read(run, directory), sizes)
         if run.hierarchy.lower
         else np.zeros(sum(sizes))
     )
 
 
-def scaled(run: Run, env: description.Description) -> list[str]:
-    """What becomes of observations before the network sees them, in words; nothing where they stay as they are."""
+def describe_scaling(run: Run, env: description.Description) -> list[str]:
+    """Describe how observations are scaled for the network, if they are."""
     if env.images_apart:
         return ["images among the observations go through convolutions, the rest through an MLP"]
     if env.dtype == np.uint8:
         return [f"observations {tuple(env.shape)} are bytes: the network sees them divided by 255"]
     space = env.observation_space
-    if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, leaves(space))):
+    if env.team is None and isinstance(space, spaces.Dict | spaces.Tuple) and any(map(is_image, list_leaves(space))):
         return ["images among the observations are divided by 255, and joined to the rest as numbers"]
     if run.normalize_observations and not run.unit_invariant:  # else the derived configuration says so
         return ["observations are normalized by their running mean and deviation"]
     return []
 
 
-def shortened(run: Run) -> list[str]:
-    """That the returns of training are not those of whole episodes, where it is so."""
+def describe_shortened_episodes(run: Run) -> list[str]:
+    """Explain that training returns do not cover whole episodes, if that is so."""
     said = f"returns and successes are of episodes cut off after {run.time_limit} steps; evaluations play whole ones"
     return [said] if run.time_limit else []
 
@@ -292,7 +306,7 @@ def check_opponents(run: Run, env: Environment) -> None:
         )
     if run.self_play == "mirror":
         return
-    if not isinstance(env, boards.Boards | Turns) or env.head.kind != "categorical" or players_of(env) < 2:
+    if not isinstance(env, boards.Boards | Turns) or env.head.kind != "categorical" or count_players(env) < 2:
         raise ConfigError(
             f"self_play: {run.self_play!r} is for games of two players or more with discrete moves, "
             f"which {run.env} is not"
@@ -307,11 +321,11 @@ def check_opponents(run: Run, env: Environment) -> None:
             continue
         if isinstance(env, Turns | Alternating):
             raise ConfigError(f"pool.anchors: {anchor!r} cannot play {run.env}; only random can")
-        program(anchor, env.game, np.random.default_rng(0), "pool.anchors")
+        make_program(anchor, env.game, np.random.default_rng(0), "pool.anchors")
 
 
 def check_demonstrations(run: Run, env: Environment) -> None:
-    """Reject demonstrations where single steps of one agent are not what is learned from.
+    """Reject demonstrations unless the run learns from single transitions of one agent.
 
     Raises:
         ConfigError: says why not.
@@ -325,7 +339,7 @@ def check_demonstrations(run: Run, env: Environment) -> None:
         raise ConfigError(f"{said}actions without parts, those of {run.env} are {env.decoder.space}")
 
 
-def _uplink(run: Run, size: int) -> tuple[int, int, int]:
+def _plan_uplink(run: Run, size: int) -> tuple[int, int, int]:
     """Messages a worker may have on the way to the server, bytes of each gradient, weights sent with it."""
     if not run.update_rule.served:
         return 0, 0, 0
@@ -335,9 +349,9 @@ def _uplink(run: Run, size: int) -> tuple[int, int, int]:
     return options.under_way(run.worker_count), capacity, size if options.delay_compensation != "none" else 0
 
 
-def _ring(run: Run, env: Environment, policy: AnyNetwork) -> tuple[int, int]:
+def _plan_ring(run: Run, env: Environment, policy: AnyNetwork) -> tuple[int, int]:
     """Rollouts in an actor's ring, and bytes of one."""
     if not run.processes.has_learner or run.has_replay:
         return 0, 0
-    shapes, _ = rollout_shapes(run, env, policy)
-    return run.slots_per_actor, slot_bytes(shapes, sum(moment_sizes(run, env)))
+    shapes, _ = get_ring_shapes(run, env, policy)
+    return run.slots_per_actor, count_slot_bytes(shapes, sum(get_moment_sizes(run, env)))

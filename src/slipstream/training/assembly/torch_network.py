@@ -12,14 +12,19 @@ from slipstream.envs.description import Description, describe
 from slipstream.nets import compiled_lstm
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM, Accelerator
-from slipstream.nets.kernels.definitions import edited
+from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.policy import Policy, initialize
 from slipstream.nets.torsos import MLP, remember_background
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import architecture, by_value, relative_goals, weights_seed
-from slipstream.training.assembly.compute_path import kernels_of
-from slipstream.training.assembly.environment import Described, critics_of
+from slipstream.training.assembly.architecture import (
+    derive_weights_seed,
+    is_value_based,
+    make_relative_goals,
+    resolve_architecture,
+)
+from slipstream.training.assembly.compute_path import get_kernels
+from slipstream.training.assembly.environment import Described, describe_critics
 
 GENERATOR = threading.RLock()  # torch has one for all threads
 
@@ -27,15 +32,15 @@ GENERATOR = threading.RLock()  # torch has one for all threads
 def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
     """The run's network, with the weights every run of this seed begins with; or the networks of its agents."""
     with GENERATOR, torch.random.fork_rng(devices=[]):  # a torso of the user's draws from it
-        return _seeded(run, objects, describe(source))
+        return _build_seeded_network(run, objects, describe(source))
 
 
-def _seeded(run: Run, objects: UserObjects, env: Description) -> Network:
-    seed, net = weights_seed(run), architecture(run, env)
+def _build_seeded_network(run: Run, objects: UserObjects, env: Description) -> Network:
+    seed, net = derive_weights_seed(run), resolve_architecture(run, env)
     torch.default_generator.manual_seed(seed)  # `torch.manual_seed` would seed the devices too
     parts = env.groups
-    quantiles = getattr(run.algo, "quantiles", 0) if by_value(run) else 0
-    critics = critics_of(run)
+    quantiles = getattr(run.algo, "quantiles", 0) if is_value_based(run) else 0
+    critics = describe_critics(run)
     kinds = env.encoder.parts if env.team is None else None
     each: dict[str, Policy] = {}
     for part in parts:
@@ -56,22 +61,22 @@ def _seeded(run: Run, objects: UserObjects, env: Description) -> Network:
             )
     for i, one in enumerate(each.values()):
         initialize(one, seed + i)
-        one.learning(False)
-        for core in one.modules() if net.fast_lstm and not edited() else ():
+        one.set_training_mode(False)
+        for core in one.modules() if net.fast_lstm and not find_edited_file() else ():
             if isinstance(core, LSTM):
                 core.accelerator = _choose_accelerator(run)
         if net.relative_goals:
             for torso in (one.torso, one.value_torso or one.torso):
-                torso.relative = relative_goals(env, isinstance(torso, MLP))
+                torso.relative = make_relative_goals(env, isinstance(torso, MLP))
     return MultiPolicy(each, env.shape, env.head) if len(each) > 1 else each[parts[0].name]
 
 
 def _choose_accelerator(run: Run) -> Accelerator | None:
     if run.autograd:
-        return compiled_lstm.accelerate if kernels_of(run) else None
+        return compiled_lstm.run_lstm if get_kernels(run) else None
     from slipstream.compat import lstm_backprop
 
-    return lstm_backprop.accelerate
+    return lstm_backprop.run_lstm
 
 
 def has_torso(policy: Network, *kinds: type) -> bool:
@@ -84,5 +89,5 @@ def show_first(policy: Network, obs: Array) -> None:
     """Set the CNNs' backgrounds from the first observations of an episode."""
     each = policy.each if isinstance(policy, MultiPolicy) else [policy]
     for one, mine in zip(each, policy.networks(obs[None]), strict=True):
-        seen = policy.seen(one, obs[mine]) if isinstance(policy, MultiPolicy) else obs
+        seen = policy.select_features(one, obs[mine]) if isinstance(policy, MultiPolicy) else obs
         remember_background(one, torch.from_numpy(np.ascontiguousarray(seen)))

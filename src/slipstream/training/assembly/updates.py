@@ -1,4 +1,4 @@
-"""How the gradients of a run become new weights: compressor, optimizer and update rule."""
+"""Assembles the path from gradients to new weights: compressor, optimizer and update rule."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ from functools import partial
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.nets.kernels.optimizer import CompiledArithmetic
 from slipstream.rules import Rule, compression
 from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.step_size import StepSize
-from slipstream.training.assembly.compute_path import kernels_of
+from slipstream.training.assembly.compute_path import get_kernels
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import target_update
-from slipstream.training.assembly.normalization import moment_sizes
+from slipstream.training.assembly.normalization import get_moment_sizes
 
 
 def make_compressor(run: Run, worker: int, incarnation: int, size: int) -> compression.Compressor | None:
-    """What a worker compresses its gradients with, or None."""
+    """Make a worker's gradient compressor, or return None without compression."""
     if run.compress == "none":
         return None
-    return compression.make(run.compress, size, seeds(run, Role.COMPRESSION, worker, incarnation))
+    return compression.make(run.compress, size, derive_seeds(run, Role.COMPRESSION, worker, incarnation))
 
 
 def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOptimizer:
-    """The optimizer over the store's slots; `sizes` are the run's `moment_sizes`."""
-    a, kernels = run.algo, kernels_of(run)
+    """The optimizer over the store's slots; `sizes` are the run's `get_moment_sizes`."""
+    a, kernels = run.algo, get_kernels(run)
     return SharedOptimizer(
         store,
         a.optimizer,
@@ -36,7 +36,7 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         moment_sizes=sizes,
         options=run.rule_options,
         target_update=target_update(run),
-        weight_decay=weight_decay(run),
+        weight_decay=get_weight_decay(run),
         arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
         max_norm=a.max_gradient_norm if run.processes.joint_batch else None,
         by_kl=step_size_of(run),
@@ -49,18 +49,18 @@ def step_size_of(run: Run) -> StepSize | None:
     return StepSize(desired) if desired else None
 
 
-def rate_factor(run: Run, store: Store) -> float:
+def get_rate_factor(run: Run, store: Store) -> float:
     """The present factor of the scheduled learning rate."""
     by_kl = step_size_of(run)
     return 1.0 if by_kl is None else by_kl.factor(store.current)
 
 
-def weight_decay(run: Run) -> float:
+def get_weight_decay(run: Run) -> float:
     """The decoupled weight decay of SAC, TD3 and TQC; other algorithms apply their own."""
     return float(getattr(run.algo, "weight_decay", 0.0)) if find_algorithm(run.algorithm).critics else 0.0
 
 
-def exchanged_sums(run: Run, networks: int) -> int:
+def count_exchanged_sums(run: Run, networks: int) -> int:
     """`Layout.sums`: three for each network and minibatch, and for the whole batch; see `ppo.advantage_sums`."""
     if not run.processes.joint_batch or find_algorithm(run.algorithm).prepare is None:
         return 2 if step_size_of(run) else 0
@@ -71,5 +71,5 @@ def make_rule(run: Run, store: Store, env: Described) -> Rule:
     """The run's update rule over this handle of the store."""
     algorithm = find_algorithm(run.algorithm)
     rate = partial(algorithm.learning_rate, run.algo, horizon=run.total_steps)
-    rule: Rule = run.update_rule.Rule(store, make_optimizer(run, store, moment_sizes(run, env)), rate)
+    rule: Rule = run.update_rule.Rule(store, make_optimizer(run, store, get_moment_sizes(run, env)), rate)
     return rule

@@ -1,4 +1,4 @@
-"""What a run was given in Python, found again by later commands: environment, torso, registrations, arguments."""
+"""Stores and restores a run's Python objects: environment, torso, registrations and arguments."""
 
 from __future__ import annotations
 
@@ -18,14 +18,16 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.core import instances, module_state, registrations
-from slipstream.errors import ConfigError, brief
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.store import checkpoint
 
 EnvFactory = Callable[..., Any]
 FILE = "given.json"  # in a run's directory: where its callables are
 
 
-def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> str | EnvFactory | None:
+def resolve_environment(
+    env: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False
+) -> str | EnvFactory | None:
     """An environment as the registry takes it: a name as it is, an object or `lambda: env` as an `Instance`.
 
     Raises:
@@ -34,7 +36,7 @@ def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bo
     if env is None or isinstance(env, str | instances.Instance):
         return env
     instances.refuse_vectorized(env)
-    existing = env if instances.is_instance(env) else instances.behind(env, kwargs or {})
+    existing = env if instances.is_instance(env) else instances.find_captured_environment(env, kwargs or {})
     if existing is not None:
         if kwargs:
             instances.Instance(existing, borrow=True)(**kwargs)
@@ -48,10 +50,14 @@ def environment_given(env: Any, kwargs: dict[str, Any] | None = None, borrow: bo
     return env  # type: ignore[no-any-return]
 
 
-def user_objects_of(env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False) -> UserObjects:
-    """What a new run is given: callables, and the environments that this process has registered."""
-    factory = None if isinstance(env, str) else environment_given(env, kwargs, borrow)
-    return UserObjects(factory, torso, registrations.own(), module_state=module_state.capture(factory or env))
+def collect_user_objects(
+    env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False
+) -> UserObjects:
+    """Collect a new run's callables, and the environments that this process has registered."""
+    factory = None if isinstance(env, str) else resolve_environment(env, kwargs, borrow)
+    return UserObjects(
+        factory, torso, registrations.list_user_registrations(), module_state=module_state.capture(factory or env)
+    )
 
 
 def find_unsendable(objects: UserObjects, **others: object) -> str:
@@ -67,36 +73,36 @@ def find_unsendable(objects: UserObjects, **others: object) -> str:
 
 
 def capture_modules(run: Run, objects: UserObjects) -> None:
-    """Note the settings in the modules of a resumed run's environment, as they are now."""
+    """Capture the current module settings of a resumed run's environment."""
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
     objects.module_state = module_state.capture(env)
 
 
-def separated(run: Run, objects: UserObjects) -> Run:
+def separate_large_arguments(run: Run, objects: UserObjects) -> Run:
     """The run with large and unstorable arguments of its environment moved to `objects`."""
     moved: Json = {name: arguments.separate(getattr(run, name), objects.arguments, name) for name in KWARGS}
     return replace(run, **moved)
 
 
-def places(made: UserObjects) -> dict[str, Json]:
-    """Of the environment and the torso that were given: how to import each, and where it is defined."""
-    return {name: _place(thing) for name in ("env", "torso") if (thing := getattr(made, name)) is not None}
+def locate_callables(made: UserObjects) -> dict[str, Json]:
+    """Return the import path and the place of definition of the given environment and torso."""
+    return {name: _locate_callable(thing) for name in ("env", "torso") if (thing := getattr(made, name)) is not None}
 
 
-def _place(thing: Any) -> Json:
+def _locate_callable(thing: Any) -> Json:
     if isinstance(thing, Remembered):
         return thing.place
     if isinstance(thing, str):
         return {"import": thing, "defined": thing, "name": True}
     if isinstance(thing, instances.Instance):
         return {"import": None, "defined": f"a {thing} object"}
-    return dict(zip(("import", "defined"), registrations.place_of(thing), strict=True))
+    return dict(zip(("import", "defined"), registrations.locate_definition(thing), strict=True))
 
 
 def write_user_objects(directory: Path, made: UserObjects, run: Run | None = None) -> None:
-    """Leave in a run's directory where its callables are, what it had registered, and its large arguments."""
+    """Save the locations of a run's callables, its registrations and its large arguments in its directory."""
     registrations.write(directory, made.registered)
-    if told := places(made):
+    if told := locate_callables(made):
         checkpoint.write_file(directory / FILE, json.dumps(told).encode())
     for name in KWARGS if run is not None else ():
         for path, data in arguments.files(getattr(run, name), made.arguments, directory).items():
@@ -120,7 +126,7 @@ class Remembered:
         if self.place["import"]:
             module, _, path = self.place["import"].rpartition(":")
             with suppress(ConfigError, AttributeError):
-                return functools.reduce(getattr, path.split("."), factories.module_of(module, path))
+                return functools.reduce(getattr, path.split("."), factories.import_env_module(module, path))
         flag = ", or `--env FILE.py:NAME` on the command line" if self.option == "env" else ""
         raise ConfigError(
             f"{self.directory}: was trained with {self.option}={self.place['defined']}, which cannot be imported here; "
@@ -131,15 +137,15 @@ class Remembered:
         return self.target()(*args, **kwargs)
 
 
-def remembered(directory: Path, option: str, place: Json) -> Any:
-    """What `places` has written down, as `UserObjects` holds it."""
+def restore_callables(directory: Path, option: str, place: Json) -> Any:
+    """Restore a callable from the result of `locate_callables`, in the form that `UserObjects` holds."""
     return place["import"] if place.get("name") else Remembered(directory, option, place)
 
 
-def stored_user_objects(
+def load_user_objects(
     run: str | os.PathLike[str], env: object = None, torso: EnvFactory | None = None, once: bool = False
 ) -> UserObjects:
-    """What a run was given when it was trained.
+    """Load the Python objects with which a run was trained.
 
     Args:
         run: its directory, a checkpoint in it, or the result of `train`, which knows it by itself.
@@ -150,38 +156,40 @@ def stored_user_objects(
     Raises:
         ConfigError: the run was trained with a torso that cannot be imported; says where it was.
     """
-    directory = checkpoint.home(Path(run))
+    directory = checkpoint.find_run_directory(Path(run))
     known = getattr(run, "given", None) or UserObjects()
     registrations.read(directory)
-    env = registry.find(env) if isinstance(env, str) else environment_given(env, borrow=once)
-    made = UserObjects(env or known.env, torso or known.torso, registrations.own(), dict(known.arguments))
+    env = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=once)
+    made = UserObjects(
+        env or known.env, torso or known.torso, registrations.list_user_registrations(), dict(known.arguments)
+    )
     made.controller = known.controller
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
-        told = {n: {"import": None, "defined": "a callable"} for n in _callables(directory)}
+        told = {n: {"import": None, "defined": "a callable"} for n in _read_callable_names(directory)}
     if made.env is None and "env" in told:
-        made.env = remembered(directory, "env", told["env"])
+        made.env = restore_callables(directory, "env", told["env"])
     if made.torso is None and "torso" in told:
         made.torso = Remembered(directory, "torso", told["torso"]).target()
     return made
 
 
-def with_arguments(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
+def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:
     """The run with `kwargs` over its `env_kwargs`; `objects` gets the values of those that are in `directory`."""
     if kwargs is not None and not isinstance(kwargs, dict):
-        raise ConfigError(f"env_kwargs: {brief(kwargs)} is not a dictionary")
+        raise ConfigError(f"env_kwargs: {abbreviate_value(kwargs)} is not a dictionary")
     if kwargs and isinstance(objects.env, instances.Instance):
         objects.env(**kwargs)
     if kwargs:
-        run = separated(replace(run, env_kwargs={**run.env_kwargs, **kwargs}), objects)
+        run = separate_large_arguments(replace(run, env_kwargs={**run.env_kwargs, **kwargs}), objects)
     for name in KWARGS:
         lacking = {k: v for k, v in getattr(run, name).items() if getattr(v, "key", None) not in objects.arguments}
-        objects.arguments |= arguments.read(checkpoint.home(directory), lacking)
+        objects.arguments |= arguments.read(checkpoint.find_run_directory(directory), lacking)
     return run
 
 
-def _callables(directory: Path) -> list[str]:
+def _read_callable_names(directory: Path) -> list[str]:
     """The names of a run's Python objects, in the format that stored only names."""
     try:
         parts = json.loads((directory / "parts.json").read_text(encoding="utf-8"))

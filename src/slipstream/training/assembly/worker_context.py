@@ -17,12 +17,12 @@ from slipstream.store.layout import Snapshot
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
 
-MOST_BAD = 100  # rollouts with NaN that are kept
+MAX_SAVED_BAD_ROLLOUTS = 100  # rollouts with NaN that are kept
 
 
 @dataclass
 class WorkerContext:
-    """One incarnation of one worker.
+    """The run, identity and resources of one incarnation of a worker.
 
     Attributes:
         run: what to do.
@@ -69,8 +69,8 @@ class WorkerContext:
             self.log("warning", f"environment failed: {failure}", version=rollout.version)
         return mark
 
-    def not_finite(self, why: str, snapshot: Snapshot, arrays: dict[str, Any]) -> None:
-        """Keep what gave NaN or Inf, and give up if there was too much of it in a row.
+    def report_non_finite(self, why: str, snapshot: Snapshot, arrays: dict[str, Any]) -> None:
+        """Save the data that produced NaN or Inf, and raise after too many such results in a row.
 
         Raises:
             RunFailed: `limits.max_nonfinite` is exceeded.
@@ -81,7 +81,7 @@ class WorkerContext:
         file = self.directory / "bad" / f"worker{self.index}-{self.incarnation}-rollout{self.rollouts}.npz"
         try:
             file.parent.mkdir(exist_ok=True)
-            if len(list(file.parent.iterdir())) < MOST_BAD:
+            if len(list(file.parent.iterdir())) < MAX_SAVED_BAD_ROLLOUTS:
                 np.savez_compressed(file, weights=snapshot.weights, **arrays)
         except OSError as e:
             self.log("warning", f"could not save the rollout: {e}")
@@ -91,6 +91,6 @@ class WorkerContext:
             raise RunFailed(f"{int(row[Counter.NONFINITE_IN_A_ROW])} gradients in a row were not finite. {said}")
 
 
-def arrays_of(rollout: object) -> dict[str, Any]:
+def get_arrays(rollout: object) -> dict[str, Any]:
     """The arrays of a rollout or batch, by name."""
     return {k: v for k, v in vars(rollout).items() if isinstance(v, np.ndarray)}

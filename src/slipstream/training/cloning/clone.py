@@ -13,21 +13,21 @@ import torch
 from slipstream.config.cloning import LOG_STD, Q_TEMPERATURE
 from slipstream.config.files import FORMAT, run_to_dict
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description
 from slipstream.experience.normalizer import Normalizer
 from slipstream.nets.imitation import Examples, compute_cloning_loss, compute_outputs, split_outputs
 from slipstream.nets.policy import Policy as Network
-from slipstream.nets.policy import flatten, pieces
+from slipstream.nets.policy import flatten, locate_parameters
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
-from slipstream.store.running_stats import stats_of
-from slipstream.training.assembly.architecture import by_value
+from slipstream.store.running_stats import compute_moments
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.assembly.normalization import make_normalizer, moment_sizes
-from slipstream.training.assembly.policy_contents import contents
+from slipstream.training.assembly.normalization import get_moment_sizes, make_normalizer
+from slipstream.training.assembly.policy_contents import collect_policy_contents
 from slipstream.training.assembly.torch_network import make_network, show_first
 from slipstream.training.trained.policy import Policy
 
@@ -46,22 +46,22 @@ class Clone:
         network, normalizer = make_network(run, objects, env).eval(), make_normalizer(run, env)
         assert isinstance(network, Network)
         assert isinstance(normalizer, Normalizer)
-        self.network, self.normalizer, self.moments = network, normalizer, np.zeros(sum(moment_sizes(run, env)))
+        self.network, self.normalizer, self.moments = network, normalizer, np.zeros(sum(get_moment_sizes(run, env)))
         self.weights, self.gradient = flatten(network)
-        self.rng, self.fitted = np.random.default_rng(seeds(run, Role.CLONING, 0)), False
+        self.rng, self.fitted = np.random.default_rng(derive_seeds(run, Role.CLONING, 0)), False
 
     def fit(self, examples: Examples, updates: int) -> None:
         """Fit the policy to the examples' raw actions, by Adam with a cosine schedule and decoupled weight decay."""
         if self.normalizer.obs:
-            statistics = self.normalizer.adjusted(stats_of(examples.obs.reshape(len(examples.obs), -1)))
+            statistics = self.normalizer.adjust_statistics(compute_moments(examples.obs.reshape(len(examples.obs), -1)))
             statistics[[0, *range(1 + self.normalizer.features, len(statistics))]] *= STATISTICS_WEIGHT
             self.moments[: len(statistics)] = statistics
             self.normalizer.use(self.moments)
         elif self.env.images and not self.fitted:
             show_first(self.network, examples.obs[:1])
         self.fitted, decay = True, np.zeros_like(self.weights)
-        for piece in pieces(self.network)[0]:
-            piece.of(decay)[...] = WEIGHT_DECAY * (piece.decays and piece.name.startswith(("torso.", "pi.")))
+        for piece in locate_parameters(self.network)[0]:
+            piece.view_in(decay)[...] = WEIGHT_DECAY * (piece.decays and piece.name.startswith(("torso.", "pi.")))
         mean, square = np.zeros((2, len(self.weights)), np.float32)  # torch.optim would import torch's compiler
         for update in range(1, updates + 1):
             HEARTBEAT.get()()
@@ -105,10 +105,12 @@ class Clone:
             params = self._compute_outputs(kept, np.arange(most)[:, None])
             scale = self._find_logit_scale(params, torch.from_numpy(kept.mask))
             for logits in (self.network.pi.weight, self.network.pi.bias, params.T):
-                logits[: self.env.head.choices] *= scale * (Q_TEMPERATURE if by_value(self.run) else 1)
+                logits[: self.env.head.choices] *= scale * (Q_TEMPERATURE if is_value_based(self.run) else 1)
         with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
             room, saved = Path(place), self._save_policy()
-            file = contents(self.run, self.objects, pieces(self.network)[0], self.weights, self.moments)
+            file = collect_policy_contents(
+                self.run, self.objects, locate_parameters(self.network)[0], self.weights, self.moments
+            )
             replace(file, description=self.env.to_dict(), steps=self.run.cloning_steps).write(room / source.FILE)
             checkpoint.write_part(room / source.EXAMPLES_FILE, {}, vars(replace(kept, target=params.numpy())))
             (room / "checkpoints").mkdir()

@@ -10,7 +10,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
 from slipstream.nets.imitation import Examples
 from slipstream.rollout import Array
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.cloning.clone import Clone
 from slipstream.training.trained.policy import Policy
 
@@ -56,7 +56,7 @@ class Dagger:
         if self.policy is None:
             return None
         self.policy.state, self.policy.starts = episode.hidden_state, np.zeros(1, bool)
-        action = self.policy.choose(obs, by_value(self.run), mask)  # with the noise that RL will have
+        action = self.policy.choose(obs, is_value_based(self.run), mask)  # with the noise that RL will have
         episode.hidden_state = np.array(self.policy.state)
         return action
 

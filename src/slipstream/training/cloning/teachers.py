@@ -1,4 +1,4 @@
-"""What a clone learns from: the controller in environments of the run, or a log. torch is imported only to clone."""
+"""The teachers of a clone: the controller in the run's environments, or a log. torch is imported only to clone."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.controllers import Controller, is_controller
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description, describe
@@ -68,7 +68,7 @@ class LabelledEnvironment:
     """One environment whose every state the controller labels."""
 
     def __init__(self, run: Run, objects: UserObjects, index: int) -> None:
-        seed_worker(run, objects, sequence := seeds(run, Role.CLONING, 2, index))
+        seed_worker(run, objects, sequence := derive_seeds(run, Role.CLONING, 2, index))
         self.env, self.total = make_environment(run, objects, 1, sequence, training=True, first=index), 0.0
         try:
             self.controller = ControllerPlayer(get_controller(run, objects), self.env, np.random.default_rng(sequence))
@@ -78,7 +78,7 @@ class LabelledEnvironment:
 
     def begin(self) -> tuple[Description, LabelledState]:
         """Reset it."""
-        return describe(self.env), self._label(*self.env.reset(), True, None)
+        return describe(self.env), self._label_state(*self.env.reset(), True, None)
 
     def advance(self, action: Array | None) -> LabelledState:
         """Execute a raw action, or else the controller's."""
@@ -88,9 +88,9 @@ class LabelledEnvironment:
         self.total += float(step.reward[0])
         if (step.terminated[0] or step.truncated[0]) and (step.lost is None or not step.lost[0]):
             step, total = step if step.starts[0] else self.env.step(self.label), self.total
-        return self._label(step.obs, step.mask, bool(step.starts[0]), total)
+        return self._label_state(step.obs, step.mask, bool(step.starts[0]), total)
 
-    def _label(self, obs: Array, mask: Array | None, starts: bool, total: float | None) -> LabelledState:
+    def _label_state(self, obs: Array, mask: Array | None, starts: bool, total: float | None) -> LabelledState:
         if starts:
             self.controller.reset()
             self.total = 0.0
@@ -103,13 +103,13 @@ class LabelledEnvironment:
 
 
 def clone_teacher(run: Run, objects: UserObjects) -> Generator[dict[str, bytes], None, None]:
-    """In a worker process: clone what `init` names, and yield the files of `Clone.finish`."""
+    """Clone the teacher that `init` names, and yield the files of `Clone.finish`. This runs in a worker process."""
     from slipstream.nets.imitation import Examples
     from slipstream.training.cloning.clone import Clone
     from slipstream.training.cloning.dagger import Dagger
 
     if run.teacher == "log":
-        with closing(make_environment(run, objects, 1, seeds(run, Role.CLONING, 2), training=True)) as env:
+        with closing(make_environment(run, objects, 1, derive_seeds(run, Role.CLONING, 2), training=True)) as env:
             described = describe(env)
         obs, action, starts = read_logged_actions(run, described)
         examples = Examples(obs, np.ones((len(obs), described.head.choices), bool), starts, action)

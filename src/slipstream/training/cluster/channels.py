@@ -15,27 +15,27 @@ from slipstream.config.values import Json
 from slipstream.experience.replay_buffer.buffer import HEAD, STEPS, TURNS, open_replay
 from slipstream.experience.replay_buffer.flags import WAITS
 from slipstream.rollout import Array
-from slipstream.store.layout import LINE, Layout
+from slipstream.store.layout import CACHE_LINE, Layout
 from slipstream.store.parameters import Store
 
 
 class Channel(Protocol):
-    """What one worker sends."""
+    """The stream of one worker's output from its node to the run."""
 
     def state(self) -> Any:
-        """Where it stands, which `begin` consumes on another node."""
+        """Return the channel's position, from which `begin` continues on another node."""
 
     def begin(self, state: Any) -> None:
         """A worker continues here."""
 
-    def new(self) -> Any:
-        """What was sent since the last time, with its size as `nbytes`; None: nothing."""
+    def read_new(self) -> Any:
+        """Return the output since the last call, with its size as `nbytes`, or None."""
 
     def put(self, new: Any) -> None:
-        """Make what was sent on the node known here."""
+        """Write a node's output into this store."""
 
     def done(self) -> int:
-        """How far the output has been consumed."""
+        """Return the position up to which the output has been consumed."""
 
     @property
     def pending(self) -> bool:
@@ -49,38 +49,38 @@ class Channel(Protocol):
         """Whether there is something new."""
 
 
-def channel(store: Store, worker: int, memory: Json | None) -> Channel:
-    """Of a worker; `memory` describes the form of the replay buffer, where there is any."""
+def make_channel(store: Store, worker: int, memory: Json | None) -> Channel:
+    """Make a worker's channel; `memory` describes the replay buffer, if there is one."""
     if store.layout.replicas:
         return Silent()
     return Ring(store, worker) if memory is None else Rows(store, worker, memory)
 
 
 class Silent:
-    """Of a worker that learns by itself: what travels are its weights, see replicas.py."""
+    """The empty channel of a worker that learns by itself and sends only weights (see replicas.py)."""
 
     waiting = False
 
     def state(self) -> None:
-        """Nothing."""
+        """Return no position, as the channel is empty."""
 
     def begin(self, state: None) -> None:
-        """Nothing to do."""
+        """Do nothing, as there is no state."""
 
-    def new(self) -> None:
-        """Nothing."""
+    def read_new(self) -> None:
+        """Return None, as the channel is empty."""
 
     def put(self, new: None) -> None:
-        """Nothing comes."""
+        """Do nothing, as the channel is empty."""
 
     def done(self) -> int:
-        """Nothing is consumed."""
+        """Return no position, as the channel is empty."""
         return 0
 
     pending = False
 
     def free(self, done: int) -> bool:
-        """No worker waits."""
+        """Return False, as no worker waits for this channel."""
         return False
 
 
@@ -93,7 +93,7 @@ class Messages:
 
     @property
     def nbytes(self) -> int:
-        """Their size."""
+        """The size in bytes."""
         return sum(map(len, self.data))
 
 
@@ -106,17 +106,17 @@ class Ring:
         if not depth:
             depth, size, first = layout.uplink[0], layout.entry_bytes, store.uplinks
         self.store, self.depth, self.size = store, depth, size
-        base = first + worker * (2 * LINE + depth * size)
+        base = first + worker * (2 * CACHE_LINE + depth * size)
         self.head = np.frombuffer(store.memory, np.int64, 1, base)
-        self.tail = np.frombuffer(store.memory, np.int64, 1, base + LINE)
-        self.first, self.sent = base + 2 * LINE, 0
+        self.tail = np.frombuffer(store.memory, np.int64, 1, base + CACHE_LINE)
+        self.first, self.sent = base + 2 * CACHE_LINE, 0
 
     def state(self) -> int:
         """Number of the last message so far."""
         return int(self.head[0])
 
     def begin(self, state: int) -> None:
-        """Continue after it; what was there is done with."""
+        """Continue after a position, and treat earlier messages as consumed."""
         self.tail[0] = self.head[0] = self.sent = state
 
     @property
@@ -124,24 +124,24 @@ class Ring:
         """Whether there is something new."""
         return int(self.head[0]) > self.sent
 
-    def new(self) -> Messages | None:
+    def read_new(self) -> Messages | None:
         """Messages since the last time."""
         head, before = int(self.head[0]), self.sent
         if head == before:
             return None
         self.sent = head
-        places = (self._place(number) for number in range(before + 1, head + 1))
+        places = (self._get_offset(number) for number in range(before + 1, head + 1))
         return Messages([bytes(self.store.memory[at : at + self.size]) for at in places], head)
 
     def put(self, new: Messages) -> None:
-        """Write messages where those of their numbers are looked for."""
+        """Write messages into the ring slots of their numbers."""
         for number, message in enumerate(new.data, new.head - len(new.data) + 1):
-            at = self._place(number)
+            at = self._get_offset(number)
             self.store.memory[at : at + self.size] = message
         self.store.fence()
         self.head[0] = new.head
 
-    def _place(self, number: int) -> int:
+    def _get_offset(self, number: int) -> int:
         return self.first + number % self.depth * self.size
 
     def done(self) -> int:
@@ -154,7 +154,7 @@ class Ring:
         return int(self.head[0]) > int(self.tail[0])
 
     def free(self, done: int) -> bool:
-        """Give its room back."""
+        """Release the ring slots of consumed messages."""
         more = done > int(self.tail[0])
         if more:
             self.tail[0] = done
@@ -175,7 +175,7 @@ class Written:
 
     @property
     def nbytes(self) -> int:
-        """Their size."""
+        """The size in bytes."""
         return self.journal.nbytes + sum(a.nbytes for a in self.fields.values())
 
 
@@ -188,9 +188,9 @@ class Rows:
         self.head = self.rollouts = 0  # rows and rollouts sent so far
 
     def state(self) -> tuple[Array, Written]:
-        """How much it has written so far, and the last row, where the next rollout may continue."""
+        """Return the amount written so far and the last row, from which the next rollout may continue."""
         head, number = int(self.numbers[0]), int(self.numbers[2])
-        return self.numbers.copy(), self._written(
+        return self.numbers.copy(), self._read_written_rows(
             head, head, self.memory.journal[self.worker, [number % self.memory.behind]]
         )
 
@@ -207,18 +207,18 @@ class Rows:
         """Whether there is something new."""
         return int(self.numbers[0]) > self.head
 
-    def new(self) -> Written | None:
-        """Rows since the last time; the one before is sent again, of which only what is seen was known."""
+    def read_new(self) -> Written | None:
+        """Return the new rows, and the previous row again, which had only its observation at the last call."""
         head = int(self.numbers[0])
         self.store.fence()
-        journal = self.memory.rollouts(self.worker, self.rollouts, head)
+        journal = self.memory.read_journal(self.worker, self.rollouts, head)
         if not len(journal):
             return None
         first, self.head = max(self.head, head - self.memory.rows + 1), head
         self.rollouts += len(journal)
-        return self._written(first, head, journal)
+        return self._read_written_rows(first, head, journal)
 
-    def _written(self, first: int, last: int, journal: Array) -> Written:
+    def _read_written_rows(self, first: int, last: int, journal: Array) -> Written:
         at = np.arange(first, last + 1) % self.memory.rows
         fields = {name: a[self.worker, at] for name, a in self.memory.fields.items()}
         return Written(first, fields, journal.copy(), self.rollouts)
@@ -242,11 +242,11 @@ class Rows:
             a[self.worker, at % self.memory.rows] = new.fields[name][at - new.first]
 
     def done(self) -> int:
-        """Nothing: the steps counted in the weights throttle the actors."""
+        """Return no position: the step count that comes with the weights throttles the actors."""
         return 0
 
     pending = False
 
     def free(self, done: int) -> bool:
-        """It may always have waited."""
+        """Return True, as the actor may always be waiting."""
         return True

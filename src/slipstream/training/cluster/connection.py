@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from slipstream.config import telemetry
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.system.desktop import check_extra
@@ -51,7 +51,7 @@ def connect(address: str, gpus: int = 0) -> int:
             hint = "; `ray start --head` starts one" if address == "auto" else ""
             reason = str(e).strip().partition("\n")[0]
             raise ConfigError(f"cluster: no Ray cluster at {address!r}{hint} ({reason})") from None
-    return sum(cores(gpus).values())
+    return sum(count_node_cores(gpus).values())
 
 
 def _check_reachable(address: str) -> None:
@@ -81,7 +81,7 @@ def _check_membership(address: str) -> None:
         )
 
 
-def nodes() -> list[NodeInfo]:
+def list_nodes() -> list[NodeInfo]:
     """The living nodes of the cluster that this process has joined."""
     import ray
 
@@ -89,19 +89,19 @@ def nodes() -> list[NodeInfo]:
     return [NodeInfo(name, int(has.get("CPU", 0)), int(has.get("GPU", 0))) for name, has in alive]
 
 
-def gpus_of_workers(run: Run) -> int:
+def count_required_gpus(run: Run) -> int:
     """GPUs that a node must show to the workers of a run: `cuda:1` needs two. Actors of a learner need none."""
     return 0 if run.device == "cpu" or run.processes.has_learner else int(run.device.partition(":")[2] or 0) + 1
 
 
-def cores(gpus: int = 0) -> dict[str, int]:
-    """How many workers each node with at least `gpus` GPUs takes; this machine has the empty name.
+def count_node_cores(gpus: int = 0) -> dict[str, int]:
+    """Count the workers that each node with at least `gpus` GPUs takes; this machine has the empty name.
 
     A node takes as many as Ray was told it has cores; a client of the cluster as many as it has.
     """
     import ray
 
     here = None if ray.util.client.ray.is_connected() else ray.get_runtime_context().get_node_id()
-    alive = nodes()
-    own = next((node.cores for node in alive if node.id == here), usable_cores())
+    alive = list_nodes()
+    own = next((node.cores for node in alive if node.id == here), count_usable_cores())
     return {"": own, **{node.id: node.cores for node in alive if node.id != here and node.cores and node.gpus >= gpus}}

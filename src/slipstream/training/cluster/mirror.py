@@ -18,21 +18,21 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.rollout import Array
 from slipstream.store import episode_ring
-from slipstream.store.counters import RING, Counter
+from slipstream.store.counters import EPISODE_RING_SIZE, Counter
 from slipstream.store.layout import Slot, Word
-from slipstream.store.named_numbers import NamedNumbers, names
+from slipstream.store.named_numbers import NamedNumbers, list_names
 from slipstream.store.parameters import Store
-from slipstream.training.cluster.channels import Channel, channel
+from slipstream.training.cluster.channels import Channel, make_channel
 from slipstream.training.cluster.replicas import Changes, Replicas, put
 
-NAP = 5e-4  # seconds between two polls
-PAUSES = 4  # times as long as an exchange of weights takes, none follows
+POLL_SECONDS = 5e-4  # seconds between two polls
+EXCHANGE_PAUSE_FACTOR = 4  # times as long as an exchange of weights takes, none follows
 WORDS = [int(w) for w in (Word.PAUSE_STATE, Word.PAUSE_TICK, Word.PAUSE, Word.RESUME, Word.STOP)]  # in this order
 
 
 @dataclass
 class Down:
-    """For a node.
+    """A message from the run to a node.
 
     Attributes:
         words: of the control block, those of `WORDS`.
@@ -63,7 +63,7 @@ class Down:
 
 @dataclass
 class Up:
-    """From a node, of one worker.
+    """A message from one worker of a node to the run.
 
     Attributes:
         row: its counters.
@@ -78,14 +78,14 @@ class Up:
     named: list[tuple[str, float, float]] = field(default_factory=list)
 
 
-def numbers_of(store: Store) -> Array:
-    """How much of the replay buffer each actor has written, as `ReplayBuffer` keeps it."""
+def view_write_counters(store: Store) -> Array:
+    """View the counters of how much each actor has written to the replay buffer."""
     memory, at = store.replay
     return np.frombuffer(memory, np.int64, 16 * store.layout.actors, at).reshape(-1, 16)
 
 
-def parts_of(slot: Slot) -> dict[str, Array]:
-    """What workers read of a slot."""
+def list_slot_arrays(slot: Slot) -> dict[str, Array]:
+    """List the arrays of a slot that workers read."""
     parts: dict[str, Array] = {"header": slot.header, "weights": slot.weights, "moments": slot.moments}
     parts["applied"], parts["sums"] = slot.applied, slot.sums
     if len(slot.noted):
@@ -107,13 +107,13 @@ class Source:
         self.due = 0.0
 
     def join(self, worker: int) -> tuple[Array, Any, Changes | None]:
-        """A worker of the node begins: its counters, where what it sends continues, and its own weights."""
+        """Return the initial state of a node's worker: its counters, its channel's position, and its replica."""
         if worker not in self.channels:
-            self.channels[worker] = channel(self.store, worker, self.memory)
+            self.channels[worker] = make_channel(self.store, worker, self.memory)
         own = self.replicas.lend(worker) if self.replicas else None
         return self.store.rows[worker].copy(), self.channels[worker].state(), own
 
-    def down(self) -> Down:
+    def collect_news(self) -> Down:
         """News for the node."""
         store, slot = self.store, None
         done = {w: c.done() for w, c in self.channels.items()}  # first: the weights then hold all that it acknowledges
@@ -121,35 +121,35 @@ class Source:
         while tick != self.sent and self.replicas is None:
             here = store.slots[tick % len(store.slots)]
             store.fence()
-            slot = {name: a.copy() for name, a in parts_of(here).items()}
+            slot = {name: a.copy() for name, a in list_slot_arrays(here).items()}
             store.fence()
             if store.tick - tick < len(store.slots) - 1:
                 self.sent = tick
                 break
             tick = store.tick
-        written = numbers_of(store).copy() if store.layout.replay[0] else None
+        written = view_write_counters(store).copy() if store.layout.replay[0] else None
         words = [int(store.control[w]) for w in WORDS]
         news = Down(words, tick, slot, store.rows.copy(), done, written)
         if self.replicas:
             words[WORDS.index(Word.PAUSE_TICK)] = 0  # the node counts its own
             news.due = perf_counter() >= self.due
-            news.changes = self.replicas.tell() if news.due else None
+            news.changes = self.replicas.collect_news() if news.due else None
         return news
 
     def merge(self, changes: Changes | None, seconds: float) -> None:
-        """Take the node's changes, after an exchange of `seconds`: it shall not do that all the time."""
+        """Merge the node's changes, and delay the next exchange in proportion to the `seconds` that this one took."""
         if self.replicas and changes:
-            self.due = perf_counter() + PAUSES * seconds
+            self.due = perf_counter() + EXCHANGE_PAUSE_FACTOR * seconds
             self.replicas.take(changes)
 
     def settle(self, longest: float) -> None:
         """Wait until the received messages are consumed, so that the next update acknowledges them."""
         end = perf_counter() + longest
         while any(c.pending for c in self.channels.values()) and perf_counter() < end:
-            sleep(NAP)
+            sleep(POLL_SECONDS)
 
     def take(self, worker: int, up: Up) -> None:
-        """Make what a worker has done known here."""
+        """Write a remote worker's results into this store."""
         store = self.store
         head = int(up.row[Counter.EPISODE_HEAD])
         for number, (episode, info) in enumerate(up.episodes, head - len(up.episodes)):
@@ -166,7 +166,7 @@ class Source:
                 store.bell.ring(learner)
         numbers = self.numbers.setdefault(worker, NamedNumbers(store))
         for name, total, count in up.named:
-            place = numbers.place(name)
+            place = numbers.find_index(name)
             if place >= 0:
                 store.all_named[worker, place] = total, count
 
@@ -189,7 +189,7 @@ class Copy:
         if self.replicas:
             self.replicas.adopt(worker, own)
         if worker not in self.channels:
-            self.channels[worker] = channel(self.store, worker, self.memory)
+            self.channels[worker] = make_channel(self.store, worker, self.memory)
         self.store.rows[worker] = row
         self.channels[worker].begin(state)
         self.episodes[worker] = int(row[Counter.EPISODE_HEAD])
@@ -200,7 +200,7 @@ class Copy:
         if self.replicas and news.changes:
             self.replicas.take(news.changes)
         if news.slot is not None:
-            for name, there in parts_of(store.slots[news.tick % len(store.slots)]).items():
+            for name, there in list_slot_arrays(store.slots[news.tick % len(store.slots)]).items():
                 there[:] = news.slot[name]
             store.fence()
             store.control[Word.TICK] = news.tick
@@ -209,27 +209,30 @@ class Copy:
                 store.rows[worker] = row
         if news.written is not None:
             elsewhere = [w for w in range(len(news.written)) if w not in self.channels]
-            numbers_of(store)[elsewhere] = news.written[elsewhere]
+            view_write_counters(store)[elsewhere] = news.written[elsewhere]
         for word, value in zip(WORDS, news.words, strict=True):
             store.control[word] = value
         for worker, done in news.done.items():
             if self.channels[worker].free(done):
                 store.bell.ring(worker)
 
-    def up(self, worker: int, named: bool) -> Up:
-        """What a worker has done since the last time; `named`: with the numbers that have names."""
+    def collect_results(self, worker: int, named: bool) -> Up:
+        """Collect a worker's results since the last call; `named` includes its dynamically named metrics."""
         store = self.store
         row = store.rows[worker].copy()  # copied first, so that the counters refer to nothing that is not sent
         store.fence()
-        new = self.channels[worker].new()
+        new = self.channels[worker].read_new()
         last, first = int(row[Counter.EPISODE_HEAD]), self.episodes[worker]
         episodes = [
-            (store.rings[worker, i % RING, : episode_ring.NUMBERS].tolist(), episode_ring.read_info(store, worker, i))
-            for i in range(max(first, last - RING), last)
+            (
+                store.rings[worker, i % EPISODE_RING_SIZE, : episode_ring.NUMBERS].tolist(),
+                episode_ring.read_info(store, worker, i),
+            )
+            for i in range(max(first, last - EPISODE_RING_SIZE), last)
         ]
         self.episodes[worker] = last
         numbers: list[tuple[str, float, float]] = []
         if named:
             sums = store.all_named[worker]
-            numbers = [(name, float(sums[i, 0]), float(sums[i, 1])) for i, name in enumerate(names(store))]
+            numbers = [(name, float(sums[i, 0]), float(sums[i, 1])) for i, name in enumerate(list_names(store))]
         return Up(row, new, episodes, numbers)

@@ -1,4 +1,4 @@
-"""What runs on each other node: a copy of the store, the node's workers, and the exchange with the run."""
+"""The process on each remote node: a copy of the store, the node's workers, and the exchange with the run."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from slipstream.training.cluster.replicas import Changes
 from slipstream.training.processes.process_pool import Ended, ProcessPool
 from slipstream.training.workers.job import Job
 
-OFTEN = 0.5  # seconds between polls at what workers print and at numbers that have names
+OUTPUT_POLL_SECONDS = 0.5  # seconds between polls at what workers print and at numbers that have names
 
 
 @dataclass
 class Reply:
-    """What a node answers.
+    """A node's reply to an exchange.
 
     Attributes:
         workers: what each has done.
@@ -48,13 +48,13 @@ class Reply:
     changes: Changes | None = None
 
 
-def versions() -> dict[str, str]:
-    """Of what must be the same on all nodes; nothing is imported for it."""
+def read_versions() -> dict[str, str]:
+    """Read the library versions that must agree on all nodes, without importing the libraries."""
     return {"Python": platform.python_version().rpartition(".")[0], "torch": version("torch").partition("+")[0]}
 
 
 class Node:
-    """One a node; Ray calls its methods one after the other."""
+    """The Ray actor of one node. Ray calls its methods sequentially."""
 
     def __init__(self, layout: Layout, path: list[str], parts: Json, first: Any) -> None:
         """`path` is where the run finds its modules; for `parts` and `first` see `Copy`."""
@@ -75,8 +75,8 @@ class Node:
         self.read, self.looked = 0, 0.0
 
     def versions(self) -> dict[str, str]:
-        """Of what must be the same everywhere."""
-        return versions()
+        """Return the library versions that must agree on all nodes."""
+        return read_versions()
 
     def start(self, index: int, function: Callable[[Job], None], job: Job, state: bytes | None, *joining: Any) -> None:
         """Start a worker; `job` has the parent's paths, `joining` is of `Source.join`."""
@@ -94,20 +94,20 @@ class Node:
         self.copy.take(news)
         if not any(self.copy.channels[w].waiting for w in self.workers):
             self.bell.wait(wait)
-        ended = self.pool.ended()
-        often = bool(ended) or time.monotonic() - self.looked > OFTEN
-        reply = Reply({w: self.copy.up(w, often) for w in sorted(self.workers)}, ended=ended)
+        ended = self.pool.poll_ended()
+        often = bool(ended) or time.monotonic() - self.looked > OUTPUT_POLL_SECONDS
+        reply = Reply({w: self.copy.collect_results(w, often) for w in sorted(self.workers)}, ended=ended)
         paused = [w for w, up in reply.workers.items() if up.row[Counter.PAUSED] > self.paused.get(w, 0)]
         if often or paused:
             self.looked = time.monotonic()
-            self._files(reply)
+            self._read_new_output(reply)
             self.paused |= {w: float(reply.workers[w].row[Counter.PAUSED]) for w in paused}
         self.workers -= {e.index for e in ended}
         if self.copy.replicas and (news.due or ended or paused):  # after the counters, which tell of nothing newer
-            reply.changes = self.copy.replicas.tell(whole=bool(ended or paused))
+            reply.changes = self.copy.replicas.collect_news(whole=bool(ended or paused))
         return reply
 
-    def _files(self, reply: Reply) -> None:
+    def _read_new_output(self, reply: Reply) -> None:
         for room in ("workers", "bad"):
             for file in sorted((self.directory / room).glob("[!.]*")):
                 with suppress(OSError):
@@ -128,7 +128,7 @@ class Node:
         self.pool.kill(index)
 
     def dump(self, index: int) -> None:
-        """Have a worker print its stack."""
+        """Make a worker print its stack."""
         self.pool.dump(index)
 
     def close(self) -> None:

@@ -14,18 +14,18 @@ from typing import Any
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.store.parameters import Store
-from slipstream.training.cluster.connection import cores
+from slipstream.training.cluster.connection import count_node_cores
 from slipstream.training.cluster.mirror import Source
-from slipstream.training.cluster.node import Node, Reply, versions
+from slipstream.training.cluster.node import Node, Reply, read_versions
 from slipstream.training.processes.jobs import leave_error
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import Ended, ProcessPool
 from slipstream.training.workers.job import Job
 
 WAIT = 0.05  # seconds until a node answers that has nothing to say: each exchange costs both sides some milliseconds
-SETTLE = 0.005  # seconds for what a node has sent to be consumed
-PATIENCE = 60.0  # seconds for a node to begin, and to answer
-LOST = 1  # exit code of the workers of a node that is gone
+SETTLE_SECONDS = 0.005  # seconds for what a node has sent to be consumed
+NODE_TIMEOUT_SECONDS = 60.0  # seconds for a node to begin, and to answer
+LOST_NODE_EXIT_CODE = 1  # exit code of the workers of a node that is gone
 
 
 class Relay(threading.Thread):
@@ -62,19 +62,22 @@ class Relay(threading.Thread):
                         )
                         first = source.replicas.first if source.replicas else None
                         handle = made.remote(source.store.layout, sys.path, self.parts, first)
-                        self._same(ray.get(handle.versions.remote(), timeout=PATIENCE))
+                        self._check_versions(ray.get(handle.versions.remote(), timeout=NODE_TIMEOUT_SECONDS))
                     if name == "start":
                         index, function, job, state = args
-                        ray.get(handle.start.remote(index, function, job, state, *source.join(index)), timeout=PATIENCE)
+                        ray.get(
+                            handle.start.remote(index, function, job, state, *source.join(index)),
+                            timeout=NODE_TIMEOUT_SECONDS,
+                        )
                     else:
-                        ray.get(getattr(handle, name).remote(*args), timeout=PATIENCE)
-                news = source.down()
+                        ray.get(getattr(handle, name).remote(*args), timeout=NODE_TIMEOUT_SECONDS)
+                news = source.collect_news()
                 self.bytes += news.nbytes
                 begun = time.perf_counter()
-                reply = ray.get(handle.exchange.remote(news, WAIT), timeout=PATIENCE)
+                reply = ray.get(handle.exchange.remote(news, WAIT), timeout=NODE_TIMEOUT_SECONDS)
                 source.merge(reply.changes, time.perf_counter() - begun - WAIT)
                 self._take(source, reply)
-                source.settle(SETTLE)
+                source.settle(SETTLE_SECONDS)
         except ConfigError as e:
             self.lost = e
         except Exception as e:  # whatever Ray says when a node is gone
@@ -89,8 +92,8 @@ class Relay(threading.Thread):
             if source is not None:
                 source.store.close()
 
-    def _same(self, there: dict[str, str]) -> None:
-        for name, version in versions().items():
+    def _check_versions(self, there: dict[str, str]) -> None:
+        for name, version in read_versions().items():
             if there[name] != version:
                 raise ConfigError(f"cluster: node {self.node[:8]} has {name} {there[name]}, this machine {version}")
 
@@ -111,8 +114,8 @@ class Relay(threading.Thread):
         self.ended += reply.ended
 
 
-def spread(workers: int, there: dict[str, int]) -> dict[int, str]:
-    """Which node each worker is on, by how many each takes."""
+def assign_workers_to_nodes(workers: int, there: dict[str, int]) -> dict[int, str]:
+    """Assign each worker to a node, in proportion to the nodes' capacities."""
     used, places = dict.fromkeys(there, 0), {}
     for worker in range(workers):
         node = min(there, key=lambda n: (used[n] + 1) / there[n] if there[n] else float("inf"))
@@ -127,8 +130,8 @@ class ClusterPool(ProcessPool):
     def __init__(self, directory: Path, launcher: Launcher | None, workers: int, gpus: int = 0) -> None:
         """`gpus`: how many the workers of a node need; Ray hides those that were not asked for."""
         super().__init__(directory, launcher)
-        self.gpus, there = gpus, cores(gpus)
-        self.workers, self.places = workers, spread(workers, there)
+        self.gpus, there = gpus, count_node_cores(gpus)
+        self.workers, self.places = workers, assign_workers_to_nodes(workers, there)
         self.parts: Json = {}  # of the run, which knows them once it is laid out
         self.relays = {node: Relay(node, self.room, gpus) for node in there if node}
         for relay in self.relays.values():
@@ -141,17 +144,17 @@ class ClusterPool(ProcessPool):
         if relay is None:
             super().start(index, function, *args)
             return
-        self.error(index).unlink(missing_ok=True)
+        self.get_error_path(index).unlink(missing_ok=True)
         state = None if job.state is None else job.state.read_bytes()
         relay.workers.add(index)
         relay.parts = self.parts
         relay.tasks.put(("start", (index, function, job, state)))
 
     def _relay(self, index: int) -> Relay | None:
-        """Of the node a worker is on; another one, which may be new, if that is gone."""
+        """Return the relay of a worker's node, or of another, possibly new node if that one is lost."""
         node = self.places[index]
         if node and not self.relays[node].is_alive():
-            for name in cores(self.gpus):
+            for name in count_node_cores(self.gpus):
                 if name and name not in self.relays:
                     self.relays[name] = Relay(name, self.room, self.gpus)
                     self.relays[name].start()
@@ -159,16 +162,16 @@ class ClusterPool(ProcessPool):
             node = self.places[index] = min(alive, key=lambda n: len(self.relays[n].workers)) if alive else ""
         return self.relays[node] if node else None
 
-    def ended(self) -> list[Ended]:
+    def poll_ended(self) -> list[Ended]:
         """Jobs that ended since the last poll; all of a node that is gone."""
-        jobs = super().ended()
+        jobs = super().poll_ended()
         for relay in self.relays.values():
             while relay.ended:
                 jobs.append(relay.ended.pop(0))
             if relay.lost and not relay.is_alive():
                 for index in sorted(relay.workers):
-                    leave_error(str(self.error(index)), relay.lost)
-                    jobs.append(Ended(index, LOST))
+                    leave_error(str(self.get_error_path(index)), relay.lost)
+                    jobs.append(Ended(index, LOST_NODE_EXIT_CODE))
                 relay.workers.clear()
         return jobs
 
@@ -177,21 +180,21 @@ class ClusterPool(ProcessPool):
         """Sent to other nodes and received from them."""
         return sum(relay.bytes for relay in self.relays.values())
 
-    def _far(self, index: int) -> Relay | None:
+    def _find_relay(self, index: int) -> Relay | None:
         return next((r for r in self.relays.values() if index in r.workers and r.is_alive()), None)
 
-    def begun(self, index: int) -> bool:
+    def has_begun(self, index: int) -> bool:
         """Whether a worker has been started."""
-        return self._far(index) is not None or super().begun(index)
+        return self._find_relay(index) is not None or super().has_begun(index)
 
     def dump(self, index: int) -> None:
-        """Have a worker write its stacks to its output."""
-        relay = self._far(index)
+        """Make a worker write the stack of each of its threads to its output."""
+        relay = self._find_relay(index)
         relay.tasks.put(("dump", (index,))) if relay is not None else super().dump(index)
 
     def kill(self, index: int) -> None:
         """Kill a worker at once."""
-        relay = self._far(index)
+        relay = self._find_relay(index)
         relay.tasks.put(("kill", (index,))) if relay is not None else super().kill(index)
 
     def close(self, keep: bool = False) -> None:

@@ -16,12 +16,12 @@ import numpy as np
 from slipstream.rollout import Array
 from slipstream.store.layout import Header, Slot, Word
 from slipstream.store.parameters import Store
-from slipstream.store.running_stats import difference_of_each, merge_each
+from slipstream.store.running_stats import merge_each, subtract_each
 
 
 @dataclass
 class Changes:
-    """What one store tells the other.
+    """The changes that one store sends to the other.
 
     Attributes:
         versions: updates made since the last time.
@@ -43,13 +43,13 @@ class Changes:
 
     @property
     def nbytes(self) -> int:
-        """Their size."""
+        """The size in bytes."""
         arrays = [*self.weights.values(), *self.added.values(), *(a for s in self.state.values() for a in s.values())]
         return sum(a.nbytes for a in arrays) + (0 if self.target is None else self.target[1].nbytes)
 
 
 class Replicas:
-    """One of the two ends."""
+    """One end of the exchange of replicas between two stores."""
 
     def __init__(self, store: Store, moment_sizes: Iterable[int], away: Iterable[int]) -> None:
         """`away` are the workers at the other end."""
@@ -58,14 +58,14 @@ class Replicas:
         """The slot that both ends begin with."""
 
     def _begin(self) -> Array:
-        with self._still() as slot:
+        with self._lock_current_slot() as slot:
             self.tick, self.header, self.moments = self.store.tick, slot.header.copy(), slot.moments.copy()
             self.known = [slot.replica(w).copy() for w in range(self.store.layout.replicas)]  # as the other end has it
             first: Array = slot.bytes.copy()
             return first
 
     @contextmanager
-    def _still(self) -> Iterator[Slot]:
+    def _lock_current_slot(self) -> Iterator[Slot]:
         """The current slot, under the lock."""
         self.store.lock.acquire()
         try:
@@ -78,21 +78,25 @@ class Replicas:
         if worker in self.away:
             return None
         self.away.add(worker)
-        with self._still() as slot:
+        with self._lock_current_slot() as slot:
             self.known[worker] = slot.replica(worker).copy()
             return Changes(
-                0, 0, np.zeros_like(self.moments), {worker: self.known[worker]}, state={worker: _state(slot, worker)}
+                0,
+                0,
+                np.zeros_like(self.moments),
+                {worker: self.known[worker]},
+                state={worker: _copy_worker_state(slot, worker)},
             )
 
     def adopt(self, worker: int, provided: Changes | None) -> None:
-        """The same, at that end."""
+        """Install the replica of a worker that starts at this end."""
         if provided is not None:
             self.take(provided)
             self.away.discard(worker)
 
-    def tell(self, whole: bool = False) -> Changes | None:
+    def collect_news(self, whole: bool = False) -> Changes | None:
         """News since the last time; `whole`: with the optimizers' state."""
-        with self._still() as slot:
+        with self._lock_current_slot() as slot:
             if self.store.tick == self.tick and not whole:
                 return None
             header, target = slot.header.copy(), None
@@ -101,7 +105,7 @@ class Replicas:
             changes = Changes(
                 int(header[Header.VERSION] - self.header[Header.VERSION]),
                 int(header[Header.STEPS] - self.header[Header.STEPS]),
-                difference_of_each(slot.moments, self.moments, self.sizes),
+                subtract_each(slot.moments, self.moments, self.sizes),
                 target=target,
             )
             self.tick, self.header, self.moments = self.store.tick, header, slot.moments.copy()
@@ -114,11 +118,11 @@ class Replicas:
                     else:
                         changes.weights[worker] = self.known[worker]
                 if whole and worker not in self.away:
-                    changes.state[worker] = _state(slot, worker)
+                    changes.state[worker] = _copy_worker_state(slot, worker)
             return changes
 
     def take(self, news: Changes) -> None:
-        """Put what the other end has told into the next slot."""
+        """Write the other end's changes into the next slot."""
         with self.store.update() as slot:
             for counts in (slot.header, self.header):
                 counts[Header.VERSION] += news.versions
@@ -133,7 +137,7 @@ class Replicas:
                 slot.replica(worker)[:] += more
             for worker, state in news.state.items():
                 for name, values in state.items():
-                    _own(slot, name, worker)[:] = values
+                    _view_worker_state(slot, name, worker)[:] = values
             if news.target is not None and news.target[0] > slot.header[Header.TARGET]:
                 slot.header[Header.TARGET] = self.header[Header.TARGET] = news.target[0]
                 slot.optimizer["target"][:] = news.target[1]
@@ -143,18 +147,22 @@ class Replicas:
 
 
 def put(store: Store, first: Array) -> None:
-    """Have a new store begin with a slot of another one."""
+    """Initialize a new store from a slot of another one."""
     slot = store.slots[int(first[:8].view(np.int64)[0]) % len(store.slots)]
     slot.bytes[:] = first
     store.control[Word.TICK] = slot.header[Header.TICK]
 
 
-def _own(slot: Slot, name: str, worker: int) -> Array:
+def _view_worker_state(slot: Slot, name: str, worker: int) -> Array:
     """A worker's part of a piece of the optimizers' state."""
     count = len(slot.optimizer["replicas"]) // len(slot.weights)
     own: Array = slot.optimizer[name].reshape(count, -1)[worker]
     return own
 
 
-def _state(slot: Slot, worker: int) -> dict[str, Array]:
-    return {name: _own(slot, name, worker).copy() for name in slot.optimizer if name not in ("replicas", "target")}
+def _copy_worker_state(slot: Slot, worker: int) -> dict[str, Array]:
+    return {
+        name: _view_worker_state(slot, name, worker).copy()
+        for name in slot.optimizer
+        if name not in ("replicas", "target")
+    }

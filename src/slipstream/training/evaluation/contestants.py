@@ -15,7 +15,7 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.description import Description, describe
 from slipstream.rollout import Environment
@@ -61,7 +61,7 @@ class Contestant:
 
     def open_environment(self, copies: int, first: int = 0, outputs: Path | None = None) -> Environment:
         """Open a batch whose first `env_index` is `first`."""
-        sequence = seeds(self.run, Role.EVALUATION, 1, *[first] * bool(first))
+        sequence = derive_seeds(self.run, Role.EVALUATION, 1, *[first] * bool(first))
         env = make_environment(self.run, self.objects, copies, sequence, first=first, outputs=outputs)
         if self.policy is not None:
             check_spaces(self.policy, env)
@@ -95,19 +95,19 @@ class Contestant:
             yield from play_episodes(player, env, quota, options)
             return
         for number in range(quota.max()):
-            reseed(env, seeds(self.run, Role.EVALUATION, 1, *[number] * bool(number)))
+            reseed(env, derive_seeds(self.run, Role.EVALUATION, 1, *[number] * bool(number)))
             for episode in play_episodes(player, env, quota > number, options):
                 yield replace(episode, key=(number, episode.key[1]))
             options = replace(options, trace_first=0)
 
     def _make_generator(self, stream: int) -> np.random.Generator:
-        return np.random.default_rng(seeds(self.run, Role.EVALUATION, 2, stream))
+        return np.random.default_rng(derive_seeds(self.run, Role.EVALUATION, 2, stream))
 
     def _play_in_worker(
         self, schedule: Schedule, index: int, count: int, threads: bool
     ) -> Generator[PlayedEpisode, None, None]:
         if not threads:
-            seed_worker(self.run, self.objects, seeds(self.run, Role.EVALUATION, 1, index))
+            seed_worker(self.run, self.objects, derive_seeds(self.run, Role.EVALUATION, 1, index))
         with closing(self.open_environment(1, first=index)) as env:
             yield from self._play_streams(env, schedule, range(index, schedule.streams, count))
 
@@ -116,7 +116,7 @@ class Contestant:
         playing = player if isinstance(player, PolicyPlayer) else player(env, self._make_generator(streams[0]))
         for stream in streams:
             if has_own_generators(env):  # as the batch would seed its copy of that number
-                vars(env)["rngs"][0] = np.random.default_rng(seeds(self.run, Role.EVALUATION, 1, stream))
+                vars(env)["rngs"][0] = np.random.default_rng(derive_seeds(self.run, Role.EVALUATION, 1, stream))
             options = replace(schedule.options, trace_first=0) if stream else schedule.options
             for episode in play_episodes(playing, env, quota[stream : stream + 1], options):
                 yield replace(episode, key=(episode.key[0], stream))

@@ -34,7 +34,7 @@ class TracedStep(NamedTuple):
 
 @dataclass
 class PlayedEpisode:
-    """One episode.
+    """The record of one evaluation episode.
 
     Attributes:
         key: equal for the episodes of two players that had the same seed.
@@ -59,7 +59,7 @@ class PlayedEpisode:
 
 @dataclass(frozen=True)
 class PlayOptions:
-    """How episodes are played.
+    """The options for playing evaluation episodes.
 
     Attributes:
         max_steps: truncates an episode.
@@ -109,9 +109,9 @@ class _Batch:
         traces = (options.trace_all or options.trace_first) and not (self.is_game or isinstance(env, Agents))
         self.values = OwnValues(env) if traces else None
         if hasattr(env, "infos"):
-            env.infos.listener = self._note_info if options.detailed or traces else None
+            env.infos.listener = self._record_info if options.detailed or traces else None
 
-    def _note_info(self, copy: int, info: Json) -> None:
+    def _record_info(self, copy: int, info: Json) -> None:
         if copy in self.open and (self.options.detailed or self._is_traced(copy)):
             ranges, self.infos[copy] = self.open[copy].ranges, flatten_info(info)
             for name, value in self.infos[copy].items():

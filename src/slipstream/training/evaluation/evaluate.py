@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, ParamSpec
 
 from slipstream.config.files import run_from_dict
-from slipstream.config.machine import one_thread
+from slipstream.config.machine import use_one_thread
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
@@ -22,9 +22,14 @@ from slipstream.envs.controllers import Controller, import_controller, is_contro
 from slipstream.envs.core import instances
 from slipstream.envs.description import Description
 from slipstream.envs.traffic import scenes
-from slipstream.errors import ConfigError, brief
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.store import checkpoint
-from slipstream.training.assembly.user_objects import environment_given, separated, user_objects_of, with_arguments
+from slipstream.training.assembly.user_objects import (
+    collect_user_objects,
+    override_env_kwargs,
+    resolve_environment,
+    separate_large_arguments,
+)
 from slipstream.training.evaluation import players, traces, traffic_baselines
 from slipstream.training.evaluation.contestants import Contestant, Schedule
 from slipstream.training.evaluation.episodes import PlayedEpisode, PlayOptions
@@ -32,8 +37,8 @@ from slipstream.training.evaluation.intervals import average_return, compare_pai
 from slipstream.training.evaluation.result import Evaluation, summarize_episodes, summarize_info
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy, exists_once
-from slipstream.watch.digits import figure
-from slipstream.watch.wrong_behaviour import below_sampled
+from slipstream.watch.digits import format_figure
+from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 DEFAULT_STREAMS = 16
 MIN_BASELINE_STEPS = 2_000
@@ -42,7 +47,7 @@ Subject = str | os.PathLike[str] | Policy | Controller
 Arguments = ParamSpec("Arguments")
 
 
-def _env_may_come_second(function: Callable[Arguments, Evaluation]) -> Callable[Arguments, Evaluation]:
+def _accept_env_as_second_argument(function: Callable[Arguments, Evaluation]) -> Callable[Arguments, Evaluation]:
     """Accept `evaluate(policy, env, episodes=10)`, the order of other libraries."""
 
     @functools.wraps(function)
@@ -54,7 +59,7 @@ def _env_may_come_second(function: Callable[Arguments, Evaluation]) -> Callable[
     return call
 
 
-@_env_may_come_second
+@_accept_env_as_second_argument
 def evaluate(
     run: Subject,
     episodes: Any = None,
@@ -98,7 +103,7 @@ def evaluate(
         env, episodes = episodes, None
     for name, value in (("episodes", 1 if episodes is None else episodes), ("copies", 1 if copies is None else copies)):
         if not isinstance(value, Integral):
-            raise ConfigError(f"{name}: {brief(value)} is not int")
+            raise ConfigError(f"{name}: {abbreviate_value(value)} is not int")
         if int(value) < 1:
             raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
     ours = _enter_subject(run, deterministic, env, torso, env_kwargs)
@@ -108,7 +113,7 @@ def evaluate(
     if file is not None:
         traces.check_destination(file, ours.description)
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
-    home = None if policy is None or policy.file else checkpoint.home(policy.checkpoint)
+    home = None if policy is None or policy.file else checkpoint.find_run_directory(policy.checkpoint)
     plotted = 0 if ours.description and ours.description.images else traces.MAX_PLOTTED_STEPS
     options = PlayOptions(max_episode_steps, trace_all=file is not None, trace_first=plotted)
     schedule = replace(
@@ -116,7 +121,7 @@ def evaluate(
         paired=baselines or theirs is not None,
         outputs=home and home / "outputs" / "evaluation",
     )
-    with one_thread(needs_torch=any(side and side.policy and not side.policy.compiled for side in (ours, theirs))):
+    with use_one_thread(needs_torch=any(side and side.policy and not side.policy.compiled for side in (ours, theirs))):
         if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
             played, figures = traffic_baselines.play_with_baselines(ours, schedule)
         else:
@@ -136,7 +141,7 @@ def evaluate(
     if (
         policy
         and as_in_training
-        and (text := against_training(evaluation, policy.run, policy.description, policy.training_returns))
+        and (text := compare_with_training(evaluation, policy.run, policy.description, policy.training_returns))
     ):
         print(f"warning: {text}", file=sys.stderr)
         return replace(evaluation, warning=text)
@@ -145,7 +150,7 @@ def evaluate(
 
 def _enter_policy(policy: Policy, run: Run, objects: UserObjects, deterministic: bool | None) -> Contestant:
     player = players.PolicyPlayer(policy, policy.deterministic if deterministic is None else deterministic)
-    return Contestant(str(checkpoint.home(policy.checkpoint)), run, objects, player, policy.description)
+    return Contestant(str(checkpoint.find_run_directory(policy.checkpoint)), run, objects, player, policy.description)
 
 
 def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> Contestant:
@@ -158,21 +163,21 @@ def _enter_controller(controller: Any, run: Run, objects: UserObjects) -> Contes
 def _enter_subject(
     subject: Any, deterministic: bool | None, env: object, torso: Callable[..., Any] | None, env_kwargs: Json | None
 ) -> Contestant:
-    """Load what is evaluated, with the options of its environment."""
+    """Load the evaluated policy or controller, with the options of its environment."""
     if is_controller(subject):
         if env is None:
             raise ConfigError("env: a controller has no environment of its own; give env= in Python, or --env")
-        objects = user_objects_of(env, None, env_kwargs)
-        name = registry.find(str(env)) if objects.env is None else registry.name_of(objects.env)
+        objects = collect_user_objects(env, None, env_kwargs)
+        name = registry.find(str(env)) if objects.env is None else registry.get_env_name(objects.env)
         run = run_from_dict({"env": name, "env_kwargs": env_kwargs or {}, "workers": 1, "copies": 1}).as_new()
-        return _enter_controller(subject, separated(run, objects), objects)
+        return _enter_controller(subject, separate_large_arguments(run, objects), objects)
     if not isinstance(subject, Policy):
         policy = load(subject, env=env, torso=torso, env_kwargs=env_kwargs)
         return _enter_policy(policy, policy.run, policy.objects, deterministic)
     objects = replace(subject.objects, arguments=dict(subject.objects.arguments))
     if env is not None:
-        objects.env = environment_given(env, borrow=bool(subject.run.exclusive))
-    run = with_arguments(subject.run, objects, checkpoint.home(subject.checkpoint), env_kwargs)
+        objects.env = resolve_environment(env, borrow=bool(subject.run.exclusive))
+    run = override_env_kwargs(subject.run, objects, checkpoint.find_run_directory(subject.checkpoint), env_kwargs)
     return _enter_policy(subject, run, objects, deterministic)
 
 
@@ -189,7 +194,7 @@ def _enter_opponent(
 
 
 def _plan_episodes(side: Contestant, episodes: int | None, copies: int | None, options: PlayOptions) -> Schedule:
-    episodes = int(episodes or registry.family_of(side.objects.env or side.run.env).episodes)
+    episodes = int(episodes or registry.find_family(side.objects.env or side.run.env).episodes)
     if exists_once(side.run, side.objects):
         return Schedule(episodes, 1, options)
     # Nothing is known of the environment of a controller, which may be the client of a single simulator.
@@ -206,7 +211,7 @@ def _play(side: Contestant, schedule: Schedule) -> list[PlayedEpisode]:
         wait = FIRST_PROGRESS_SECONDS
         while not finished.wait(wait):
             limit = f"an episode is cut after {schedule.options.max_steps:,} steps"
-            state = f"mean return {figure(average_return(played[:]))}" if played else limit
+            state = f"mean return {format_figure(average_return(played[:]))}" if played else limit
             print(f"{side.name}: {len(played)} of {schedule.episodes} episodes; {state}", file=sys.stderr, flush=True)
             wait = PROGRESS_SECONDS
 
@@ -243,7 +248,7 @@ def _summarize(side: Contestant, played: list[PlayedEpisode], place: str) -> Eva
     return summarize_episodes(played, place, player.policy.checkpoint.name, player.policy.steps, player.deterministic)
 
 
-def against_training(evaluation: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
+def compare_with_training(evaluation: Evaluation, run: Run, env: Description, returns: Sequence[float]) -> str | None:
     """The warning of a deterministic evaluation that is far below the `returns` of training, if they are comparable."""
     if (
         not evaluation.deterministic
@@ -253,7 +258,7 @@ def against_training(evaluation: Evaluation, run: Run, env: Description, returns
         or evaluation.cut > evaluation.loops
     ):
         return None
-    return below_sampled(evaluation.returns, returns, evaluation.loops)
+    return explain_evaluation_gap(evaluation.returns, returns, evaluation.loops)
 
 
 def measure(policy: Policy, options: Run, episodes: int, copies: int | None = None) -> Evaluation:

@@ -10,7 +10,7 @@ from typing import Literal
 import numpy as np
 
 from slipstream.training.evaluation.episodes import PlayedEpisode
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 Outcome = Literal["better", "worse", "not distinguishable"]
 STUDENT_T = (12.706, 4.303, 3.182, 2.776, 2.571)  # the 97.5 % quantiles for 1 to 5 degrees of freedom
@@ -62,10 +62,11 @@ class Comparison:
     def __str__(self) -> str:
         interval = ""
         if self.low is not None and self.high is not None:
-            interval = f", 95 % interval {figure(self.low)} to {figure(self.high)}"
+            interval = f", 95 % interval {format_figure(self.low)} to {format_figure(self.high)}"
         return (
-            f"{self.relation} {self.name} (mean return {figure(self.mean)}) with {self.episodes} paired episodes: "
-            f"difference {figure(self.difference)}{interval}"
+            f"{self.relation} {self.name} (mean return {format_figure(self.mean)}) with "
+            f"{self.episodes} paired episodes: "
+            f"difference {format_figure(self.difference)}{interval}"
         )
 
 

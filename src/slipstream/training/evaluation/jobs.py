@@ -39,7 +39,7 @@ def run_jobs(
                 pool.start(index, _write_items, job, room, index)
             while running and not should_stop():
                 time.sleep(POLL_SECONDS)
-                ended = pool.ended()
+                ended = pool.poll_ended()
                 running -= len(ended)
                 for file in sorted(room.glob("*.item")):
                     yield pickle.loads(file.read_bytes())  # this call's own jobs wrote it, in a private directory
@@ -49,7 +49,7 @@ def run_jobs(
         finally:
             (room / "stop").touch()
             deadline = time.monotonic() + CLOSING_SECONDS
-            while (running := running - len(pool.ended())) and time.monotonic() < deadline:
+            while (running := running - len(pool.poll_ended())) and time.monotonic() < deadline:
                 time.sleep(POLL_SECONDS)
             pool.close(keep=True)
 

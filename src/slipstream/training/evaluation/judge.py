@@ -14,15 +14,15 @@ from pathlib import Path
 import numpy as np
 
 from slipstream.config.files import run_from_dict, write_file
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import EXTERNAL, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.envs.controllers import import_controller, name_controller
-from slipstream.errors import SlipstreamError, shell_word
+from slipstream.errors import SlipstreamError, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.system.processes import START_SECONDS
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.evaluation import players, traces
 from slipstream.training.evaluation.episodes import PlayedEpisode
 from slipstream.training.evaluation.intervals import (
@@ -49,7 +49,7 @@ Played = dict[str, list[PlayedEpisode]]
 
 @dataclass(frozen=True)
 class Allowance:
-    """What a verdict may use.
+    """The resources that a verdict may use.
 
     Attributes:
         seconds: of wall time.
@@ -77,9 +77,9 @@ class Judge:
     def __init__(self, directory: Path, objects: UserObjects, summary: Json, random_returns: Sequence[float] = ()):
         """`random_returns` are those of random play before training, if there was any."""
         self.directory, self.objects, self.summary, self.random_returns = directory, objects, summary, random_returns
-        self.loaded = checkpoint.newest(directory)
+        self.loaded = checkpoint.load_newest(directory)
         self.run = run_from_dict(self.loaded.state["config"])
-        self.env = description.stored(self.loaded.state["parts"])
+        self.env = description.read_description(self.loaded.state["parts"])
         clone = directory / "checkpoints" / checkpoint.CLONE
         self.clone = checkpoint.read_policy(clone) if self.run.teacher and clone.exists() else None
         self.cloning_returns: dict[str, list[float]] = self.clone.state["cloning"] if self.clone else {}
@@ -87,7 +87,7 @@ class Judge:
 
     def pass_verdict(self, allowance: Allowance) -> Verdict:
         """Make the verdict, and leave it in the run's directory."""
-        place, state = shell_word(self.directory), self.loaded.state
+        place, state = quote_shell_word(self.directory), self.loaded.state
         if self.env is not None and (self.env.two_players or self.env.turns):
             advice = f"`slipstream arena {place} random` rates it."
             verdict = Verdict(reason="the returns of self-play say nothing of its strength", advice=advice)
@@ -139,7 +139,7 @@ class Judge:
                 import_controller(controller := self.objects.controller or self.run.init)
                 entrants[self.controller_name] = Entrant(partial(players.ControllerPlayer, controller), episodes, True)
         entrants[SAMPLED] = entrants.pop(SAMPLED)
-        if self.run.teacher and by_value(self.run):  # its samples are epsilon-greedy
+        if self.run.teacher and is_value_based(self.run):  # its samples are epsilon-greedy
             del entrants[SAMPLED]
         if not validation and not self.run.init:  # random actions may harm what is being fine-tuned
             entrants[players.RANDOM_PLAY] = Entrant(players.Player, BASELINE_EPISODES)
@@ -153,7 +153,7 @@ class Judge:
         if allowance.seconds < MIN_SECONDS or self.env is None:
             return None
         entrants = self._list_entrants(allowance.validation)
-        processes = 1 if run.backend == "thread" else allowance.cores or usable_cores()
+        processes = 1 if run.backend == "thread" else allowance.cores or count_usable_cores()
         processes = min(
             run.worker_count * allowance.parallel_runs, MAX_PROCESSES if run.waits else min(processes, MAX_PROCESSES)
         )
@@ -208,7 +208,7 @@ class Judge:
         )
 
     def _is_clone_better(self, fresh: Comparison) -> bool:
-        """Where a few fresh episodes leave it open, those of training and of cloning must agree with them."""
+        """Tell whether the clone is better. If few fresh episodes decide, those of training and cloning must agree."""
         of_training, of_clone = self.loaded.state["returns"][-FEW_EPISODES:], self.cloning_returns.get("clone")
         if fresh.episodes < FEW_EPISODES and fresh.outcome != "worse" and of_training and of_clone:
             return fresh.difference < 0 and bool(np.mean(of_training) < np.mean(of_clone))
@@ -237,7 +237,7 @@ class Judge:
         return replace(verdict, comparisons=(compare_unpaired(returns, cloning["controller"], self.controller_name),))
 
     def _advise(self, verdict: Verdict) -> str:
-        place, outcomes = shell_word(self.directory), {other.outcome for other in verdict.comparisons}
+        place, outcomes = quote_shell_word(self.directory), {other.outcome for other in verdict.comparisons}
         if self.run.env == EXTERNAL:
             return "A larger total_steps continues the run."
         longer = f"`slipstream resume {place} --total-steps {2 * self.loaded.state['steps']}` trains it further."

@@ -1,4 +1,4 @@
-"""What chooses the actions of an evaluation: a policy, the user's controller, random play, or a constant action."""
+"""The players of an evaluation: a policy, the user's controller, random play, or a constant action."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from slipstream.envs.columns import flatten_value
 from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller
 from slipstream.envs.description import Description, describe
 from slipstream.envs.own_values import OwnValues
-from slipstream.envs.random_play import random_actions
+from slipstream.envs.random_play import sample_random_actions
 from slipstream.errors import ConfigError
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment
@@ -35,7 +35,7 @@ class Player:
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
         """Choose the actions of all rows; a row that is not `acting` has ended, and ignores its action."""
-        return random_actions(self.head, len(obs), self.rng, mask)
+        return sample_random_actions(self.head, len(obs), self.rng, mask)
 
 
 MakePlayer = Callable[[Environment, np.random.Generator], Player]  # it can be sent to another process
@@ -73,7 +73,7 @@ class StoredPolicy:
 
 
 class ConstantPlayer(Player):
-    """One action in every state; where that is masked, the first allowed one."""
+    """Plays one action in every state, or the first allowed action if that one is masked."""
 
     def __init__(self, action: Array, env: Environment, rng: np.random.Generator) -> None:
         super().__init__(env, rng)
@@ -85,7 +85,9 @@ class ConstantPlayer(Player):
         if mask is not None and self.head.choices:
             sizes, scores = self.head.sizes, np.zeros((len(obs), self.head.choices))
             scores[:, self.action.ravel()[: len(sizes)].astype(int) + np.cumsum([0, *sizes[:-1]])] = 1
-            allowed = distributions.greedy(distributions.Head("multi", sizes), scores, mask[:, : self.head.choices])
+            allowed = distributions.select_greedy_actions(
+                distributions.Head("multi", sizes), scores, mask[:, : self.head.choices]
+            )
             actions.reshape(len(obs), -1)[:, : len(sizes)] = allowed
         return actions
 

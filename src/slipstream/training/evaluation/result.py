@@ -17,7 +17,7 @@ from slipstream.store import checkpoint
 from slipstream.training.evaluation.episodes import PlayedEpisode
 from slipstream.training.evaluation.intervals import Comparison
 from slipstream.training.evaluation.traces import Curves, keep_curves
-from slipstream.watch.iqm import bootstrap, iqm
+from slipstream.watch.iqm import bootstrap, compute_iqm
 
 
 @dataclass(frozen=True)
@@ -66,7 +66,7 @@ class Evaluation:
     curves: dict[str, Curves] = field(default_factory=dict, repr=False, compare=False)
 
     def to_dict(self) -> Json:
-        """As a JSON-compatible dict, without the curves."""
+        """Return the fields as a JSON-compatible dict, without the curves."""
         return {name: value for name, value in asdict(replace(self, curves={})).items() if name != "curves"}
 
 
@@ -85,7 +85,7 @@ def summarize_episodes(
         episodes=len(returns),
         mean=float(returns.mean()),
         std=float(returns.std()),
-        iqm=float(iqm(returns)),
+        iqm=float(compute_iqm(returns)),
         iqm_low=float(low),
         iqm_high=float(high),
         minimum=float(returns.min()),
@@ -113,7 +113,7 @@ def summarize_info(episodes: Sequence[PlayedEpisode]) -> dict[str, dict[str, flo
 
 def keep_evaluation(run: str | os.PathLike[str], evaluation: Evaluation) -> None:
     """Leave an evaluation in the run's directory, where its report finds it; on a full disk the one before stays."""
-    if (directory := checkpoint.home(Path(run))).is_dir():  # a policy file and a controller have none
+    if (directory := checkpoint.find_run_directory(Path(run))).is_dir():  # a policy file and a controller have none
         keep_curves(directory, evaluation.curves)
         with suppress(OSError):
             checkpoint.write_file(directory / "evaluation.json", json.dumps(evaluation.to_dict(), indent=1).encode())

@@ -17,7 +17,7 @@ from functools import partial
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import describe
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.evaluation.contestants import reseed
@@ -40,7 +40,7 @@ class Entrant:
 
 @dataclass(frozen=True)
 class Survey:
-    """What is played, by `processes` workers with `copies` environments each. The first entrants matter most."""
+    """An evaluation by `processes` workers with `copies` environments each. The first entrants have priority."""
 
     run: Run
     objects: UserObjects
@@ -69,7 +69,7 @@ class Survey:
         return played
 
     def _play_rounds(self, index: int) -> Generator[tuple[str, list[PlayedEpisode]], None, None]:
-        sequence = partial(seeds, self.run, Role.EVALUATION, self.seed_key, index)
+        sequence = partial(derive_seeds, self.run, Role.EVALUATION, self.seed_key, index)
         seed_worker(self.run, self.objects, sequence())
         with closing(
             make_environment(self.run, self.objects, self.copies, sequence(), first=index * self.copies)

@@ -13,10 +13,10 @@ from slipstream.errors import ConfigError
 from slipstream.training.evaluation.contestants import Contestant, Schedule
 from slipstream.training.evaluation.episodes import PlayedEpisode
 from slipstream.training.evaluation.players import PolicyPlayer
-from slipstream.training.trained.loading import untrained
-from slipstream.training.trained.policy import Policy, opened
+from slipstream.training.trained.loading import make_untrained_policy
+from slipstream.training.trained.policy import Policy, open_environments
 
-Figures = dict[str, float]  # see `Simulation.figures`
+Figures = dict[str, float]  # see `Simulation.summarize_episode`
 COLUMNS = {  # heading and format
     "delay": ("delay, s", ".1f"),
     "speed": ("speed, m/s", ".2f"),
@@ -45,10 +45,10 @@ def compare(
     if not played:
         raise ConfigError("baselines: no episode has ended within max_episode_steps")
     by_controller = {"trained policy": [figures for _, figures in played]}
-    fresh = untrained(replace(options, init="", hierarchy=Hierarchy()), objects)
-    rows: Any = opened(policy, options, objects, 1)
+    fresh = make_untrained_policy(replace(options, init="", hierarchy=Hierarchy()), objects)
+    rows: Any = open_environments(policy, options, objects, 1)
     with closing(rows):
-        by_controller["untrained policy"] = [_episode(fresh, rows, seed, deterministic) for seed, _ in played]
+        by_controller["untrained policy"] = [_run_episode(fresh, rows, seed, deterministic) for seed, _ in played]
         by_controller |= {name: [rows.baseline(name, seed) for seed, _ in played] for name in rows.baselines}
     return {
         name: {key: float(np.mean([one[key] for one in each])) for key in each[0]}
@@ -56,7 +56,7 @@ def compare(
     }
 
 
-def _episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> Figures:
+def _run_episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> Figures:
     policy.reset()
     obs, mask = rows.begin(seed)
     while not rows.ended[0]:
@@ -65,8 +65,8 @@ def _episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> Figur
     return dict(rows.figures)
 
 
-def table(figures: dict[str, Figures]) -> str:
-    """What `compare` returned, as text."""
+def format_table(figures: dict[str, Figures]) -> str:
+    """Format the result of `compare` as text."""
     width = max(map(len, figures))
     lines = [" " * width + "".join(f"{heading:>13}" for heading, _ in COLUMNS.values())]
     for name, own in figures.items():

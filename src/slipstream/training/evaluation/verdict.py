@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, fields
 from slipstream.config.values import Json
 from slipstream.training.evaluation.intervals import Comparison
 from slipstream.training.evaluation.trend import Trend
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 TRENDS = {
     "improving": "The return was still improving.",
@@ -19,7 +19,7 @@ TRENDS = {
 
 @dataclass(frozen=True)
 class Verdict:
-    """How good a run's policy is; `print` shows it in two or three lines.
+    """The measured quality of a run's policy; `print` shows it in two or three lines.
 
     Attributes:
         mean: the mean return; None if there is none to report.
@@ -70,11 +70,11 @@ class Verdict:
         return "\n".join(filter(None, lines))
 
     def _describe_return(self, mean: float) -> str:
-        value = figure(mean) + ("" if self.margin is None else f" +/- {figure(self.margin)}")
+        value = format_figure(mean) + ("" if self.margin is None else f" +/- {format_figure(self.margin)}")
         episodes = "episode" + "s" * (self.episodes != 1)
         if self.delivers_clone:
             where = f"fresh {episodes}" if self.fresh else f"{episodes} of cloning, with exploration"
-            after_rl = figure((self.deterministic_mean if self.fresh else self.sampled_mean) or 0.0)
+            after_rl = format_figure((self.deterministic_mean if self.fresh else self.sampled_mean) or 0.0)
             return f"The clone is delivered: it returns {value} in {self.episodes} {where}, and after RL {after_rl}."
         if not self.fresh:
             return (
@@ -84,13 +84,13 @@ class Verdict:
         cut = f" (cut at {self.cut_at:,} steps)" if self.cut_at else ""
         how = "with deterministic actions."
         if not self.deterministic and self.deterministic_mean is not None:
-            how = f"and samples its actions, as deterministic ones return {figure(self.deterministic_mean)}."
+            how = f"and samples its actions, as deterministic ones return {format_figure(self.deterministic_mean)}."
         return f"The policy returns {value} in {self.episodes} fresh {episodes}{cut} {how}"
 
     def _describe_baselines(self) -> str:
         by_relation: dict[str, list[str]] = {}
         for other in sorted(self.comparisons, key=lambda other: other.outcome, reverse=True):
-            by_relation.setdefault(other.relation, []).append(f"{other.name} ({figure(other.mean)})")
+            by_relation.setdefault(other.relation, []).append(f"{other.name} ({format_figure(other.mean)})")
         clauses = ", and ".join(f"{relation} {' and '.join(names)}" for relation, names in by_relation.items())
         missing = f" Not measured: {', '.join(self.unmeasured)}." if self.unmeasured else ""
         return ((f"That is {clauses}." if clauses else "") + missing).strip()

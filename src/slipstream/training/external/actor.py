@@ -20,16 +20,16 @@ from slipstream.rollout import Array, Environment, Rollout, Saved
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly.environment import description_of
-from slipstream.training.assembly.exploration import epsilons
+from slipstream.training.assembly.environment import get_description
+from slipstream.training.assembly.exploration import compute_epsilons
 from slipstream.training.assembly.pipeline import make_collector, make_sink
 from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
+from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.workers.actor import report_episodes
 
-MOST_EPISODES = 4096  # that are open at once
-BACKLOG = 512  # steps that may wait for room in the replay buffer
-POLL = 0.01  # seconds
+MAX_OPEN_EPISODES = 4096  # that are open at once
+MAX_BACKLOG_STEPS = 512  # steps that may wait for room in the replay buffer
+POLL_SECONDS = 0.01  # seconds
 BEHIND = (
     "the program makes steps faster than the learner uses them, so some are dropped and not counted; with wait=True "
     "(--wait) the program waits for the learner instead"
@@ -49,7 +49,7 @@ class ExternalActor:
         """`wait`: for room at the learner, rather than drop a rollout."""
         run = context.run
         self.context, self.store, self.wait = context, store, wait
-        self.description = description_of(run, context.objects)
+        self.description = get_description(run, context.objects)
         self.policy = PolicyCopy(run, context.objects, self.description, learns=False)
         self.sink = make_sink(run, store, self.description, self.policy.network, context.index)
         self.lock = threading.Lock()  # of the store
@@ -66,9 +66,11 @@ class ExternalActor:
         if self.idle and not length:
             (stream := self.idle.pop()).restart(first)
             return stream
-        if len(self.streams) >= MOST_EPISODES:
-            raise ArgumentError(f"act: the limit of {MOST_EPISODES:,} open episodes is reached; end or abandon some")
-        self.streams.append(stream := Stream(self.description, first, self._collector, self._begin, self._deliver))
+        if len(self.streams) >= MAX_OPEN_EPISODES:
+            raise ArgumentError(
+                f"act: the limit of {MAX_OPEN_EPISODES:,} open episodes is reached; end or abandon some"
+            )
+        self.streams.append(stream := Stream(self.description, first, self._make_collector, self._begin, self._deliver))
         stream.collector.returns[0], stream.collector.lengths[0] = total_reward, length
         return stream
 
@@ -84,7 +86,7 @@ class ExternalActor:
             stream.flush()
         self.leaving = True
 
-    def _collector(self, env: Environment) -> Collector:
+    def _make_collector(self, env: Environment) -> Collector:
         return make_collector(self.context, self.policy, env, len(self.streams))
 
     def _pull(self) -> None:
@@ -97,7 +99,7 @@ class ExternalActor:
             if not self.over and self.store.tick != snapshot.tick:
                 self._pull()
         if isinstance(noise := collector.selector.sample, ActionNoise):
-            noise.epsilon = epsilons(self.context.run, snapshot.steps, np.zeros(1, np.int64), 1)
+            noise.epsilon = compute_epsilons(self.context.run, snapshot.steps, np.zeros(1, np.int64), 1)
         return snapshot.version
 
     def _deliver(self, rollout: Rollout) -> None:
@@ -107,7 +109,7 @@ class ExternalActor:
                     return
                 if self._send_backlog() or not self.wait:
                     return self._accept(rollout)
-            time.sleep(POLL / 20)
+            time.sleep(POLL_SECONDS / 20)
 
     def _accept(self, rollout: Rollout) -> None:
         context, row = self.context, self.context.row
@@ -115,7 +117,7 @@ class ExternalActor:
         report_episodes(rollout, self.store, context.index, self.policy.snapshot.steps)
         if self._send_backlog():
             self._send(rollout)
-        elif context.run.has_replay and len(self.backlog) * len(rollout.action) < BACKLOG:
+        elif context.run.has_replay and len(self.backlog) * len(rollout.action) < MAX_BACKLOG_STEPS:
             self.backlog.append(copy.deepcopy(rollout))
         else:
             row[Counter.ROLLOUTS_DROPPED] += 1
@@ -136,8 +138,8 @@ class ExternalActor:
 
     def _send(self, rollout: Rollout) -> None:
         if isinstance(self.sink, RolloutRing):
-            slot = self.sink.free()
-            shared = arrays_of(slot).keys() - {"mask", "mask_after", "moments"}
+            slot = self.sink.get_free_rollout()
+            shared = get_arrays(slot).keys() - {"mask", "mask_after", "moments"}
             for name, value in vars(rollout).items():
                 np.copyto(vars(slot)[name], value) if name in shared else setattr(slot, name, value)
             rollout = slot
@@ -147,7 +149,7 @@ class ExternalActor:
     # -- in its own thread -------------------------------------------------------------------------
 
     def attend(self, store: Store, directory: Path) -> None:
-        """Give heartbeats, however long the program is silent, and obey pauses, until the segment ends."""
+        """Send heartbeats and obey pauses until the segment ends, however long the program is silent."""
         run, row, control, first = self.context.run, store.row, store.control, store.progress()[1]
         row[Counter.ACTIVE], row[Counter.PHASE] = 1, Phase.COLLECT
         while not control[Word.STOP] and (steps := store.progress()[1]) < run.total_steps:
@@ -163,11 +165,11 @@ class ExternalActor:
                 row[Counter.ACTIVE] = 0  # so that the learner takes a smaller batch
                 if steps - first >= row[Counter.STEPS]:
                     break
-            time.sleep(POLL)
+            time.sleep(POLL_SECONDS)
         row[Counter.ACTIVE], row[Counter.PHASE] = 0, Phase.LEFT
 
     def save(self) -> Saved:
-        """Nothing: the program has the state of its episodes."""
+        """Save nothing, as the program owns the state of its episodes."""
         return {}, {}
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:

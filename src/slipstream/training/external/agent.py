@@ -22,9 +22,9 @@ from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.envs.core.spaces import Space
 from slipstream.envs.description import describe
 from slipstream.envs.external import StandIn
-from slipstream.errors import ArgumentError, ConfigError, brief
+from slipstream.errors import ArgumentError, ConfigError, abbreviate_value
 from slipstream.store.parameters import Store
-from slipstream.training.assembly.architecture import architecture
+from slipstream.training.assembly.architecture import resolve_architecture
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.callbacks import EVENTS, Callbacks
 from slipstream.training.external import program_end
@@ -41,7 +41,7 @@ from slipstream.training.train import Pending, open_run
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy, check_spaces
 from slipstream.training.workers.job import Job
-from slipstream.training.workers.lifecycle import Life, live
+from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
 if TYPE_CHECKING:
     from slipstream.training.external.cloning_episodes import CloningEpisodes
@@ -85,7 +85,9 @@ class Agent:
     ) -> None:
         for name, space in (("observation_space", observation_space), ("action_space", action_space)):
             if not isinstance(space, gym.Space):
-                raise ArgumentError(f"{name}: {brief(space)} is not a Gymnasium space, such as Box or Discrete")
+                raise ArgumentError(
+                    f"{name}: {abbreviate_value(space)} is not a Gymnasium space, such as Box or Discrete"
+                )
         called = Callbacks(callbacks, **{event: settings.pop(event, None) for event in EVENTS})
         self.observation_space, self.action_space = observation_space, action_space
         self.result: Result | None = None
@@ -107,25 +109,27 @@ class Agent:
         program_end.call_at_end(self._close_at_exit)
 
     def _prepare(self) -> None:
-        """Raise now what would fail after random play."""
-        with closing(probe.opened(Run(EXTERNAL), self._objects)[1]) as env:
+        """Check the options now, so that no error waits until after random play."""
+        with closing(probe.open_environment(Run(EXTERNAL), self._objects)[1]) as env:
             first = FirstEpisodes(Run(), describe(env))
-        run = make_external_plan(self._request, self._objects, first.facts).run
-        architecture(run, first.description)
+        run = make_external_plan(self._request, self._objects, first.collect_facts).run
+        resolve_architecture(run, first.description)
         if self._place:
             make_directory(run, self._place)
         self._first = FirstEpisodes(replace(run, step_cost=self._request.stated.get("step_cost")), first.description)
         if run.teacher == "controller":
             from slipstream.training.external.cloning_episodes import CloningEpisodes  # imports torch
 
-            with closing(probe.opened(run, self._objects)[1]) as env:
+            with closing(probe.open_environment(run, self._objects)[1]) as env:
                 self._cloning = CloningEpisodes(run, self._objects, describe(env))
         elif run.init or self._request.base is not None:  # a trained policy takes no random actions
             self._begin(self._first)
 
     def _begin(self, first: FirstEpisodes) -> None:
-        self._objects.stand_in = partial(StandIn, self.observation_space, self.action_space, first.examples())
-        made = make_external_plan(self._request, self._objects, first.facts)
+        self._objects.stand_in = partial(
+            StandIn, self.observation_space, self.action_space, first.get_example_observations()
+        )
+        made = make_external_plan(self._request, self._objects, first.collect_facts)
         self._start(open_run(made, self._objects, self._place, self._segments))
 
     def _continue(self, directory: Path) -> None:
@@ -136,7 +140,7 @@ class Agent:
         if self.result is None:
             self._start(Pending(self._segments.resume(directory, self._objects, settings)))
         else:
-            with closing(probe.opened(old, self._objects)[1]) as env:
+            with closing(probe.open_environment(old, self._objects)[1]) as env:
                 check_spaces(self.policy(), env)
             print(f"slipstream: {directory} has finished; a larger total_steps continues it", file=sys.stderr)
 
@@ -146,13 +150,13 @@ class Agent:
         self._await_actor()
 
     def _act(self, job: Job) -> None:
-        """The thread that has the actor's seat in one segment of the run."""
+        """Run the actor's thread for one segment of the run."""
 
         def make(context: WorkerContext, store: Store) -> ExternalActor:
             self._actor = ExternalActor(context, store, self._wait)
             return self._actor
 
-        live(Life(make, ExternalActor.attend), job)
+        run_lifecycle(Life(make, ExternalActor.attend), job)
 
     def _await_actor(self) -> ExternalActor | None:
         """The actor, once its learner has started; None if the run ends instead."""
@@ -162,7 +166,7 @@ class Agent:
             time.sleep(0.002)
         return None
 
-    def _controller(self, current: Controller | None) -> Controller:
+    def _get_controller(self, current: Controller | None) -> Controller:
         if (actor := self._actor) is not None and actor.ready and not actor.over:
             return actor
         if self._starting is not None:
@@ -202,7 +206,7 @@ class Agent:
 
     def episode(self) -> AgentEpisode:
         """A new episode. Several may be open at once, in any threads."""
-        return AgentEpisode(self._controller, self._lock)
+        return AgentEpisode(self._get_controller, self._lock)
 
     def policy(self) -> Policy:
         """A copy of the current policy; raises ConfigError during the first, random episodes."""
@@ -245,7 +249,7 @@ class Agent:
             self.close()
 
     def _withdraw_if_unused(self) -> bool:
-        """Give the agent up if it has had no step and has begun no run."""
+        """Discard the agent if it has had no step and has begun no run."""
         if self._first is None or self._first.steps or (self._cloning is not None and self._cloning.dagger.steps):
             return False
         self._first = None

@@ -12,7 +12,7 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.envs.core import infos
 from slipstream.envs.description import Description
-from slipstream.errors import ArgumentError, ConfigError, brief, one_line
+from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, format_one_line
 from slipstream.experience.streams import Message
 from slipstream.rollout import Array
 from slipstream.training.trained.policy import Policy
@@ -26,7 +26,7 @@ class Play(Protocol):
     action: Array
 
     def advance(self, m: Message) -> None:
-        """Take the outcome of the last action."""
+        """Record the outcome of the last action."""
 
 
 class Controller(Protocol):
@@ -69,10 +69,10 @@ class AgentEpisode:
             RunFailed: training has failed.
         """
         with self._lock:
-            if self._play is None and infos.numeric(reward) and not np.asarray(reward).any():
+            if self._play is None and infos.is_numeric(reward) and not np.asarray(reward).any():
                 reward = None
             controller = self._next(self._controller)
-            m = self._checked(controller.description, obs, reward, action_mask, info)
+            m = self._build_message(controller.description, obs, reward, action_mask, info)
             total, length = self.total_reward + m.reward, self.length + (reward is not None)
             if self._play is not None and controller is self._controller:
                 self._play.advance(m)
@@ -103,20 +103,20 @@ class AgentEpisode:
             if self._controller is None or self._play is None:
                 raise ArgumentError(f"end: the episode {'has ended' if self._ended else 'has had no action'}")
             terminal = not truncated if terminated is None else bool(terminated)
-            m = self._checked(self._controller.description, obs, reward, None, info, True, terminal)
+            m = self._build_message(self._controller.description, obs, reward, None, info, True, terminal)
             self._play.advance(m)
             self.total_reward, self.length = self.total_reward + m.reward, self.length + 1
             self.abandon()
 
     def abandon(self) -> None:
-        """Give the episode up, as after a crash of the simulator; its steps count, and its return does not."""
+        """Abandon the episode, as after a crash of the simulator. Its steps count, and its return does not."""
         play, self._play, self._ended = self._play, None, True
         if play is not None and self._controller is not None:
             self._controller.release(play)
 
     __del__ = abandon
 
-    def _checked(
+    def _build_message(
         self,
         env: Description,
         obs: Any,
@@ -132,40 +132,45 @@ class AgentEpisode:
             why = "is missing for the previous action" if reward is None else "an episode's first observation has none"
             raise ArgumentError(f"reward: {why}")
         if info is not None and not isinstance(info, dict):
-            raise ArgumentError(f"info: {brief(info)} is not a dictionary")
+            raise ArgumentError(f"info: {abbreviate_value(info)} is not a dictionary")
         try:
             earned = 0.0 if reward is None else infos.as_reward(reward)
             if not -LARGEST < earned < LARGEST:
                 raise ConfigError(f"reward: {earned} is not a finite float32")
-            rows = _terminal(env, obs) if terminal else _encoded(env, obs)
-            if mask is None and isinstance(obs, dict) and infos.masked(env.observation_space, env.head) and not ends:
+            rows = _encode_terminal_observation(env, obs) if terminal else _encode_observation(env, obs)
+            if (
+                mask is None
+                and isinstance(obs, dict)
+                and infos.has_action_mask(env.observation_space, env.head)
+                and not ends
+            ):
                 mask = obs[infos.MASK]
-            allowed = None if mask is None else _allowed(env, mask)
+            allowed = None if mask is None else _encode_mask(env, mask)
         except (ConfigError, OverflowError) as e:
-            raise ArgumentError(one_line(e, 600).removeprefix("env: ").removeprefix("its ")) from None
+            raise ArgumentError(format_one_line(e, 600).removeprefix("env: ").removeprefix("its ")) from None
         return Message(obs, rows, allowed, earned, terminal, ends and not terminal, info)
 
 
-def _encoded(env: Description, obs: object) -> Array:
+def _encode_observation(env: Description, obs: object) -> Array:
     rows = env.encoder.encode(obs)[None]
-    if not np.isfinite(env.encoder.numbers(rows)).all():
-        raise ConfigError(f"observation has NaN, or a number that is no finite float32: {brief(obs)}")
+    if not np.isfinite(env.encoder.view_floats(rows)).all():
+        raise ConfigError(f"observation has NaN, or a number that is no finite float32: {abbreviate_value(obs)}")
     return rows
 
 
-def _terminal(env: Description, obs: object) -> Array:
+def _encode_terminal_observation(env: Description, obs: object) -> Array:
     """A terminal observation has no value to learn, so it may be a placeholder."""
     with suppress(ConfigError):
-        return _encoded(env, obs)
+        return _encode_observation(env, obs)
     return np.zeros((1, *env.shape), env.dtype)
 
 
-def _allowed(env: Description, mask: object) -> Array:
+def _encode_mask(env: Description, mask: object) -> Array:
     if not env.head.choices:
         raise ConfigError("action_mask: is for discrete actions")
-    allowed = infos.whole(mask, env.head, env.action_space).reshape(-1, env.head.outputs).copy()
-    if len(allowed) != 1 or infos.stuck(allowed, env.head)[0]:
-        raise ConfigError(f"action_mask: {brief(mask)} allows no action, or has several rows")
+    allowed = infos.to_full_mask(mask, env.head, env.action_space).reshape(-1, env.head.outputs).copy()
+    if len(allowed) != 1 or infos.find_rows_without_actions(allowed, env.head)[0]:
+        raise ConfigError(f"action_mask: {abbreviate_value(mask)} allows no action, or has several rows")
     return allowed
 
 

@@ -11,33 +11,33 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 
-from slipstream.config.batch import SIMULATORS
+from slipstream.config.batch import MIN_SIMULATORS
 from slipstream.config.facts import EXPENSIVE_SECONDS, Facts
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import random_play
 from slipstream.envs.description import Description, describe
-from slipstream.envs.random_play import RandomPlay, random_actions
+from slipstream.envs.random_play import RandomPlay, sample_random_actions
 from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.experience.streams import Message
 from slipstream.rollout import Array
 from slipstream.training.session import probe
 
-MOST_BYTES = 2**26  # of the observations that are kept
+MAX_BYTES = 2**26  # of the observations that are kept
 EXAMPLES = 50  # observations from which a CNN's background is taken
 
 
 class FirstEpisodes:
-    """A controller that acts at random, and keeps what it sees."""
+    """A controller that acts at random and records its episodes."""
 
     def __init__(self, run: Run, description: Description) -> None:
         self.run, self.description = run, description
-        self.rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
+        self.rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
         self.episodes: list[_Episode] = []
         self.steps = self.ended = 0
         self.begun, self.cost = 0.0, StepCost()
         size = 8 * int(np.prod(description.shape))
-        self.most = min(probe.STEPS, max(MIN_TIMED_STEPS, run.total_steps // 20), max(EXAMPLES, MOST_BYTES // size))
+        self.most = min(probe.MAX_STEPS, max(MIN_TIMED_STEPS, run.total_steps // 20), max(EXAMPLES, MAX_BYTES // size))
 
     def open(self, first: Message, total_reward: float, length: int) -> _Episode:
         """See `Controller.open`."""
@@ -51,7 +51,7 @@ class FirstEpisodes:
     @property
     def enough(self) -> bool:
         """Whether training can begin; the limits are those of any other environment."""
-        if max(self.steps, len(self.episodes)) >= self.most or self.ended >= probe.EPISODES:
+        if max(self.steps, len(self.episodes)) >= self.most or self.ended >= probe.MAX_EPISODES:
             return True
         return self.steps >= MIN_TIMED_STEPS * (len(self.episodes) - self.ended or 1) and self.expensive
 
@@ -60,20 +60,20 @@ class FirstEpisodes:
         """Whether steps are slow, and come no faster from all episodes than from the usual number of simulators."""
         if self.run.step_cost is not None:
             return self.run.step_cost == "expensive"
-        scarce = SIMULATORS * (time.perf_counter() - self.begun) >= EXPENSIVE_SECONDS * self.steps
+        scarce = MIN_SIMULATORS * (time.perf_counter() - self.begun) >= EXPENSIVE_SECONDS * self.steps
         return scarce and bool(self.cost.expensive)
 
-    def examples(self) -> list[object]:
+    def get_example_observations(self) -> list[object]:
         """Some of the observations."""
         seen = [m.raw for episode in self.episodes for m in episode.messages if not m.terminated]
         return seen[:: len(seen) // EXAMPLES + 1]
 
-    def facts(self, run: Run, objects: UserObjects) -> Facts:
-        """What the derived configuration depends on."""
+    def collect_facts(self, run: Run, objects: UserObjects) -> Facts:
+        """Collect the facts from which the configuration is derived."""
         expensive, recording = self.expensive, _Recording(self)
-        env = probe.opened(replace(run, exclusive=True), replace(objects, stand_in=lambda: recording))[1]
+        env = probe.open_environment(replace(run, exclusive=True), replace(objects, stand_in=lambda: recording))[1]
 
-        def recorded() -> Array:
+        def get_recorded_action() -> Array:
             if recording.left:
                 return recording.left[0][0]
             env.replace(0)  # the episode may still be open
@@ -81,10 +81,10 @@ class FirstEpisodes:
 
         played = RandomPlay(describe(env))
         if self.steps:
-            played = random_play.play(env, self.steps, self.steps, self.rng, lambda _: False, recorded)
+            played = random_play.play(env, self.steps, self.steps, self.rng, lambda _: False, get_recorded_action)
         env.close()
         played.cost = self.cost  # of the program's steps, not of their recording
-        return replace(probe.facts_of(run, played, relabels=False), expensive=expensive, lockstep=0)
+        return replace(probe.collect_facts(run, played, relabels=False), expensive=expensive, lockstep=0)
 
 
 class _Episode:
@@ -102,7 +102,7 @@ class _Episode:
 
     def _answer(self, m: Message) -> None:
         self.messages.append(m._replace(raw=self.messages[-1].raw if m.terminated else copy.deepcopy(m.raw)))
-        self.action = random_actions(self.owner.description.head, 1, self.owner.rng, m.mask)
+        self.action = sample_random_actions(self.owner.description.head, 1, self.owner.rng, m.mask)
         self.actions.append(self.action)
         self.answered: float = time.perf_counter()
 

@@ -13,18 +13,23 @@ from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.time_limits import parse_duration
-from slipstream.config.values import Json, flat, nested
-from slipstream.errors import ConfigError, brief
+from slipstream.config.values import Json, flatten_options, nest_options
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.training.session.planning import Examine, make_plan
 
 OF_THE_PROGRAM = {
     "the program decides how many episodes are open": ("workers", "copies", "exclusive", "waits"),
     "the program makes and ends its episodes": ("env_kwargs", "time_limit", "stagger", "autoreset"),
     "it needs an environment that Slipstream can step": (
-        "evaluate_every", "watch.video_every", "population", "cluster", "hierarchy.every", "algo.hindsight",
+        "evaluate_every",
+        "watch.video_every",
+        "population",
+        "cluster",
+        "hierarchy.every",
+        "algo.hindsight",
     ),
     "the program's process is the one actor of a learner": ("update", "split.schedule", "split.inference"),
-}  # fmt: skip
+}
 FIXED = {"workers": 1, "exclusive": False, "waits": True}
 
 
@@ -34,12 +39,12 @@ def read_external_request(settings: Json, base: Run | None) -> Request:
     Raises:
         ConfigError: an option is unknown, or has no meaning for an external environment.
     """
-    request, usual = read_request(EXTERNAL, settings, base, preset=False), flat(run_to_dict(Run()))
+    request, usual = read_request(EXTERNAL, settings, base, preset=False), flatten_options(run_to_dict(Run()))
     _require_learner(request.stated.get("algorithm", "ppo"))
     for why, names in OF_THE_PROGRAM.items():
         for option in names:
             if (value := request.stated.get(option)) and value != usual.get(option):
-                raise ConfigError(f"{option}: {brief(value)} is not for an external environment, as {why}")
+                raise ConfigError(f"{option}: {abbreviate_value(value)} is not for an external environment, as {why}")
         request = _drop_options(request, names)
     if seconds := parse_duration(request.stated.get("time_budget", 0)):  # a program allows a single attempt
         request = _drop_options(request, ("time_budget",)).with_arguments({"limits.max_seconds": seconds})
@@ -74,5 +79,5 @@ def make_external_plan(request: Request, objects: UserObjects, examine: Examine)
         run = replace(run, split=replace(run.split, schedule="independent", batch=batch))
     elif run.step_cost == "expensive" and "replay.throttle" not in asked:  # no step is dropped
         run = replace(run, replay=replace(run.replay, throttle=False))
-    check_run(run := run_from_dict(nested(split), run))
+    check_run(run := run_from_dict(nest_options(split), run))
     return replace(plan, run=run, layout_notes=(), warnings=plan.facts.warnings if plan.facts else plan.warnings)

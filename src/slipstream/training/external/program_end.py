@@ -14,7 +14,7 @@ _closers: set[Callable[[], object]] = set()
 
 
 def call_at_end(close: Callable[[], object]) -> None:
-    """Have `close` called at exit. A signal that the program does not handle becomes an orderly exit."""
+    """Register `close` to be called at exit. A signal that the program does not handle becomes an orderly exit."""
     _closers.add(close)
     atexit.register(close)
     _replace_handlers(signal.SIG_DFL, _exit)

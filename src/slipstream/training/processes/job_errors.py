@@ -13,7 +13,7 @@ from slipstream.training.processes.process_pool import Ended, ProcessPool, Threa
 def read_job_error(pool: ProcessPool | ThreadPool, ended: Ended, problem: str) -> SlipstreamError:
     """Return the job's own error; `problem` introduces an exception of another kind, or a crash."""
     with suppress(OSError, ValueError):
-        error = json.loads(pool.error(ended.index).read_text(encoding="utf-8"))
+        error = json.loads(pool.get_error_path(ended.index).read_text(encoding="utf-8"))
         if error["kind"] == "config":
             return ConfigError(error["message"])
         if error["kind"] == "failed":

@@ -29,9 +29,9 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from slipstream.config.machine import PATIENT, SINGLE_THREADED, single_threaded
+from slipstream.config.machine import PATIENT, SINGLE_THREADED, limit_to_one_thread
 from slipstream.system import orphans, signals, standby
-from slipstream.system.launcher_channel import LENGTH, framed, receive, say
+from slipstream.system.launcher_channel import LENGTH, frame_message, receive, send_message
 from slipstream.system.pidfd import open_pidfd
 from slipstream.system.processes import call_after_fork, die_with_parent, hold_stop_signals, kill_process
 from slipstream.system.resources import list_allowed_cores, list_limits
@@ -46,8 +46,8 @@ class Launcher:
     """A launcher process and the channel to it; see the module."""
 
     def __init__(self) -> None:
-        self.inherited, self.thread = inherited(), threading.current_thread()
-        self.key = standby.key_of(self.inherited) if standby.seconds() else ""
+        self.inherited, self.thread = get_inherited_state(), threading.current_thread()
+        self.key = standby.compute_launcher_key(self.inherited) if standby.read_standby_seconds() else ""
         self.channel: socket.socket
         self.process: subprocess.Popen[bytes] | standby.Adopted
         adopted = standby.adopt(self.key, self.inherited) if self.key else None
@@ -65,7 +65,7 @@ class Launcher:
         ours, theirs = socket.socketpair()
         os.set_inheritable(theirs.fileno(), True)
         command = [sys.executable, "-m", "slipstream.training.processes.launcher", str(theirs.fileno())]
-        command += [*([self.key, str(standby.seconds())] if self.key else []), str(os.getpid())]
+        command += [*([self.key, str(standby.read_standby_seconds())] if self.key else []), str(os.getpid())]
         try:
             with hold_stop_signals():
                 process = subprocess.Popen(
@@ -84,17 +84,17 @@ class Launcher:
         self._write(job)
 
     def _write(self, message: dict[str, Any]) -> None:
-        self.unsent += framed(pickle.dumps(message))
+        self.unsent += frame_message(pickle.dumps(message))
         self._flush()
 
     def _flush(self) -> None:
-        """Send what goes now: the launcher may be importing or forking, and the caller has signals to look after."""
+        """Send as much as possible without blocking: the launcher may be busy, and the caller must handle signals."""
         with suppress(BlockingIOError, ConnectionError):
             while self.unsent:
                 del self.unsent[: self.channel.send(self.unsent)]
 
-    def messages(self) -> list[dict[str, Any]]:
-        """What the launcher has said since the last poll."""
+    def poll_messages(self) -> list[dict[str, Any]]:
+        """Return the launcher's messages since the last poll."""
         self._flush()
         with suppress(BlockingIOError, ConnectionError):
             while part := self.channel.recv(65536):
@@ -110,7 +110,7 @@ class Launcher:
             if "ready" in m:
                 self.threads, self.whole = m["threads"], not m["broken"]
                 if m["ready"] != self.process.pid:  # the one that was started stands by, and has forked this
-                    _stand_by(self.process)
+                    _reap_standby_processes(self.process)
                     self.process = standby.Adopted(m["ready"])
             elif "started" in m:
                 self.started[m["started"]] = m["pid"]
@@ -122,7 +122,7 @@ class Launcher:
         """End its workers and keep it for the next run of this thread."""
         deadline = time.monotonic() + 5
         while self.whole and time.monotonic() < deadline and self.process.poll() is None:
-            self.messages()
+            self.poll_messages()
             for pid in [self.started[j] for j in self.open if j in self.started]:
                 kill_process(pid)
             if not self.open:  # the next run numbers its jobs from 0 again
@@ -136,12 +136,12 @@ class Launcher:
         self.close()  # it has not finished its imports, or could not
 
     def close(self) -> None:
-        """End the launcher and all its workers; what stands by for other commands stays."""
+        """End the launcher and all its workers. The standby process for other commands remains."""
         if not self.closed:
             self.closed = True
             self.channel.close()
             if self.key and isinstance(self.process, subprocess.Popen):
-                _stand_by(self.process)  # it continues importing for the next
+                _reap_standby_processes(self.process)  # it continues importing for the next
             else:
                 self.process.kill()
                 self.process.wait()
@@ -151,14 +151,14 @@ _kept: dict[int, Launcher] = {}  # by the thread with which each ends
 _standing: list[subprocess.Popen[bytes] | standby.Adopted] = []
 
 
-def _stand_by(process: subprocess.Popen[bytes] | standby.Adopted) -> None:
+def _reap_standby_processes(process: subprocess.Popen[bytes] | standby.Adopted) -> None:
     """Reap the standby processes that were started here."""
     _standing[:] = [p for p in (*_standing, process) if p.poll() is None]
 
 
 def acquire() -> Launcher:
-    """The launcher of this thread's last run, or a new one where workers would not inherit what they should."""
-    now = inherited()
+    """Return the launcher of this thread's last run, or a new one if the state that workers inherit has changed."""
+    now = get_inherited_state()
     launcher = _kept.pop(threading.get_ident(), None)
     if launcher is not None:
         fresh = time.monotonic() - launcher.idle_since < IDLE_SECONDS - 10  # else it may end just now
@@ -177,7 +177,7 @@ def reclaim(launcher: Launcher | None) -> Launcher | None:
 
 
 def forget() -> None:
-    """Have done with the launchers that are kept."""
+    """Close the cached launchers."""
     while _kept:
         _kept.popitem()[1].close()
 
@@ -186,8 +186,8 @@ atexit.register(forget)
 call_after_fork(_kept.clear)  # they are the parent's
 
 
-def inherited() -> dict[str, Any]:
-    """What a process started here gets from this one; the kernel ends it with the thread that started it."""
+def get_inherited_state() -> dict[str, Any]:
+    """Return the state that a child inherits. It includes the thread, with which the kernel ends the child."""
     path = os.pathsep.join(p for p in sys.path if p)
     context: dict[str, Any] = {
         "environ": {**PATIENT, **os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
@@ -199,7 +199,7 @@ def inherited() -> dict[str, Any]:
 
 
 def main() -> None:
-    """Import, say ready, then start what is asked for and report what ended."""
+    """Import the libraries, report readiness, then start the requested jobs and report their exits."""
     fd, parent = int(sys.argv[1]), int(sys.argv[-1])
     stays = sys.argv[2:-1]  # for whom and how long
     if not stays:
@@ -238,7 +238,7 @@ def main() -> None:
             served = [open_pidfd(command)]
         except ProcessLookupError:  # it has not waited
             os._exit(0)
-    say(channel, {"ready": os.getpid(), "threads": threads(), "broken": broken is not None})
+    send_message(channel, {"ready": os.getpid(), "threads": count_threads(), "broken": broken is not None})
     _serve(channel, broken, served)
     os._exit(0)  # at once, and its workers with it
 
@@ -250,7 +250,7 @@ def import_torch() -> None:
     import slipstream.training.assembly.torch_network
     import slipstream.training.workers.backward  # noqa: F401
 
-    single_threaded()
+    limit_to_one_thread()
 
 
 class TorchNotice:
@@ -300,7 +300,7 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
                 if status:
                     with suppress(ImportError, OSError, MemoryError):
                         orphans.kill_orphans(pid, jobs)
-                say(channel, {"ended": jobs.pop(pid), "status": status})
+                send_message(channel, {"ended": jobs.pop(pid), "status": status})
         if channel in ready:
             data = receive(channel)
             if not data:
@@ -313,7 +313,7 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
                 pid = os.fork()
             except (ImportError, OSError, MemoryError) as e:
                 leave_error(job["error"], e)
-                say(channel, {"ended": job["id"], "status": 1 << 8})
+                send_message(channel, {"ended": job["id"], "status": 1 << 8})
                 continue
             if pid == 0:
                 signal.set_wakeup_fd(-1)
@@ -326,10 +326,10 @@ def _serve(channel: socket.socket, broken: BaseException | None, served: list[in
                 die_with_parent(launcher)
                 execute_job(job)
             jobs[pid], used = job["id"], True
-            say(channel, {"started": job["id"], "pid": pid})
+            send_message(channel, {"started": job["id"], "pid": pid})
 
 
-def threads() -> int:
+def count_threads() -> int:
     """Threads of this process, as the kernel counts them."""
     with suppress(OSError):
         return len(os.listdir("/proc/self/task"))

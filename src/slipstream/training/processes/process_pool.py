@@ -22,7 +22,7 @@ from slipstream.training.processes.solo import SoloProcess
 
 @dataclass
 class Ended:
-    """How a job ended: `code` 0 is well; negative is the signal that killed it."""
+    """The exit of a job: `code` 0 is success, and a negative code is the signal that killed it."""
 
     index: int
     code: int
@@ -42,11 +42,14 @@ class ProcessPool:
         """Start `function(*args)` as worker `index`."""
         import cloudpickle
 
-        remove_file(self.error(index))
+        remove_file(self.get_error_path(index))
         job = {
-            "id": self.next, "call": cloudpickle.dumps((function, args)), "path": sys.path,
-            "output": str(self.room / f"{index}.txt"), "error": str(self.error(index)),
-        }  # fmt: skip
+            "id": self.next,
+            "call": cloudpickle.dumps((function, args)),
+            "path": sys.path,
+            "output": str(self.room / f"{index}.txt"),
+            "error": str(self.get_error_path(index)),
+        }
         if self.solo:
             self.launchers.append(SoloProcess(job))
         elif self.launchers[-1].process.poll() is not None:
@@ -56,15 +59,15 @@ class ProcessPool:
         self.jobs[self.next] = (index, launcher)
         self.next += 1
 
-    def error(self, index: int) -> Path:
-        """Where worker `index` leaves its exception."""
+    def get_error_path(self, index: int) -> Path:
+        """Return the file in which worker `index` saves its exception."""
         return self.room / f"{index}.error"
 
-    def ended(self) -> list[Ended]:
+    def poll_ended(self) -> list[Ended]:
         """Jobs that ended since the last poll."""
         jobs = []
         for launcher in list(self.launchers):
-            for m in launcher.messages():
+            for m in launcher.poll_messages():
                 if "ended" in m and m["ended"] in self.jobs:
                     index, _ = self.jobs.pop(m["ended"])
                     jobs.append(Ended(index, os.waitstatus_to_exitcode(m["status"])))
@@ -79,50 +82,50 @@ class ProcessPool:
                     launcher.close()
         return jobs
 
-    def pid(self, index: int) -> int | None:
+    def get_pid(self, index: int) -> int | None:
         """Process of worker `index`, once it has one."""
         for job, (i, launcher) in self.jobs.items():
             if i == index:
                 return launcher.started.get(job)
         return None
 
-    def begun(self, index: int) -> bool:
+    def has_begun(self, index: int) -> bool:
         """Whether worker `index` has been started (the launcher may still be importing)."""
-        return self.pid(index) is not None
+        return self.get_pid(index) is not None
 
-    def pids(self) -> dict[int, int | None]:
-        """Every process of the pool and whose seat it has; launchers have none."""
-        workers = {pid: i for i, _ in self.jobs.values() if (pid := self.pid(i)) is not None}
+    def list_pids(self) -> dict[int, int | None]:
+        """Map every process of the pool to its worker index; launchers have none."""
+        workers = {pid: i for i, _ in self.jobs.values() if (pid := self.get_pid(i)) is not None}
         return {**dict.fromkeys(la.process.pid for la in self.launchers), **workers}
 
-    def stopped(self, index: int) -> bool:
+    def is_suspended(self, index: int) -> bool:
         """Whether a signal has stopped a worker (SIGSTOP), as far as the system tells."""
         import psutil
 
         with suppress(psutil.Error):
-            return (pid := self.pid(index)) is not None and psutil.Process(pid).status() == psutil.STATUS_STOPPED
+            return (pid := self.get_pid(index)) is not None and psutil.Process(pid).status() == psutil.STATUS_STOPPED
         return False
 
     def dump(self, index: int) -> None:
-        """Have a worker write the stack of each of its threads to its output."""
-        pid = self.pid(index)
+        """Make a worker write the stack of each of its threads to its output."""
+        pid = self.get_pid(index)
         if pid is not None:
             with suppress(ProcessLookupError):
                 signals.send_signal(pid, signals.DUMP)
 
-    def in_debugger(self, index: int) -> bool:
+    def is_in_debugger(self, index: int) -> bool:
         """A worker process has no terminal for one."""
         return False
 
     def interrupt(self, index: int) -> None:
-        """Have a worker leave the step that it is in, and close its environments."""
-        if (pid := self.pid(index)) is not None:
+        """Make a worker abandon its current step and close its environments."""
+        if (pid := self.get_pid(index)) is not None:
             with suppress(ProcessLookupError):
                 signals.send_signal(pid, signals.INTERRUPT)
 
     def kill(self, index: int) -> None:
-        """Kill a worker at once, with what it has started."""
-        pid = self.pid(index)
+        """Kill a worker and its descendants at once."""
+        pid = self.get_pid(index)
         if pid is not None:
             if self.solo:  # else its launcher inherits and ends them
                 orphans.kill_tree(pid)
@@ -146,38 +149,38 @@ class ThreadPool:
     def start(self, index: int, function: Callable[..., None], *args: object) -> None:
         """Start `function(*args)` as worker `index`."""
 
-        def body() -> None:
+        def run_job() -> None:
             try:
                 function(*args)
                 self.codes[index] = 0
             except BaseException as e:
-                leave_error(str(self.error(index)), e)
+                leave_error(str(self.get_error_path(index)), e)
                 self.codes[index] = 1
 
-        remove_file(self.error(index))
-        self.jobs[index] = threading.Thread(target=body, name=f"slipstream-{index}", daemon=True)
+        remove_file(self.get_error_path(index))
+        self.jobs[index] = threading.Thread(target=run_job, name=f"slipstream-{index}", daemon=True)
         self.jobs[index].start()
 
-    def error(self, index: int) -> Path:
-        """Where worker `index` leaves its exception."""
+    def get_error_path(self, index: int) -> Path:
+        """Return the file in which worker `index` saves its exception."""
         return self.room / f"{index}.error"
 
-    def ended(self) -> list[Ended]:
+    def poll_ended(self) -> list[Ended]:
         """Jobs that ended since the last poll."""
         done = [i for i, t in self.jobs.items() if not t.is_alive()]
         for i in done:
             del self.jobs[i]
         return [Ended(i, self.codes.pop(i, 1)) for i in done]
 
-    def begun(self, index: int) -> bool:
+    def has_begun(self, index: int) -> bool:
         """A thread starts at once."""
         return True
 
-    def pids(self) -> dict[int, int | None]:
-        """No processes beside this one."""
+    def list_pids(self) -> dict[int, int | None]:
+        """Return no processes, as the workers are threads."""
         return {}
 
-    def stopped(self, index: int) -> bool:
+    def is_suspended(self, index: int) -> bool:
         """A signal stops all threads or none."""
         return False
 
@@ -188,13 +191,13 @@ class ThreadPool:
         with open(self.room / f"{index}.txt", "ab") as out:
             faulthandler.dump_traceback(out, all_threads=True)
 
-    def in_debugger(self, index: int) -> bool:
+    def is_in_debugger(self, index: int) -> bool:
         """Whether any thread waits at a breakpoint, which holds the others up too."""
         stacks = map(traceback.walk_stack, sys._current_frames().values())
         return any(frame.f_code.co_name in ("interaction", "do_wait_suspend") for stack in stacks for frame, _ in stack)
 
     def interrupt(self, index: int) -> None:
-        """Nothing: a thread cannot be interrupted."""
+        """Do nothing, as a thread cannot be interrupted."""
 
     def kill(self, index: int) -> None:
         """Raise: a thread cannot be killed."""
@@ -217,9 +220,9 @@ class MixedPool(ProcessPool):
         """Start `function(*args)` as worker `index`."""
         (self.threads.start if function is self.local else super().start)(index, function, *args)
 
-    def ended(self) -> list[Ended]:
+    def poll_ended(self) -> list[Ended]:
         """Jobs that ended since the last poll."""
-        return super().ended() + self.threads.ended()
+        return super().poll_ended() + self.threads.poll_ended()
 
     def close(self, keep: bool = False) -> None:
         """See `ProcessPool.close`."""

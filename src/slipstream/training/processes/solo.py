@@ -12,7 +12,7 @@ from slipstream.system import signals
 from slipstream.system.files import open_descriptor
 from slipstream.system.processes import PythonChild, die_with_parent, hold_stop_signals
 from slipstream.training.processes.jobs import execute_job
-from slipstream.training.processes.launcher import inherited
+from slipstream.training.processes.launcher import get_inherited_state
 
 
 class SoloProcess:
@@ -28,11 +28,15 @@ class SoloProcess:
             pickle.dump(job, file)
             file.seek(0)
             self.process = PythonChild(
-                ["-m", __name__, str(os.getpid())], inherited()["environ"], stdin=file, stdout=output, stderr=output
+                ["-m", __name__, str(os.getpid())],
+                get_inherited_state()["environ"],
+                stdin=file,
+                stdout=output,
+                stderr=output,
             )
         self.started = {job["id"]: self.process.pid}
 
-    def messages(self) -> list[dict[str, Any]]:
+    def poll_messages(self) -> list[dict[str, Any]]:
         """Return nothing, as the process sends no messages."""
         return []
 

@@ -21,14 +21,14 @@ from slipstream.system.files import remove_file
 from slipstream.training.processes.process_pool import Ended, ProcessPool, ThreadPool
 from slipstream.watch.log import Log
 
-FORGIVEN = 300.0  # seconds of work for each of which one restart is forgiven
-BACKOFF = 0.25  # seconds before a replacement that could not start is tried again; it doubles
-SILENT = 0.2  # seconds without a heartbeat before checking whether a signal has suspended the worker
+SECONDS_PER_RESTART = 300.0  # seconds of work for each of which one restart is forgiven
+BACKOFF_SECONDS = 0.25  # seconds before a replacement that could not start is tried again; it doubles
+SILENCE_SECONDS = 0.2  # seconds without a heartbeat before checking whether a signal has suspended the worker
 
 
 @dataclass
 class Seat:
-    """What the supervisor knows of one worker."""
+    """The supervisor's record of one worker."""
 
     incarnation: int = 0
     restarts: int = 0
@@ -50,9 +50,15 @@ class Supervisor:
     """Keeps the workers of a run alive, a bounded number of times."""
 
     def __init__(
-        self, workers: int, pool: ProcessPool | ThreadPool, store: Store, log: Log, limits: Limits,
-        start: Callable[[int, int], None], hubs: tuple[str, ...] = (),
-    ) -> None:  # fmt: skip
+        self,
+        workers: int,
+        pool: ProcessPool | ThreadPool,
+        store: Store,
+        log: Log,
+        limits: Limits,
+        start: Callable[[int, int], None],
+        hubs: tuple[str, ...] = (),
+    ) -> None:
         """`start(index, incarnation)` starts a worker through the pool.
 
         `hubs` are the names of those that all workers depend on, such as a learner; their seats are after the workers'.
@@ -92,23 +98,23 @@ class Supervisor:
         """Whether a learner or a server has died, without which others may not get to the end of a rollout."""
         return any(ended.index in self.hubs for ended in self.dead)
 
-    def tick(self, replace: bool = True) -> None:
+    def check_workers(self, replace: bool = True) -> None:
         """Check every worker once; with `replace=False` dead ones are restarted at a later tick.
 
         Raises:
             ConfigError, RunFailed: what a worker ended with, if it is no use to start it again.
         """
-        for ended in self.pool.ended():
+        for ended in self.pool.poll_ended():
             if ended.index >= len(self.seats):
                 self.aside.append(ended)
                 continue
-            self.output(ended.index)
+            self.log_worker_output(ended.index)
             seat, row = self.seats[ended.index], self.store.rows[ended.index]
             seat.running = False
             row[Counter.ACTIVE] = 0  # no round waits for it any more
             if ended.code != 0 or row[Counter.PHASE] != Phase.LEFT:  # a library may call exit(0)
                 if row[Counter.PHASE] == Phase.STARTING and row[Counter.ROLLOUTS]:  # its simulator may be restarting
-                    seat.not_before = time.monotonic() + BACKOFF * 2 ** min(seat.recent, 6)
+                    seat.not_before = time.monotonic() + BACKOFF_SECONDS * 2 ** min(seat.recent, 6)
                 row[Counter.PHASE] = Phase.LEFT
                 remove_file(self.pool.room / f"{ended.index}.state")
                 self.dead.append(ended)
@@ -121,13 +127,13 @@ class Supervisor:
             self.dead.remove(ended)
             self._replace(ended)
         for index in self.running:
-            self._look(index)
+            self._kill_if_hung(index)
 
     def _replace(self, ended: Ended) -> None:
         """Start a dead worker again, or raise if that is no use."""
         index, seat, row = ended.index, self.seats[ended.index], self.store.rows[ended.index]
-        kind, message, trace = self._why(ended)
-        who = self.name(index)
+        kind, message, trace = self._classify_exit(ended)
+        who = self.get_process_name(index)
         self.log("error", f"{who} ended: {message}", subject=index, traceback=trace)
         if kind == "config":
             raise ConfigError(message)
@@ -135,7 +141,7 @@ class Supervisor:
             raise RunFailed(f"{who}: {message}")
         seat.restarts += 1
         worked = 0.0 if seat.died is None else seat.progressed - seat.died
-        seat.recent = max(0, seat.recent - int(max(0.0, worked) / FORGIVEN)) + 1
+        seat.recent = max(0, seat.recent - int(max(0.0, worked) / SECONDS_PER_RESTART)) + 1
         if seat.recent > self.limits.max_restarts:
             raise RunFailed(
                 f"{who} ended {seat.restarts} times (limits.max_restarts {self.limits.max_restarts}); "
@@ -151,29 +157,33 @@ class Supervisor:
         )
         self._start(index)
 
-    def name(self, index: int) -> str:
-        """What messages call the process of a seat."""
+    def get_process_name(self, index: int) -> str:
+        """Return the name of a process for messages."""
         return f"the {self.hubs[index]}" if index in self.hubs else f"worker {index}"
 
-    def why(self, ended: Ended) -> str:
-        """What is wrong with a job that ended badly, in a sentence."""
-        return self._why(ended)[1]
+    def explain_failure(self, ended: Ended) -> str:
+        """Explain in a sentence why a job has failed."""
+        return self._classify_exit(ended)[1]
 
-    def _why(self, ended: Ended) -> tuple[str, str, str]:
+    def _classify_exit(self, ended: Ended) -> tuple[str, str, str]:
         """(kind, sentence, traceback) of an end."""
         with suppress(OSError, ValueError, KeyError):
-            error = json.loads(self.pool.error(ended.index).read_text(encoding="utf-8"))
+            error = json.loads(self.pool.get_error_path(ended.index).read_text(encoding="utf-8"))
             return error["kind"], error["message"] or error["traceback"].splitlines()[-1], error["traceback"]
         why = self.seats[ended.index].killed if ended.index < len(self.seats) else ""
         if why and ended.code > 0:  # Windows has only exit codes
-            return "died", f"killed because it {why}", self._tail(ended.index)
+            return "died", f"killed because it {why}", self._read_output_tail(ended.index)
         if ended.code < 0:
             name = signal.Signals(-ended.code).name if -ended.code in list(signal.Signals) else str(-ended.code)
-            return "died", f"killed by {name}" + (f" because it {why}" if why else ""), self._tail(ended.index)
-        return "died", f"exit code {ended.code} without an exception", self._tail(ended.index)
+            return (
+                "died",
+                f"killed by {name}" + (f" because it {why}" if why else ""),
+                self._read_output_tail(ended.index),
+            )
+        return "died", f"exit code {ended.code} without an exception", self._read_output_tail(ended.index)
 
-    def _tail(self, index: int) -> str:
-        """What a process printed last: of a crash the place, which is printed first; else the last whole lines."""
+    def _read_output_tail(self, index: int) -> str:
+        """Return the start of a crash report, which names the place, or else the last whole lines of output."""
         with suppress(OSError):
             text = (self.pool.room / f"{index}.txt").read_text(encoding="utf-8", errors="replace")
             crash = text.rfind("Fatal Python error")
@@ -182,20 +192,20 @@ class Supervisor:
             return text if len(text) <= 2000 else text[-2000:].partition("\n")[2]
         return ""
 
-    def _look(self, index: int) -> None:
+    def _kill_if_hung(self, index: int) -> None:
         """Kill a worker that hangs; one that waits for another does not hang."""
         seat, row, now = self.seats[index], self.store.rows[index], time.monotonic()
         beat, phase = float(row[Counter.BEAT]), row[Counter.PHASE]
         # Blocked at the lock while no other worker progresses; under `sync` a waiting worker has a heartbeat.
         waits = phase == Phase.WAIT and self.store.tick == seat.tick and index not in self.hubs
-        if beat != seat.beat or (waits and not self.pool.stopped(index)):
+        if beat != seat.beat or (waits and not self.pool.is_suspended(index)):
             seat.beat, seat.tick, seat.changed = beat, self.store.tick, now
             seat.progressed = now
         holds = self.store.control[Word.HOLDER] == index + 1 and phase == Phase.APPLY
         if not holds or seat.held == 0.0 or beat != seat.held_beat:
             seat.held, seat.held_beat = (now if holds else 0.0), beat
-        if now - min(seat.changed, seat.held or now) > SILENT:
-            before, seat.stopped = seat.stopped, self.pool.stopped(index)
+        if now - min(seat.changed, seat.held or now) > SILENCE_SECONDS:
+            before, seat.stopped = seat.stopped, self.pool.is_suspended(index)
             if before and not seat.stopped:  # it was suspended, so its timeout restarts
                 seat.changed, seat.held = now, (now if holds else 0.0)
         # A short limit for a suspended worker that blocks others; one that is only starved of CPU will continue.
@@ -208,19 +218,19 @@ class Supervisor:
             self._kill(index, f"gave no heartbeat for {now - seat.changed:.1f} s")
 
     def _kill(self, index: int, why: str) -> None:
-        if self.pool.in_debugger(index):
+        if self.pool.is_in_debugger(index):
             self.seats[index].changed = time.monotonic()
             return
         self.pool.dump(index)
         time.sleep(0.1)  # for the dump
-        self.output(index)
+        self.log_worker_output(index)
         self.seats[index].killed = why
-        self.log("error", f"{self.name(index)} {why}; killed", subject=index)
+        self.log("error", f"{self.get_process_name(index)} {why}; killed", subject=index)
         self.pool.kill(index)
         self.seats[index].changed, self.seats[index].held = time.monotonic(), 0.0
 
-    def output(self, index: int | None = None) -> None:
-        """Bring what workers printed into the log."""
+    def log_worker_output(self, index: int | None = None) -> None:
+        """Copy the workers' printed output into the log."""
         for i in range(len(self.seats)) if index is None else [index]:
             file = self.pool.room / f"{i}.txt"
             with suppress(OSError):
@@ -235,7 +245,7 @@ class Supervisor:
                         self.log("info", line, subject=i, printed=True)
 
     def deactivate(self) -> None:
-        """Kill what is still running."""
+        """Kill the processes that are still running."""
         for index in self.running:
             with suppress(RunFailed):
                 self.pool.kill(index)

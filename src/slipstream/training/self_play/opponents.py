@@ -14,25 +14,25 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.board_games.positions import Position
-from slipstream.envs.board_games.programs import program
+from slipstream.envs.board_games.programs import make_program
 from slipstream.envs.board_games.rows import Boards
-from slipstream.envs.core.snapshot import generator_from, generator_state
-from slipstream.envs.random_play import random_actions
-from slipstream.envs.turn_based.rows import Turns, players_of
+from slipstream.envs.core.snapshot import get_generator_state, restore_generator
+from slipstream.envs.random_play import sample_random_actions
+from slipstream.envs.turn_based.rows import Turns, count_players
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Saved
 from slipstream.store import checkpoint
-from slipstream.training.assembly.architecture import by_value
-from slipstream.training.assembly.network import flat_network
+from slipstream.training.assembly.architecture import is_value_based
+from slipstream.training.assembly.network import make_flat_network
 from slipstream.training.assembly.normalization import make_normalizer
-from slipstream.training.self_play.pool import WINDOW, files, interval, score_of
+from slipstream.training.self_play.pool import DECAY_GAMES, get_snapshot_interval, list_files, score_of
 
-SHORTLIST = 4  # opponents that new games of a rollout are played against
-FLOOR = 0.02  # least fraction of an opponent's even weight under pfsp: ratings need a game now and then
+OPPONENTS_PER_ROLLOUT = 4  # opponents that new games of a rollout are played against
+MIN_WEIGHT_FRACTION = 0.02  # least fraction of an opponent's even weight under pfsp: ratings need a game now and then
 
 
 @dataclass
@@ -64,18 +64,20 @@ class Opponents:
     ) -> None:
         """`room`: where the members are."""
         self.run, self.objects, self.env, self.room = run, objects, env, room
-        self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.OPPONENTS, worker, incarnation)))
+        self.rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.OPPONENTS, worker, incarnation)))
         self.seat = np.full(env.copies, -1, np.int8)
         self.number = np.zeros(env.copies, np.int32)
-        self.every, self.known = interval(run), -1
-        self.members = [self._program(spec) for spec in run.pool.anchors]
+        self.every, self.known = get_snapshot_interval(run), -1
+        self.members = [self._make_program_member(spec) for spec in run.pool.anchors]
         self.shortlist: list[int] = []
         self.catch_up(0)
 
-    def _program(self, spec: str) -> Member:
+    def _make_program_member(self, spec: str) -> Member:
         if isinstance(self.env, Turns):  # which has only `random`
-            return Member(spec, lambda positions, obs, mask: random_actions(self.env.head, len(obs), self.rng, mask))
-        played = program(spec, self.env.game, self.rng, "pool.anchors")
+            return Member(
+                spec, lambda positions, obs, mask: sample_random_actions(self.env.head, len(obs), self.rng, mask)
+            )
+        played = make_program(spec, self.env.game, self.rng, "pool.anchors")
         return Member(spec, lambda positions, obs, mask: played(positions))
 
     def catch_up(self, steps: int, stopped: Callable[[], bool] = lambda: False) -> None:
@@ -86,28 +88,28 @@ class Opponents:
         """
         due = steps // self.every * self.every
         while due > self.known:
-            members = files(self.room)
+            members = list_files(self.room)
             if members and members[-1][0] >= due:
                 new = {n: file for n, file in members if self.known < n <= steps}
-                self.members += [self._version(n, file) for n, file in new.items()]
+                self.members += [self._load_version(n, file) for n, file in new.items()]
                 self.known = max([due, *new])  # members from before a resume may be of another interval
             elif stopped():
                 break
             else:
                 time.sleep(0.005)
-        self.shortlist = [self._drawn() for _ in range(SHORTLIST)] if self.members else []
+        self.shortlist = [self._sample_opponent() for _ in range(OPPONENTS_PER_ROLLOUT)] if self.members else []
 
-    def _version(self, number: int, file: Path) -> Member:
-        """A past version with weights of its own."""
+    def _load_version(self, number: int, file: Path) -> Member:
+        """Load a past version of the policy as an opponent."""
         run, env = self.run, self.env
         _, arrays = checkpoint.read_part(file)
-        flat, normalizer = flat_network(run, self.objects, env), make_normalizer(run, env)
+        flat, normalizer = make_flat_network(run, self.objects, env), make_normalizer(run, env)
         flat.weights[:] = arrays["weights"]
         normalizer.use(arrays["moments"])
-        forward, _ = flat.acting()
-        value_based = by_value(run)
+        forward, _ = flat.make_acting_functions()
+        value_based = is_value_based(run)
 
-        def moves(positions: Sequence[Position], obs: Array, mask: Array) -> Array:
+        def choose_moves(positions: Sequence[Position], obs: Array, mask: Array) -> Array:
             seen, n = obs, len(obs)
             if normalizer.obs:
                 seen = np.zeros(obs.shape, np.float32)
@@ -119,24 +121,24 @@ class Opponents:
             choose.epsilon[:] = run.pool.epsilon
             return choose(params, self.rng, mask)
 
-        return Member(str(number), moves)
+        return Member(str(number), choose_moves)
 
     def begin(self, row: int) -> None:
         """Choose the opponent of a new game."""
         if not self.shortlist or self.rng.random() >= self.run.pool.share:
             self.seat[row], self.number[row] = -1, 0
             return
-        seat, at = self.rng.integers(players_of(self.env)), self.rng.integers(SHORTLIST)
+        seat, at = self.rng.integers(count_players(self.env)), self.rng.integers(OPPONENTS_PER_ROLLOUT)
         self.seat[row], self.number[row] = seat, 1 + self.shortlist[at]
 
-    def _drawn(self) -> int:
+    def _sample_opponent(self) -> int:
         """Sample a member by `self_play`: the latest, uniformly, or by how hard it is to beat."""
         kind, count = self.run.self_play, len(self.members)
         if kind == "latest":
             return count - 1
         if kind == "uniform":
             return int(self.rng.integers(count))
-        weights = prioritized(np.array([m.score for m in self.members]), self.run.pool.weighting)
+        weights = prioritize_opponents(np.array([m.score for m in self.members]), self.run.pool.weighting)
         at = int(np.searchsorted(weights.cumsum(), self.rng.random()))
         return min(at, count - 1)
 
@@ -149,25 +151,31 @@ class Opponents:
             out[mine] = member.moves([positions[i] for i in mine.tolist()] if positions else (), obs[mine], mask[mine])
         return out.tolist()  # type: ignore[no-any-return]
 
-    def over(self, row: int, result: float) -> None:
+    def record_result(self, row: int, result: float) -> None:
         """The game against a member has ended, for the policy with `result`."""
         member = self.members[self.number[row] - 1]
         member.games += 1
-        member.score += (score_of(result) - member.score) / min(member.games + 1, WINDOW)  # + 1: the 1/2 it began with
+        member.score += (score_of(result) - member.score) / min(
+            member.games + 1, DECAY_GAMES
+        )  # + 1: the 1/2 it began with
 
     def save(self) -> Saved:
         """Who plays where, the scores, and the random generator."""
         values = {
-            "rng": generator_state(self.rng), "known": self.known, "names": [m.name for m in self.members],
+            "rng": get_generator_state(self.rng),
+            "known": self.known,
+            "names": [m.name for m in self.members],
             "shortlist": self.shortlist,
-        }  # fmt: skip
+        }
         return values, {
-            "seat": self.seat.copy(), "opponent": self.number.copy(),
-            "scores": np.array([m.score for m in self.members]), "games": np.array([m.games for m in self.members]),
-        }  # fmt: skip
+            "seat": self.seat.copy(),
+            "opponent": self.number.copy(),
+            "scores": np.array([m.score for m in self.members]),
+            "games": np.array([m.games for m in self.members]),
+        }
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave.
+        """Restore the state that `save` returned.
 
         Raises:
             ValueError: a member is gone, or the anchors are others.
@@ -180,22 +188,22 @@ class Opponents:
             member.score, member.games = float(score), int(games)
         self.shortlist = values["shortlist"]
         self.seat[:], self.number[:] = arrays["seat"], arrays["opponent"]
-        self.rng.bit_generator.state = generator_from(values["rng"]).bit_generator.state  # programs draw from it too
+        self.rng.bit_generator.state = restore_generator(values["rng"]).bit_generator.state  # programs draw from it too
 
 
-def prioritized(scores: Array, weighting: str) -> Array:
+def prioritize_opponents(scores: Array, weighting: str) -> Array:
     """Probabilities of opponents by the policy's scores against them.
 
     Prioritized fictitious self-play (Vinyals et al. 2019, "Grandmaster level in StarCraft II", Methods): weights
-    (1 - p)^2 (`hard`) or p (1 - p) (`even`). Each keeps FLOOR of an even share.
+    (1 - p)^2 (`hard`) or p (1 - p) (`even`). Each keeps MIN_WEIGHT_FRACTION of an even share.
     """
     weights = (1 - scores) ** 2 if weighting == "hard" else scores * (1 - scores)
     total, even = weights.sum(), np.full(len(scores), 1 / len(scores))
-    return even if total <= 0 else FLOOR * even + (1 - FLOOR) * weights / total
+    return even if total <= 0 else MIN_WEIGHT_FRACTION * even + (1 - MIN_WEIGHT_FRACTION) * weights / total
 
 
 def join(run: Run, objects: UserObjects, env: Any, room: Path, worker: int, incarnation: int) -> Opponents | None:
-    """Give the games of `env` opponents out of the pool, if the run has one (`build.layout` has checked it)."""
+    """Attach opponents from the pool to the games of `env`, if the run has a pool."""
     if run.self_play == "mirror":
         return None
     env.rival = opponents = Opponents(run, objects, env, room, worker, incarnation)

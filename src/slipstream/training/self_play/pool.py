@@ -21,24 +21,24 @@ from slipstream.store.parameters import Store
 from slipstream.system.files import remove_file
 
 SCALE = 400 / math.log(10)  # Elo points of a factor e in the odds
-WINDOW = 200.0  # games against a member after which older ones count for 1/e
-DRAWN = 1.0  # drawn games that each score has from the start: none is 0 or 1
+DECAY_GAMES = 200.0  # games against a member after which older ones count for 1/e
+PRIOR_DRAWS = 1.0  # drawn games that each score has from the start: none is 0 or 1
 SUFFIX = ".safetensors"
 
 
-def interval(run: Run) -> int:
+def get_snapshot_interval(run: Run) -> int:
     """Environment steps between versions that join."""
     return run.pool.every or max(1, run.total_steps // 32)
 
 
-def files(room: Path) -> list[tuple[int, Path]]:
+def list_files(room: Path) -> list[tuple[int, Path]]:
     """The members in a room, (steps, file), oldest first."""
     members = [(int(f.stem), f) for f in room.glob(f"*{SUFFIX}") if f.stem.isdigit()]
     return sorted(members)
 
 
 def score_of(result: float) -> float:
-    """What a game's result is worth: 1 for a win, 1/2 for a draw."""
+    """Convert a game's result to a score: 1 for a win, 1/2 for a draw."""
     return 0.5 + 0.5 * float(np.sign(result))
 
 
@@ -51,8 +51,8 @@ class Tally:
     games: float = 0.0
 
     def add(self, score: float) -> None:
-        """One more game."""
-        keep = 1 - 1 / WINDOW
+        """Add the score of one game."""
+        keep = 1 - 1 / DECAY_GAMES
         self.points, self.games = keep * self.points + score, keep * self.games + 1
 
 
@@ -61,24 +61,24 @@ class Pool:
 
     def __init__(self, run: Run, directory: Path, store: Store, log: Callable[..., None]) -> None:
         """A resumed run forgets the members after its checkpoint: it will make them again."""
-        self.room, self.store, self.log, self.every = directory / "pool", store, log, interval(run)
+        self.room, self.store, self.log, self.every = directory / "pool", store, log, get_snapshot_interval(run)
         self.room.mkdir(exist_ok=True)
         self.anchors = run.pool.anchors
         self.tallies = [Tally(0.0) for _ in self.anchors]
         _, steps = store.progress()
-        for number, file in files(self.room):
+        for number, file in list_files(self.room):
             if number > steps:
                 remove_file(file)
                 continue
             values, _ = checkpoint.read_part(file)
             self.tallies.append(Tally(values["rating"]))
-        self.newest = max((n for n, _ in files(self.room)), default=-1)
+        self.newest = max((n for n, _ in list_files(self.room)), default=-1)
         self.points = self.games = 0.0  # since the last metrics
         self.failed = False
         self.poll()
 
     def poll(self) -> None:
-        """Let the present version join if its turn has come."""
+        """Add the current policy to the pool if a snapshot is due."""
         _, steps = self.store.progress()
         number = steps // self.every * self.every
         if number <= self.newest:
@@ -86,7 +86,7 @@ class Pool:
         layout = self.store.layout
         snapshot = Snapshot(np.zeros(layout.weights, np.float32), layout.moments)
         self.store.read(snapshot)
-        rating = self.rating() if self.newest >= 0 else 0.0
+        rating = self.estimate_rating() if self.newest >= 0 else 0.0
         values = {"steps": snapshot.steps, "version": snapshot.version, "rating": rating}
         arrays: dict[str, Array] = {"weights": snapshot.weights, "moments": snapshot.moments}
         try:
@@ -107,7 +107,7 @@ class Pool:
             self.points, self.games = self.points + score, self.games + 1
         results.clear()
 
-    def rating(self) -> float:
+    def estimate_rating(self) -> float:
         """The policy's Elo rating of highest likelihood, its opponents' taken as known.
 
         `random` and the first weights have 0, a past version what it had when it joined. Other programs have no
@@ -118,8 +118,8 @@ class Pool:
         if not known:
             return self.tallies[-1].rating if self.tallies else 0.0
         theirs = np.array([t.rating for t in known]) / SCALE
-        games = np.array([t.games for t in known]) + DRAWN
-        points = np.array([t.points for t in known]) + DRAWN / 2
+        games = np.array([t.games for t in known]) + PRIOR_DRAWS
+        points = np.array([t.points for t in known]) + PRIOR_DRAWS / 2
         low, high = float(theirs.min()) - 10, float(theirs.max()) + 10
         for _ in range(60):  # the expected score rises with the rating: halve the interval
             middle = (low + high) / 2
@@ -129,7 +129,7 @@ class Pool:
 
     def metrics(self) -> dict[str, float]:
         """Rating, members, and the score against them since the last call."""
-        out: dict[str, float] = {"rating": self.rating(), "pool_size": len(self.tallies)}
+        out: dict[str, float] = {"rating": self.estimate_rating(), "pool_size": len(self.tallies)}
         if self.games:
             out["pool_score"] = self.points / self.games
         for name, tally in zip(self.anchors, self.tallies, strict=False):

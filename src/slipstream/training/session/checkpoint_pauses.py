@@ -11,32 +11,34 @@ from slipstream.config.process_layout import Topology
 from slipstream.config.time_limits import TIME_TOLERANCE
 from slipstream.store import checkpoint
 from slipstream.store.counters import Counter, Phase
-from slipstream.store.layout import Header, Word, checksum
+from slipstream.store.layout import Header, Word, compute_checksum
 from slipstream.training.session.context import Context
 
-FIRST = 5.0  # seconds after which a killed run can be resumed
-CLOSING = 3  # times `limits.stop_seconds` for a worker that is closing its environments
-PATIENCE = 30.0  # seconds that a checkpoint waits for a worker
+FIRST_CHECKPOINT_SECONDS = 5.0  # seconds after which a killed run can be resumed
+CLOSING_TIME_FACTOR = 3  # times `limits.stop_seconds` for a worker that is closing its environments
+MAX_PAUSE_SECONDS = 30.0  # seconds that a checkpoint waits for a worker
 
 
 class Checkpointing:
-    """Pauses the workers of a session, and writes what they and the store have."""
+    """Pauses the workers of a session, and saves their state and the store."""
 
     def __init__(self, context: Context) -> None:
         self.context, self.store, self.supervisor = context, context.store, context.supervisor
         self.requests = 0
         self.begun = self.saved = time.monotonic()
 
-    def due(self) -> bool:
+    def is_due(self) -> bool:
         """Whether it is time for a checkpoint, or one was requested; a request counts once."""
         context, every = self.context, self.context.run.watch.checkpoint_every
-        early = max(FIRST, self.saved - self.begun)  # the interval doubles: at 5, 10, 20, 40 … seconds
+        early = max(
+            FIRST_CHECKPOINT_SECONDS, self.saved - self.begun
+        )  # the interval doubles: at 5, 10, 20, 40 … seconds
         requested, context.save_soon = context.save_soon, False
         timed = 0 < min(every, early) <= time.monotonic() - self.saved
-        return timed or requested or checkpoint.asked(context.directory)
+        return timed or requested or checkpoint.poll_request(context.directory)
 
     def _pause(self, patience: float, stopping: bool) -> bool:
-        """Bring every worker to the boundary of a rollout, its state written; False if one did not come.
+        """Pause every worker at a rollout boundary with its state saved; return False if one does not arrive.
 
         `stopping`: the run is ending, so a stop request does not cut the wait short.
         """
@@ -50,29 +52,29 @@ class Checkpointing:
         control[Word.PAUSE] = self.requests
         deadline = time.monotonic() + patience
         while time.monotonic() < deadline:
-            if not self._late():
+            if not self._list_unpaused():
                 return True
             if context.hurry or (context.signal and not stopping) or (control[Word.DISK_FULL] and stopping):
                 return False
             time.sleep(0.002)
             for service in context.services:
                 service.while_waiting()
-            self.supervisor.tick(replace=self.supervisor.headless and not stopping)
+            self.supervisor.check_workers(replace=self.supervisor.headless and not stopping)
         return False
 
-    def _late(self) -> list[int]:
+    def _list_unpaused(self) -> list[int]:
         """The processes that have still to pause; independent actors never do."""
         run = self.context.run
         first = run.worker_count if run.processes.topology is Topology.INDEPENDENT else 0
         return [i for i in self.supervisor.running if i >= first and self.store.rows[i, Counter.PAUSED] < self.requests]
 
-    def checkpoint(self) -> Path | None:
+    def pause_and_save(self) -> Path | None:
         """Pause all workers, write a checkpoint, and continue."""
-        whole = self._pause(PATIENCE, stopping=False)
+        whole = self._pause(MAX_PAUSE_SECONDS, stopping=False)
         if not (whole or self.context.signal):
             self.context.log(
                 "warning",
-                f"a worker did not come to the checkpoint in {PATIENCE:g} s; its open episodes are not saved",
+                f"a worker did not come to the checkpoint in {MAX_PAUSE_SECONDS:g} s; its open episodes are not saved",
             )
         saved = None if self.context.signal else self.save(patience=0.0)
         self.store.control[Word.RESUME] = self.requests
@@ -80,13 +82,13 @@ class Checkpointing:
         return saved
 
     def halt(self) -> None:
-        """Stop the workers at the boundary of their rollouts; kill what does not come in time."""
+        """Stop the workers at a rollout boundary, and kill those that do not arrive in time."""
         limit = self.context.run.limits.stop_seconds
         if self.context.is_out_of_time and not self.context.signal:
             limit = max(limit, TIME_TOLERANCE * self.context.seconds)
             self._drain_independent_actors(limit)
         if self.supervisor.running and not self._pause(limit, stopping=True):
-            self.context.log("warning", f"workers {self._late()} did not finish their rollouts in {limit} s")
+            self.context.log("warning", f"workers {self._list_unpaused()} did not finish their rollouts in {limit} s")
         self.store.control[Word.STOP] = 1
         # Paused workers exit at once; an exclusive environment must be closed before it is opened again, and an
         # independent actor finishes its step.
@@ -98,11 +100,11 @@ class Checkpointing:
         for index in supervisor.running:
             supervisor.pool.interrupt(index)
         self._wait(0.5, lambda index: True)
-        self._wait(CLOSING * limit, lambda index: bool(phases[index] == Phase.LEFT))
+        self._wait(CLOSING_TIME_FACTOR * limit, lambda index: bool(phases[index] == Phase.LEFT))
         supervisor.deactivate()
 
     def _drain_independent_actors(self, seconds: float) -> None:
-        """Have them finish their rollouts, and the learner learn from the last, smaller batch."""
+        """Let independent actors finish their rollouts, and the learner learn from the last, smaller batch."""
         context, run = self.context, self.context.run
         if run.processes.topology is Topology.INDEPENDENT and not (run.cluster or context.local_actor):
             self.store.control[Word.FINISH] = 1
@@ -113,7 +115,7 @@ class Checkpointing:
         deadline = time.monotonic() + seconds
         while any(map(awaited, self.supervisor.running)) and time.monotonic() < deadline and not self.context.hurry:
             time.sleep(0.005)
-            self.supervisor.tick(replace=False)
+            self.supervisor.check_workers(replace=False)
 
     def save(self, patience: float) -> Path | None:
         """Write a checkpoint of the current slot; tries again for `patience` seconds where the disk is full."""
@@ -127,14 +129,18 @@ class Checkpointing:
         before = context.loaded.state["incarnations"] if context.loaded is not None else {}
         episodes = context.meter.episodes
         state = {
-            "config": run_to_dict(context.run), "parts": context.parts,
+            "config": run_to_dict(context.run),
+            "parts": context.parts,
             "incarnations": {
-                **before, **{str(i): int(rows[i, Counter.INCARNATION]) for i in range(len(rows))},
+                **before,
+                **{str(i): int(rows[i, Counter.INCARNATION]) for i in range(len(rows))},
             },
-            "weights_checksum": checksum(slot.weights),
-            "episodes": episodes.count, "returns": list(episodes.returns), "lengths": list(episodes.lengths),
+            "weights_checksum": compute_checksum(slot.weights),
+            "episodes": episodes.count,
+            "returns": list(episodes.returns),
+            "lengths": list(episodes.lengths),
             "solved_at": episodes.solved_at,
-        }  # fmt: skip
+        }
         deadline = time.monotonic() + patience
         try:
             while True:

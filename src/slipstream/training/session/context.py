@@ -1,4 +1,4 @@
-"""What the parent process knows of a running segment of a run, and the interface of the services that it polls."""
+"""The parent process's state of a running segment, and the interface of the services that it polls."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ class Context:
         """Whether a second signal has arrived, after which nothing is waited for."""
         return len(self.signals) > 1
 
-    def current_policy(self) -> SavedPolicy:
+    def copy_current_policy(self) -> SavedPolicy:
         """A copy of the newest weights and statistics."""
         layout = self.store.layout
         snapshot = Snapshot(np.zeros(layout.weights, np.float32), layout.moments)
@@ -178,5 +178,5 @@ class Context:
 
     def show_warnings(self) -> None:
         """Show the warnings that any process has logged since the last call."""
-        for text in self.warnings.new():
+        for text in self.warnings.poll_lines():
             self.view.warn(text)

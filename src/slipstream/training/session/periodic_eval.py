@@ -9,38 +9,38 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs import description
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import lower_priority
-from slipstream.training.assembly.environment import indices, seed_worker
-from slipstream.training.evaluation.evaluate import against_training, measure
+from slipstream.training.assembly.environment import assign_env_indices, seed_worker
+from slipstream.training.evaluation.evaluate import compare_with_training, measure
 from slipstream.training.evaluation.result import Evaluation
 from slipstream.training.processes.process_pool import Ended
 from slipstream.training.session.context import Context, Service
 from slipstream.training.trained.policy import Policy
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
-FAILURES = 3  # in a row, after which evaluation is given up
+MAX_FAILURES = 3  # in a row, after which evaluation is given up
 NICENESS = 10  # beside busy workers an evaluation gets a tenth of a core
 
 
 def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
-    """In a process of its own, at low priority: evaluate a policy and write the result."""
+    """Evaluate a policy and write the result. This runs in a separate process at low priority."""
     if run.backend == "process":
         lower_priority(NICENESS)
-    objects = replace(objects, first_index=objects.first_index + indices(run)["evaluation"])
+    objects = replace(objects, first_index=objects.first_index + assign_env_indices(run)["evaluation"])
     options = replace(run, env_kwargs=run.env_kwargs | run.evaluate_env_kwargs)
-    seed_worker(run, objects, seeds(run, Role.EVALUATION, 1))
+    seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 1))
     evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
     checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
 
 
 class PeriodicEvaluation(Service):
-    """One evaluation at a time; the first is due a whole interval after the segment's start."""
+    """Runs one evaluation at a time. The first is due a whole interval after the segment's start."""
 
     def start(self, context: Context) -> None:
         """See `Service.start`."""
@@ -60,7 +60,7 @@ class PeriodicEvaluation(Service):
     def needs_turn(self) -> bool:
         """Whether an evaluation is due."""
         every = self.context.run.evaluate_every
-        return self.failures < FAILURES and self.context.steps // every > self.last // every
+        return self.failures < MAX_FAILURES and self.context.steps // every > self.last // every
 
     def poll(self) -> None:
         """Collect a finished evaluation, and start the next if it is due."""
@@ -78,7 +78,7 @@ class PeriodicEvaluation(Service):
                 self._begin()
             if self.running is None:
                 return
-            context.supervisor.tick(replace=False)
+            context.supervisor.check_workers(replace=False)
             self._collect()
             time.sleep(0.02)
             if not announced and time.monotonic() > begun + 2:
@@ -86,7 +86,7 @@ class PeriodicEvaluation(Service):
                 announced = True
 
     def metrics(self) -> list[Json]:
-        """One entry for each evaluation since the last call."""
+        """Return one entry for each evaluation since the last call."""
         new, self.pending = self.pending, []
         return new
 
@@ -96,7 +96,7 @@ class PeriodicEvaluation(Service):
 
     def _begin(self) -> None:
         context = self.context
-        self.last, policy = context.steps, context.current_policy()
+        self.last, policy = context.steps, context.copy_current_policy()
         try:
             policy.write(self.policy_file)
         except OSError as e:
@@ -122,7 +122,7 @@ class PeriodicEvaluation(Service):
             return None
         if ended.code != 0:
             self.failures += 1
-            why = context.supervisor.why(ended)
+            why = context.supervisor.explain_failure(ended)
             context.say(f"the evaluation at step {policy.state['steps']:,} failed: {why}", "error")
             return None
         self.failures = 0
@@ -135,19 +135,19 @@ class PeriodicEvaluation(Service):
             context.best_evaluation, self.worse, note = result, 0, "the best so far"
             self._keep(policy, result)
         else:
-            self.worse, note = self.worse + 1, f"best: {figure(best['mean'])}"
-        figures = f"{figure(result['mean'])} over {result['episodes']} episodes"
+            self.worse, note = self.worse + 1, f"best: {format_figure(best['mean'])}"
+        figures = f"{format_figure(result['mean'])} over {result['episodes']} episodes"
         context.view.say(f"evaluation at step {result['steps']:,}: {figures} ({note})")
         self._compare_with_training(result)
         return result
 
     def _compare_with_training(self, result: Json) -> None:
-        """Only after the budget is used: an early deterministic policy is often stuck, and learns past that."""
+        """Compare with the training returns only at the end, as an early deterministic policy is often stuck."""
         context, run = self.context, self.context.run
-        env = description.stored(context.parts)
+        env = description.read_description(context.parts)
         if env is None or run.evaluate_env_kwargs or result["steps"] < run.total_steps:
             return
-        if warning := against_training(Evaluation(**result), run, env, context.meter.episodes.returns):
+        if warning := compare_with_training(Evaluation(**result), run, env, context.meter.episodes.returns):
             context.warn(warning)
 
     def _keep(self, policy: SavedPolicy, result: Json) -> None:
@@ -161,7 +161,7 @@ class PeriodicEvaluation(Service):
     def _stop_reason(self) -> str | None:
         run, best = self.context.run, self.context.best_evaluation
         if best is not None and run.evaluate_target is not None and best["mean"] >= run.evaluate_target:
-            return f"an evaluation reached {figure(best['mean'])} (evaluate_target {run.evaluate_target:g})"
+            return f"an evaluation reached {format_figure(best['mean'])} (evaluate_target {run.evaluate_target:g})"
         if run.evaluate_patience and self.worse >= run.evaluate_patience:
             return f"{self.worse} evaluations were no better than that at step {best['steps'] if best else 0:,}"
         return None

@@ -8,14 +8,14 @@ from contextlib import suppress
 from slipstream.store.checkpoint import VIDEO_POLICY
 from slipstream.system.files import remove_file
 from slipstream.system.processes import PythonChild, lower_priority
-from slipstream.training.processes.launcher import inherited
+from slipstream.training.processes.launcher import get_inherited_state
 from slipstream.training.session.context import Context, Service
 
-PATIENCE = 120.0  # seconds that the end of a run waits for the last video
+FINAL_WAIT_SECONDS = 120.0  # seconds that the end of a run waits for the last video
 
 
 class PeriodicVideo(Service):
-    """One video at a time; a failure is a warning."""
+    """Records one video at a time. A failure is only a warning."""
 
     def start(self, context: Context) -> None:
         """See `Service.start`."""
@@ -42,7 +42,7 @@ class PeriodicVideo(Service):
 
     def close(self) -> None:
         """Wait for the last video, unless the user has stopped the run."""
-        deadline = time.monotonic() + (0 if self.context.signal else PATIENCE)
+        deadline = time.monotonic() + (0 if self.context.signal else FINAL_WAIT_SECONDS)
         while self.process is not None and time.monotonic() < deadline:
             self._collect()
             time.sleep(0.05)
@@ -65,7 +65,7 @@ class PeriodicVideo(Service):
         self.last = self.context.steps
         with suppress(OSError), self.output.open("wb") as output:  # a full disk
             self.policy_file.parent.mkdir(exist_ok=True)
-            self.context.current_policy().write(self.policy_file)
+            self.context.copy_current_policy().write(self.policy_file)
             arguments = ["-m", "slipstream", "watch", str(self.policy_file), "--episodes", "1"]
-            self.process = PythonChild(arguments, inherited()["environ"], stdout=output, stderr=output)
+            self.process = PythonChild(arguments, get_inherited_state()["environ"], stdout=output, stderr=output)
             lower_priority(10, self.process.pid)

@@ -12,7 +12,7 @@ from gymnasium.vector import VectorEnv
 from slipstream.config import arguments
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
-from slipstream.config.machine import choose_device, free_memory, usable_cores
+from slipstream.config.machine import choose_device, count_usable_cores, measure_free_memory
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve
@@ -27,7 +27,7 @@ from slipstream.experience.logs.steps import is_table
 from slipstream.nets.kernels import library
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
-from slipstream.training.assembly.user_objects import find_unsendable, separated, user_objects_of
+from slipstream.training.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
 from slipstream.training.session.prepare import WORKER_MIB
@@ -46,8 +46,8 @@ def make_request(
     request = read_request(env if isinstance(env, str) else None, settings, base, preset)
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.base.env_kwargs if request.base else None)
-    objects = user_objects_of(request.env if env is None else env, torso, kwargs, borrow)
-    return request if objects.env is None else replace(request, env=registry.name_of(objects.env)), objects
+    objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
+    return request if objects.env is None else replace(request, env=registry.get_env_name(objects.env)), objects
 
 
 def make_plan(
@@ -73,7 +73,7 @@ def make_plan(
     )
     if request.base is not None:
         overridden: Json = {name: {} for name in KWARGS if name in request.stated}
-        request = replace(request, base=separated(replace(request.base, **overridden), objects))
+        request = replace(request, base=separate_large_arguments(replace(request.base, **overridden), objects))
     request = replace(request, inherited=_inherit_options(request, objects))
     access, facts = find_access(request, objects), None
     if is_derived(request, access):
@@ -89,7 +89,7 @@ def make_plan(
 def describe_machine() -> Machine:
     """Describe this machine; only those cores count whose workers fit into the memory."""
     kernels = library.find()
-    cores = max(1, min(usable_cores(), int(free_memory() // WORKER_MIB)))
+    cores = max(1, min(count_usable_cores(), int(measure_free_memory() // WORKER_MIB)))
     return Machine(cores, kernels if isinstance(kernels, str) else "", compute_path.covers_original)
 
 
@@ -98,7 +98,7 @@ def find_access(request: Request, objects: UserObjects) -> Access:
     access = Access(
         by_id=objects.env is None and not registry.is_python(request.env),
         own_torso=objects.torso is not None,
-        most_copies=registry.family_of(objects.env or request.env).copies,
+        most_copies=registry.find_family(objects.env or request.env).copies,
     )
     if isinstance(env := objects.env, instances.Instance) and env.borrowed:
         why = env.why_borrowed or "it is an object, with workers=1 and copies=1"
@@ -115,14 +115,14 @@ def _inherit_options(request: Request, objects: UserObjects) -> Json:
         return {"teacher": "log", "cloning_steps": 0}
     if request.base is not None:
         return {} if init is None else {"teacher": None, "cloning_steps": 0}
-    return source.inherited(source.read(init), request.stated) if init else {}
+    return source.inherit_options(source.read(init), request.stated) if init else {}
 
 
 def _name_init(init: object, objects: UserObjects) -> str:
     """Return the name by which any process finds what `init` was given; a controller is added to `objects`."""
     if callable(init):
         objects.controller = init
-        return registrations.place_of(init)[0] or name_controller(init)
+        return registrations.locate_definition(init)[0] or name_controller(init)
     if isinstance(init, str) and is_controller(init):
         import_controller(init)
         return make_name_absolute(init)

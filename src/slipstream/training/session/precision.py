@@ -11,41 +11,43 @@ from typing import Literal
 from slipstream.config import machine
 from slipstream.config.plan import Origin, Plan, Source
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.environment import make_environment
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
 
-DENSE = 0.5  # the fraction of changed windows above which the convolutions on differences save too little
+MAX_SPARSE_DENSITY = 0.5  # the fraction of changed windows above which the convolutions on differences save too little
 
 
 def measure(run: Run, objects: UserObjects, file: Path) -> None:
-    """In a worker process: write the images' density, or null where the kernels do not cover the network."""
+    """Write the images' density, or null if the kernels do not cover the network. This runs in a worker process."""
     from slipstream.envs.description import describe
     from slipstream.training.assembly import initial_weights
-    from slipstream.training.assembly.network import compiled_network
+    from slipstream.training.assembly.network import make_compiled_network
 
-    with closing(make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 0), training=True)) as env:
+    with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
         path = compute_path.choose(run, objects, described := describe(env))
         density = (
-            None if isinstance(path, str) else initial_weights.density(run, compiled_network(path, run, described), env)
+            None
+            if isinstance(path, str)
+            else initial_weights.measure_density(run, make_compiled_network(path, run, described), env)
         )
     write_file(file, json.dumps({"density": density}).encode())
 
 
-def with_precision(plan: Plan, objects: UserObjects, launcher: Launcher | None) -> Plan:
+def decide_precision(plan: Plan, objects: UserObjects, launcher: Launcher | None) -> Plan:
     """Return the plan with `precision: auto` decided where that takes a measurement, and the reason."""
     run = plan.run
-    if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.native_bfloat16():
+    if run.precision != "auto" or not run.kernels or run.device != "cpu" or not machine.detect_native_bfloat16():
         return plan
     if isinstance(compute_path.choose(run, objects), str):
         return plan
-    density = probe.in_worker(measure, run, objects, launcher)[0]["density"]
+    density = probe.run_in_worker(measure, run, objects, launcher)[0]["density"]
     if density is None:
         return plan
-    precision: Literal["bfloat16", "float32"] = "bfloat16" if density > DENSE else "float32"
+    precision: Literal["bfloat16", "float32"] = "bfloat16" if density > MAX_SPARSE_DENSITY else "float32"
     why = f"precision {precision}: {density:.0%} of the first convolution's windows differ from the background"
     return replace(
         plan,

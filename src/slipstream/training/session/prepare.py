@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from slipstream.config.machine import free_memory
+from slipstream.config.machine import measure_free_memory
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed
@@ -20,7 +20,7 @@ from slipstream.training.processes.job_errors import read_job_error, read_job_ou
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.workers.entry_points import BEAT, beat_into, describe
 
-POLL = 0.005  # seconds between polls
+POLL_SECONDS = 0.005  # seconds between polls
 PROMPT_SECONDS, MAX_PROMPT_LINES = 1.0, 10  # an environment that stalls may have asked the user to start a program
 WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
 
@@ -28,7 +28,7 @@ WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (meas
 def prepare(
     run: Run, objects: UserObjects, directory: Path, pool: ProcessPool | ThreadPool, asked: Callable[[], str | None]
 ) -> tuple[Json, Json]:
-    """What `describe` found, and the first weights.
+    """Run `describe` in a worker, and return its description and the initial weights.
 
     Args:
         run: its options.
@@ -42,7 +42,7 @@ def prepare(
         RunFailed: environment or network cannot be made, or hang.
         Interrupted: the user has asked for an end.
     """
-    free = free_memory()
+    free = measure_free_memory()
     if run.worker_count * WORKER_MIB > free:
         raise ConfigError(
             f"workers: {run.workers} need at least {run.worker_count * WORKER_MIB:,} MiB of "
@@ -69,11 +69,11 @@ def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:
 def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[], str | None]) -> None:
     """Wait for job 0 of a pool, which makes the environment, `seconds` after each heartbeat; raises as `prepare`."""
     begun, shown = None, len(read_job_output(pool, 0))
-    while not (ended := pool.ended()):
-        time.sleep(POLL)
+    while not (ended := pool.poll_ended()):
+        time.sleep(POLL_SECONDS)
         if why := asked():
             raise Interrupted.by(why, " before training began")
-        if (begun is None and pool.begun(0)) or (pool.room / BEAT).exists() or pool.in_debugger(0):
+        if (begun is None and pool.has_begun(0)) or (pool.room / BEAT).exists() or pool.is_in_debugger(0):
             remove_file(pool.room / BEAT)
             begun = time.monotonic()
         if begun is not None and time.monotonic() - begun > PROMPT_SECONDS:
@@ -91,7 +91,7 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
 
 
 def _is_asleep(pool: ProcessPool | ThreadPool) -> bool:
-    return any(is_asleep(pid) for pid, job in pool.pids().items() if job == 0)
+    return any(is_asleep(pid) for pid, job in pool.list_pids().items() if job == 0)
 
 
 def _show_output(pool: ProcessPool | ThreadPool, shown: int) -> int:

@@ -19,20 +19,20 @@ from slipstream.algos.compiled import GRADIENTS
 from slipstream.config.defaults import rank_algorithms
 from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.time_limits import get_time_limit
 from slipstream.config.values import Json
 from slipstream.envs import history, random_play, registry
-from slipstream.envs.core.goals import outermost
-from slipstream.envs.core.spaces import bounded, leaves
+from slipstream.envs.core.goals import find_outermost_method
+from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.description import describe
 from slipstream.envs.random_play import RandomPlay
 from slipstream.envs.remote import Local, Remote
 from slipstream.envs.shared_state import Act, Player, find_shared_state
-from slipstream.envs.space_changes import space_changes
+from slipstream.envs.space_changes import list_space_changes
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
-from slipstream.envs.turn_based.game import MOST_MOVES
-from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, one_line
+from slipstream.envs.turn_based.game import MAX_MOVES
+from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, format_one_line
 from slipstream.rollout import Array, Environment
 from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment, seed_worker
@@ -43,49 +43,49 @@ from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
 from slipstream.training.workers.entry_points import beat_into
 
-STEPS, EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
-ENDLESS = 10.0  # seconds for which a game that has not ended is played further
-FLAT = 100  # steps of random play from which equal returns mean sparse rewards
-RARE = 20  # episodes for each one that finds a goal, from which that is luck
-RANGES = 512  # the most features whose ranges the configuration stores
-COSTS = 3  # the most distinct rewards that count as fixed costs
+MAX_STEPS, MAX_EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
+MAX_GAME_SECONDS = 10.0  # seconds for which a game that has not ended is played further
+MIN_SPARSE_STEPS = 100  # steps of random play from which equal returns mean sparse rewards
+EPISODES_PER_LUCKY_GOAL = 20  # episodes for each one that finds a goal, from which that is luck
+MAX_STORED_RANGES = 512  # the most features whose ranges the configuration stores
+MAX_DISTINCT_COSTS = 3  # the most distinct rewards that count as fixed costs
 MAX_CATEGORIES = 32  # distinct bytes in a small grid up to which they are not brightness
 MAX_EXPENSIVE_STEPS, MAX_EXPENSIVE_SECONDS = 200, 2.5  # of random play
 TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random play; and its steps in any case
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
-PRECISE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
+MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 _first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
 
 
-def opened(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
-    """One copy of the environment; agents whose spaces differ get a network for each kind, or for each agent."""
+def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
+    """Open one copy of the environment. Agents whose spaces differ get a network per kind or per agent."""
     *others, last = ("shared", "per-kind", "per-agent") if run.policies == "shared" else (run.policies,)
     for policies in others:
         try:
-            return _one(replace(run, policies=policies), objects)
+            return _make_one_copy(replace(run, policies=policies), objects)
         except AgentSpacesDiffer:
             continue
-    return _one(replace(run, policies=last), objects)
+    return _make_one_copy(replace(run, policies=last), objects)
 
 
-def _one(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
-    return run, make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 3), training=True)
+def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
+    return run, make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
 
 
 def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
     """Play the steps from which a run's configuration is derived. The clock limits only expensive steps."""
-    rng = np.random.default_rng(seeds(run, Role.EVALUATION, 4))
+    rng = np.random.default_rng(derive_seeds(run, Role.EVALUATION, 4))
     if run.init:  # random actions may harm a real machine
         with suppress(ConfigError):  # a source that does not fit is reported when its weights are taken
             if run.total_steps and (run.teacher == "controller" or not run.exclusive):
                 act = _make_act(run, objects, env)
-                return random_play.timed(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
-        return RandomPlay.of(env)
-    steps = max(min(STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
-    played = random_play.play(env, steps, EPISODES, rng, partial(_costs_too_much, run))
+                return random_play.measure_step_cost(env, lambda obs, mask: act(obs, mask, rng), 2 * MIN_TIMED_STEPS)
+        return RandomPlay.from_environment(env)
+    steps = max(min(MAX_STEPS, run.total_steps // 20), 2 * MIN_TIMED_STEPS * env.agents) if run.total_steps else 0
+    played = random_play.play(env, steps, MAX_EPISODES, rng, partial(_costs_too_much, run))
     if (played.description.turns or played.description.two_players) and not played.returns and not run.exclusive:
         # a game that never ends is rejected now
-        return random_play.play(env, MOST_MOVES + 1, 1, rng, lambda p: p.seconds > ENDLESS)
+        return random_play.play(env, MAX_MOVES + 1, 1, rng, lambda p: p.seconds > MAX_GAME_SECONDS)
     return played
 
 
@@ -106,9 +106,9 @@ def _is_expensive(run: Run, played: RandomPlay) -> bool:
 
 
 def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
-    """Return what acts before training: what `init` names, or else random play. A log lends its first action."""
+    """Return the probe's action function: the source in `init`, or else random play. A log lends its first action."""
     if not run.init:
-        return lambda obs, mask, rng: random_play.random_actions(env.head, env.agents, rng, mask)
+        return lambda obs, mask, rng: random_play.sample_random_actions(env.head, env.agents, rng, mask)
     if run.teacher == "log":
         constant = ConstantPlayer(_read_first_action(run, env), env, np.random.default_rng(0))
         return lambda obs, mask, rng: constant.choose(obs, mask, np.ones(1, bool))
@@ -121,7 +121,7 @@ def _make_act(run: Run, objects: UserObjects, env: Environment) -> Act:
     policy = load(run.init, torso=objects.torso)
     if not policy.description.fits(describe(env)):
         raise ConfigError(f"init: {run.init} has other spaces")
-    space_changes(policy.description, describe(env))
+    list_space_changes(policy.description, describe(env))
     return lambda obs, mask, rng: policy.choose(obs, True, mask)
 
 
@@ -138,7 +138,7 @@ def _ask_controller(player: ControllerPlayer, env: Environment, obs: Array, mask
 
 
 def _open_second_player(run: Run, objects: UserObjects) -> Player:
-    env = make_environment(run, objects, 1, seeds(run, Role.EVALUATION, 5), training=True, first=1)
+    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True, first=1)
     return Player(env, partial(_make_act, run, objects, env), seed=1)
 
 
@@ -158,7 +158,7 @@ def compare_copies(
     alone = run.copies == 1 or (facts.waits if run.waits is None else run.waits)
     only_one = run.exclusive or (run.workers == 1 and alone and run.copies in (1, Run.copies) and run.population == 1)
     # Vectorized environments and the built-in families keep their copies apart themselves.
-    if only_one or not {"envs", "rngs"} <= set(vars(env)) or registry.family_of(objects.env or run.env).copies:
+    if only_one or not {"envs", "rngs"} <= set(vars(env)) or registry.find_family(objects.env or run.env).copies:
         return facts
     untested = replace(facts, unmeasured=facts.unmeasured | {"conflict": "the environment could not be stepped"})
     if played.failures or not played.steps:
@@ -173,7 +173,7 @@ def compare_copies(
             other.call(Player.restart)
         except Exception as error:
             cause = error if isinstance(error, SlipstreamError) else f"{type(error).__name__}: {error}"
-            return replace(facts, conflict=f"{unopened} ({one_line(cause)})")
+            return replace(facts, conflict=f"{unopened} ({format_one_line(cause)})")
         note(untested)
         player = Player(env, partial(_make_act, run, objects, env), seed=0)
         with suppress(RunFailed):  # training reports an environment that keeps raising
@@ -184,24 +184,24 @@ def compare_copies(
     return untested
 
 
-def facts_of(run: Run, played: RandomPlay, relabels: bool) -> Facts:
-    """What the derived configuration depends on; `relabels`: the environment has a `compute_reward`."""
+def collect_facts(run: Run, played: RandomPlay, relabels: bool) -> Facts:
+    """Collect the facts for the derived configuration; `relabels` says that the environment has `compute_reward`."""
     d = played.description
-    boxes = [leaf for leaf in leaves(d.action_space) if isinstance(leaf, spaces.Box)]
+    boxes = [leaf for leaf in list_leaves(d.action_space) if isinstance(leaf, spaces.Box)]
     space = d.observation_space
     grid = d.images and isinstance(space, spaces.Box) and bool(space.low.min() >= -1 and space.high.max() <= 1)
-    hidden = history.hidden_state(played.transitions) if played.transitions is not None else ""
+    hidden = history.detect_hidden_state(played.transitions) if played.transitions is not None else ""
     problems = [
         played.raised,
         played.not_finite,
         played.blind,
-        unsaved_statistics(played),
-        *(f.outside() for f in played.features),
+        explain_unsaved_statistics(played),
+        *(f.describe_out_of_bounds() for f in played.features),
     ]
-    offset, scale = _affine(played) if not d.goals else ((), ())
+    offset, scale = _choose_observation_affine(played) if not d.goals else ((), ())
     return Facts(
         actions=d.head.kind if d.head.choices else "gaussian",
-        bounded=all(bounded(box).all() for box in boxes),
+        bounded=all(find_bounded_components(box).all() for box in boxes),
         features=int(np.prod(d.shape)),
         bytes=d.dtype == np.uint8 or grid,
         images=d.images,
@@ -216,7 +216,7 @@ def facts_of(run: Run, played: RandomPlay, relabels: bool) -> Facts:
         length=float(np.mean(played.lengths or 0)),
         hidden=hidden,
         sparse=return_without_goal(played),
-        ranges=_ranges(played),
+        ranges=_measure_ranges(played),
         dimensions=d.head.deviations,
         expensive=_is_expensive(run, played),
         offset=offset,
@@ -239,38 +239,42 @@ def _list_unmeasured(run: Run, played: RandomPlay, found_hidden_state: bool) -> 
     if played.cost.seconds is None:
         unmeasured["step_seconds"] = too_short
     if not random_play.is_small(described):
-        unmeasured["hidden"] = f"the test needs one agent with at most {history.WIDEST} features and actions"
+        unmeasured["hidden"] = f"the test needs one agent with at most {history.MAX_FEATURES} features and actions"
     elif played.steps < MIN_HISTORY_STEPS and not found_hidden_state:
         unmeasured["hidden"] = too_short
-    if played.steps < FLAT and described.team is None and not described.two_players:
+    if played.steps < MIN_SPARSE_STEPS and described.team is None and not described.two_players:
         unmeasured["sparse"] = too_short
     return unmeasured
 
 
 def return_without_goal(played: RandomPlay) -> float | None:
-    """If random play found no reward to seek, the best return that its rewards can add up to.
+    """Return the best return that the observed rewards can add up to, if random play found no reward to seek.
 
     That is so if its returns were equal. It is also so if it met only a few fixed costs in states that repeat, as in a
     maze with traps: the policy would learn to avoid those costs, and never look further. A rare success does not count.
     """
-    if played.steps < FLAT or played.description.team is not None or played.description.two_players:
+    if played.steps < MIN_SPARSE_STEPS or played.description.team is not None or played.description.two_players:
         return None
-    lucky = len(played.returns) // RARE
+    lucky = len(played.returns) // EPISODES_PER_LUCKY_GOAL
     returns, rewards = sorted(played.returns)[: len(played.returns) - lucky], set(played.rewards)
     if sum(r > 0 for r in played.rewards) <= lucky:
         rewards = {r for r in rewards if r <= 0}
     if len(set(returns) if len(returns) > 1 else rewards) == 1:
         return max(filter(np.isfinite, returns), default=0.0)
-    if 0 < len(rewards) <= COSTS and all(r <= 0 for r in rewards) and 2 * len(played.states) <= played.steps:
+    if (
+        0 < len(rewards) <= MAX_DISTINCT_COSTS
+        and all(r <= 0 for r in rewards)
+        and 2 * len(played.states) <= played.steps
+    ):
         return max(rewards) * max(played.lengths, default=played.steps)
     return None
 
 
-def _ranges(played: RandomPlay) -> tuple[float, ...]:
+def _measure_ranges(played: RandomPlay) -> tuple[float, ...]:
     """`Run.explore_ranges`; one-hot features have 0 and 1."""
     if not played.features or not played.steps or played.description.images:
         return ()
-    if (floats := played.description.encoder.floats) > RANGES:
+    if (floats := played.description.encoder.floats) > MAX_STORED_RANGES:
         return ()
     low, high = np.zeros(floats), np.ones(floats)
     for feature in played.features:
@@ -278,7 +282,7 @@ def _ranges(played: RandomPlay) -> tuple[float, ...]:
     return (*low.tolist(), *high.tolist())
 
 
-def unsaved_statistics(played: RandomPlay) -> str:
+def explain_unsaved_statistics(played: RandomPlay) -> str:
     """The problem with a wrapper that normalizes by statistics of its own, in words; empty if there is none."""
     names = {kind.__name__ for wrapper in played.wrappers for kind in wrapper.__mro__}
     if "NormalizeObservation" in names:
@@ -295,7 +299,7 @@ def unsaved_statistics(played: RandomPlay) -> str:
     return ""
 
 
-def _affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:
+def _choose_observation_affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:
     """`observation_offset` and `observation_scale`, where running statistics cannot do their work.
 
     They come too late for a feature that float32 rounds, and floats beside images have none.
@@ -310,41 +314,41 @@ def _affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:
             size = np.where(half > 0, half, np.abs(middle))
             offset[feature.place], scale[feature.place] = middle, np.divide(1, size, np.ones_like(size), where=size > 0)
         elif not np.can_cast(feature.space.dtype, np.float32):
-            offset[feature.place] = np.where((half > 0) & (np.abs(middle) > PRECISE * half), middle, 0)
+            offset[feature.place] = np.where((half > 0) & (np.abs(middle) > MAX_MEAN_TO_RANGE * half), middle, 0)
     if not apart:
         return tuple(offset.tolist()) if offset.any() else (), ()
     return tuple(offset.tolist()), tuple(scale.tolist())
 
 
-def relabels(env: Environment) -> bool:
+def supports_hindsight(env: Environment) -> bool:
     """Whether HER can ask an environment for rewards."""
-    return describe(env).relabels and outermost(env.envs[0], "compute_reward") is not None  # type: ignore[attr-defined]
+    return describe(env).relabels and find_outermost_method(env.envs[0], "compute_reward") is not None  # type: ignore[attr-defined]
 
 
 def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = None) -> None:
-    """In a worker process: write the facts, at first those of the spaces alone. `algorithm` is the user's."""
+    """Write the facts from a worker process, at first those of the spaces alone. `algorithm` is the user's."""
 
     def write(known: Facts) -> None:
         write_file(file, json.dumps(dataclasses.asdict(known)).encode())
 
     beat_into(file.parent / "workers")
-    seed_worker(run, objects, seeds(run, Role.EVALUATION, 3))
-    run, env = opened(run, objects)
+    seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
+    run, env = open_environment(run, objects)
     with closing(env):
-        goals = relabels(env)
-        write(facts_of(run, RandomPlay.of(env), goals))
+        goals = supports_hindsight(env)
+        write(collect_facts(run, RandomPlay.from_environment(env), goals))
         played = play(run, objects, env)
-        facts = facts_of(run, played, goals)
+        facts = collect_facts(run, played, goals)
         asked = {"algorithm": algorithm, "total_steps": run.total_steps}
         if facts.waits and rank_algorithms(facts, asked)[0][0] not in GRADIENTS:
             announce_torch()  # the CPU is idle while the copies are compared
         write(compare_copies(run, objects, env, played, facts, write))
 
 
-def in_worker(
+def run_in_worker(
     job: Callable[[Run, UserObjects, Path], None], run: Run, objects: UserObjects, launcher: Launcher | None
 ) -> tuple[Json, list[str]]:
-    """What a job in a worker process wrote last to its file, and a warning if it failed after that."""
+    """Run a job in a worker process; return its last written result, and a warning if it failed afterwards."""
     with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
         room = Path(place)
         file, failed = room / "facts.json", []
@@ -370,7 +374,7 @@ def measure_facts(
         ConfigError: it cannot be trained as it is.
         RunFailed: it cannot be made.
     """
-    values, failed = in_worker(partial(examine, algorithm=algorithm), run, objects, launcher)
+    values, failed = run_in_worker(partial(examine, algorithm=algorithm), run, objects, launcher)
     values["warnings"] += failed
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     return Facts(**values)

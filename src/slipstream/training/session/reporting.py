@@ -8,7 +8,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.values import Json
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Word
-from slipstream.training.assembly.updates import rate_factor
+from slipstream.training.assembly.updates import get_rate_factor
 from slipstream.training.session.context import Context
 from slipstream.watch.health import Health
 from slipstream.watch.usage import Usage
@@ -42,14 +42,14 @@ class Reporting:
 
     def measure_memory(self) -> None:
         """Update the peak."""
-        self.usage.memory(self.context.supervisor.pool.pids())
+        self.usage.measure_memory(self.context.supervisor.pool.list_pids())
 
     def measure(self) -> Json:
         """The metrics of the time since the last call."""
         m, run, supervisor = self.context.meter.poll(), self.context.run, self.context.supervisor
         m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
-        m["learning_rate"] *= rate_factor(run, self.context.store)
-        m |= self.usage.poll(supervisor.pool.pids())
+        m["learning_rate"] *= get_rate_factor(run, self.context.store)
+        m |= self.usage.poll(supervisor.pool.list_pids())
         m["restarts"] = sum(seat.restarts for seat in supervisor.seats)
         return m
 
@@ -65,11 +65,11 @@ class Reporting:
         shown = {"steps": context.collected_steps} if context.run.has_slow_steps and not last else {}
         context.view.show(metrics | shown, last)
         self.writer.write(metrics, context.store)
-        context.supervisor.output()
-        self._alarms(metrics)
+        context.supervisor.log_worker_output()
+        self._report_alarms(metrics)
         context.show_warnings()
 
-    def _alarms(self, metrics: Json) -> None:
+    def _report_alarms(self, metrics: Json) -> None:
         context = self.context
         for name, text in self.health.poll(metrics):
             context.log("warning", text, alarm=name)

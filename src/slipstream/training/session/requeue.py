@@ -9,12 +9,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.config.checks import check_resumed
-from slipstream.config.files import differences, load_config, run_from_dict
+from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.request import Request
 from slipstream.config.run import UserObjects
-from slipstream.config.values import Json, nested
+from slipstream.config.values import Json, nest_options
 from slipstream.envs import registry
-from slipstream.errors import ConfigError, reading
+from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience.logs.data_frames import is_data_frame
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
@@ -22,7 +22,7 @@ from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.run_directory import discard
 
 
-def requeued() -> bool:
+def is_requeued() -> bool:
     """Whether SLURM has started this job before."""
     return os.environ.get("SLURM_RESTART_COUNT", "0") not in ("", "0")
 
@@ -59,14 +59,14 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
     Raises:
         ConfigError: the run is another experiment than `env` and `settings` ask for.
     """
-    if not (checkpoint.found(directory) and (directory / "summary.json").exists()):
+    if not (checkpoint.list_checkpoints(directory) and (directory / "summary.json").exists()):
         return None
-    state, old = checkpoint.newest(directory).state, load_config(directory / "config.yaml")
+    state, old = checkpoint.load_newest(directory).state, load_config(directory / "config.yaml")
     total = settings.get("total_steps", old.total_steps)
     ended_early = state["solved_at"] is not None or (directory / "budget.json").exists()
     if state["steps"] < total and (not ended_early or total != old.total_steps):
         return None
-    new = run_from_dict(nested(settings), old)
+    new = run_from_dict(nest_options(settings), old)
     # The same class may be given as an object, by its module or by its file.
     if env is not None and env.rpartition(":")[2] != old.env.rpartition(":")[2]:
         new = replace(new, env=env if objects.env else registry.find(env))
@@ -74,7 +74,7 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
         check_resumed(old, new.with_learners(old.replay.learners))
     except ConfigError as error:
         raise ConfigError(f"run: {directory} holds another experiment. {error}") from None
-    if changes := "; ".join(differences(old, replace(new, total_steps=old.total_steps))):
+    if changes := "; ".join(list_differences(old, replace(new, total_steps=old.total_steps))):
         warnings.warn(f"{directory} has finished, so this is its result without these changes: {changes}", stacklevel=3)
-    with reading(f"{directory / 'summary.json'}: damaged"):
+    with explain_read_errors(f"{directory / 'summary.json'}: damaged"):
         return from_summary(json.loads((directory / "summary.json").read_bytes()) | {"run": str(directory)}, objects)

@@ -47,7 +47,7 @@ class Result:
 
     @property
     def verdict(self) -> Verdict | None:
-        """How good the policy is; None for a finished run of a version without verdicts."""
+        """The measured quality of the policy; None for a finished run of a version without verdicts."""
         return Verdict.from_dict(self.summary["verdict"]) if "verdict" in self.summary else None
 
     def __fspath__(self) -> str:
@@ -73,18 +73,30 @@ def summarize(context: Context, started: float, peak_memory: float) -> Result:
     run, episodes, seconds = context.run, context.meter.episodes, context.seconds
     version, steps = context.store.progress()
     summary = {
-        "run": str(context.directory), "env": run.env, "algorithm": run.algorithm, "update": run.update,
-        "workers": run.workers, "seed": run.seed, "steps": steps, "steps_asked": run.total_steps, "updates": version,
-        "episodes": episodes.count, "mean_return": episodes.mean if episodes.returns else None,
-        "episodes_in_mean": len(episodes.returns), "solved_at": episodes.solved_at,
+        "run": str(context.directory),
+        "env": run.env,
+        "algorithm": run.algorithm,
+        "update": run.update,
+        "workers": run.workers,
+        "seed": run.seed,
+        "steps": steps,
+        "steps_asked": run.total_steps,
+        "updates": version,
+        "episodes": episodes.count,
+        "mean_return": episodes.mean if episodes.returns else None,
+        "episodes_in_mean": len(episodes.returns),
+        "solved_at": episodes.solved_at,
         "seconds_to_solved": None if episodes.solved_after is None else episodes.solved_after - started,
-        "seconds": seconds, "steps_per_second": (steps - context.first_step) / seconds,
-        "peak_memory_mib": round(peak_memory, 1), "parameters": context.parts["parameters"],
-        "restarts": sum(seat.restarts for seat in context.supervisor.seats), **context.meter.totals(),
-        **({"mean_return_of": episodes.of_agents()} if episodes.agents else {}),
+        "seconds": seconds,
+        "steps_per_second": (steps - context.first_step) / seconds,
+        "peak_memory_mib": round(peak_memory, 1),
+        "parameters": context.parts["parameters"],
+        "restarts": sum(seat.restarts for seat in context.supervisor.seats),
+        **context.meter.summarize_run(),
+        **({"mean_return_of": episodes.get_agent_returns()} if episodes.agents else {}),
         **({} if episodes.success_rate is None else {"success_rate": episodes.success_rate}),
         **({"ended": context.stop_reason} if context.stop_reason else {}),
-    }  # fmt: skip
+    }
     summary["step_seconds"] = context.step_seconds
     for service in context.services:
         summary |= service.summary()

@@ -1,4 +1,4 @@
-"""How a segment continues a checkpoint: changed environments, the replay buffer, episodes, and the recording."""
+"""Continues a segment from a checkpoint: changed environments, the replay buffer, episodes and the recording."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from slipstream.config.files import differences, run_from_dict, run_to_dict, write_file
-from slipstream.config.machine import this_machine
+from slipstream.config.files import list_differences, run_from_dict, run_to_dict, write_file
+from slipstream.config.machine import describe_machine
 from slipstream.envs import description
 from slipstream.envs.core import fingerprint
-from slipstream.envs.space_changes import space_changes
+from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.experience.replay_buffer.buffer import refill
 from slipstream.store import checkpoint, recording
 from slipstream.store.checkpoint import Loaded
 from slipstream.store.layout import Header
 from slipstream.system.files import replace_path
-from slipstream.training.assembly.user_objects import places
+from slipstream.training.assembly.user_objects import locate_callables
 from slipstream.training.session.context import Context
 
 
@@ -28,34 +28,36 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
         ConfigError: the policy cannot act in the new environment.
     """
     before = loaded.state.get("parts", {})
-    was, now = description.stored(before), context.objects.description
+    was, now = description.read_description(before), context.objects.description
     if was is not None and now is not None and not was.fits(now):
         raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
     if was is not None and now is not None:
-        for warning in space_changes(was, now):
+        for warning in list_space_changes(was, now):
             context.log("warning", warning)
     # `changes` are against config.yaml, which is ahead of the checkpoint if the last segment was killed early.
-    since = differences(run_from_dict(loaded.state["config"]), context.run)
+    since = list_differences(run_from_dict(loaded.state["config"]), context.run)
     options = {change.partition(":")[0] for change in (*changes, *since)}
     context.episodes_restart = bool(options & {"env_kwargs", "time_limit"})
     if context.previous is None and not context.episodes_restart:
-        objects = places(context.objects)
+        objects = locate_callables(context.objects)
         unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
-        if unknown or fingerprint.differ(before.get("fingerprint"), context.parts["fingerprint"]):
+        if unknown or fingerprint.fingerprints_differ(before.get("fingerprint"), context.parts["fingerprint"]):
             context.episodes_restart = True
             name = objects.get("env", {}).get("defined", context.run.env)
             changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
     context.environment_changed = context.episodes_restart or "evaluate_env_kwargs" in options
 
 
-def saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
+def get_saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
     """The state that each process continues from.
 
     In a changed environment only learners have one: a worker's holds the rewards of its open episodes, and all
     attributes of a vectorized environment, its old arguments among them.
     """
     workers = context.run.worker_count
-    return {i: file for i, file in loaded.states(workers).items() if i >= workers or not context.episodes_restart}
+    return {
+        i: file for i, file in loaded.get_worker_states(workers).items() if i >= workers or not context.episodes_restart
+    }
 
 
 def refill_buffer(context: Context, states: dict[int, Path]) -> None:
@@ -79,10 +81,16 @@ def begin_recording(context: Context, states: dict[int, Path]) -> None:
     entries = int(context.store.current.header[Header.ENTRIES])
     parts = json.loads(file.read_text(encoding="utf-8")) if loaded is not None and file.exists() else []
     parts = [p for p in parts if p["entry"] <= entries]
-    parts.append({
-        "entry": entries, "config": run_to_dict(run), "parts": context.parts,
-        "callables": list(places(context.objects)), "given": places(context.objects), "machine": this_machine(),
-    })  # fmt: skip
+    parts.append(
+        {
+            "entry": entries,
+            "config": run_to_dict(run),
+            "parts": context.parts,
+            "callables": list(locate_callables(context.objects)),
+            "given": locate_callables(context.objects),
+            "machine": describe_machine(),
+        }
+    )
     if context.episodes_restart:
         parts[-1]["episodes_restart"] = True
     if loaded is not None and run.recorded:
@@ -101,7 +109,7 @@ def begin_recording(context: Context, states: dict[int, Path]) -> None:
 
 
 def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
-    """Take over the checkpoint's episodes, or set its best policy aside if the environment has changed."""
+    """Adopt the checkpoint's episodes, or set its best policy aside if the environment has changed."""
     for path, why in loaded.passed_over:
         context.warn(f"skipped a damaged checkpoint: {why}")
         with suppress(OSError):

@@ -9,10 +9,10 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from slipstream.config.registry import short_name
+from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
 from slipstream.config.source_files import drop_folder
-from slipstream.errors import ConfigError, shell_word
+from slipstream.errors import ConfigError, quote_shell_word
 
 OURS = (
     ".lock", "config.yaml", "given.json", "environments.json", "parts.json", "log.jsonl", "metrics.jsonl",
@@ -42,7 +42,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
     base = (
         Path(wanted)
         if wanted
-        else Path("runs") / f"{name}-{short_name(run.algorithm)}-{time.strftime('%Y%m%d-%H%M%S')}"
+        else Path("runs") / f"{name}-{shorten_name(run.algorithm)}-{time.strftime('%Y%m%d-%H%M%S')}"
     )
     for n in range(1, 1000):
         path = base if n == 1 else base.with_name(f"{base.name}-{n}")
@@ -55,7 +55,7 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
                 raise ConfigError(f"run: {path} is a file") from None
             if wanted and any(path.iterdir()):
                 raise ConfigError(
-                    f"run: {path} is not empty; `slipstream resume {shell_word(path)}` continues it"
+                    f"run: {path} is not empty; `slipstream resume {quote_shell_word(path)}` continues it"
                 ) from None
             if wanted:
                 return path

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from slipstream.config.run import Run
 from slipstream.config.values import Json
-from slipstream.training.cluster.connection import gpus_of_workers
+from slipstream.training.cluster.connection import count_required_gpus
 from slipstream.training.cluster.pool import ClusterPool
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import MixedPool, ProcessPool, ThreadPool
@@ -29,12 +29,12 @@ def make_pool(
     if local_actor is not None and run.backend == "process":
         return MixedPool(directory, launcher, local_actor)
     if run.cluster:
-        return ClusterPool(directory, launcher, run.worker_count, gpus_of_workers(run))
+        return ClusterPool(directory, launcher, run.worker_count, count_required_gpus(run))
     return ThreadPool(directory) if run.backend == "thread" else ProcessPool(directory, launcher)
 
 
 def make_services(run: Run) -> list[Service]:
-    """In the order in which they are polled."""
+    """Make the run's services, in the order in which they are polled."""
     needed: dict[type[Service], object] = {
         ClusterTraffic: run.cluster,
         OpponentPool: run.self_play != "mirror",

@@ -9,16 +9,16 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from slipstream.config.files import save_config
-from slipstream.config.machine import one_thread
+from slipstream.config.machine import use_one_thread
 from slipstream.config.plan import Plan
-from slipstream.config.registry import short_name
+from slipstream.config.registry import shorten_name
 from slipstream.envs import description
-from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
+from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import parameters
 from slipstream.store.counters import Counter
-from slipstream.store.layout import Header, Word, layout_from
+from slipstream.store.layout import Header, Word, layout_from_dict
 from slipstream.store.run_lock import claim, note_sigterm_handler, release
-from slipstream.system.shared_memory import usual_places
+from slipstream.system.shared_memory import list_segment_directories
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.processes.launcher import Launcher
@@ -39,7 +39,7 @@ from slipstream.watch.metrics import Meter
 from slipstream.watch.trackers import Outcome
 from slipstream.watch.warnings import Warnings
 
-POLL = 0.02  # seconds between polls
+POLL_SECONDS = 0.02  # seconds between polls
 
 
 class Session:
@@ -58,7 +58,7 @@ class Session:
         """`plan`: how a new run got its options. `changes`: what differs from the checkpoint's options."""
         self.context, self.show, self.launcher = context, show, launcher
         self.plan, self.changes = plan, list(changes)
-        self.notebook = terminal.notebook() if show == "auto" and context.previous is None else None
+        self.notebook = terminal.open_notebook_display() if show == "auto" and context.previous is None else None
         self.has_stepped = False  # whether anything was collected, or kept for debugging
         self.outcome: Outcome = "failed"
         self.created = time.perf_counter()
@@ -76,9 +76,9 @@ class Session:
             self.pool = make_pool(context.run, context.directory, self.launcher, context.local_actor)
             try:
                 with ExitStack() as active:
-                    context.signals = active.enter_context(stop_signals(self._signalled_again, self._save_soon))
+                    context.signals = active.enter_context(stop_signals(self._handle_repeated_signal, self._save_soon))
                     if context.run.backend == "thread":
-                        active.enter_context(one_thread())
+                        active.enter_context(use_one_thread())
                     note_sigterm_handler(self.claim)
                     path, states = self._build(cleanup)
                     self._start(path, states, cleanup)
@@ -102,7 +102,7 @@ class Session:
     def _save_soon(self) -> None:
         self.context.save_soon = True
 
-    def _signalled_again(self, signals: list[str]) -> None:
+    def _handle_repeated_signal(self, signals: list[str]) -> None:
         """The third signal ends the run at once."""
         if len(signals) > 2:
             self.pool.close()
@@ -116,15 +116,15 @@ class Session:
         context.parts = values["parts"]
         model = arrays["reward_model"].tobytes() if "reward_model" in arrays else b""
         context.objects = dataclasses.replace(
-            objects, description=description.stored(context.parts), reward_model=model, clone={}
+            objects, description=description.read_description(context.parts), reward_model=model, clone={}
         )
         if loaded is not None:
             resumption.compare_environments(context, loaded, self.changes)
-        layout = layout_from(values["layout"])
+        layout = layout_from_dict(values["layout"])
         segments = parameters.create(layout, arrays["weights"], context.directory, run.replay.place, arrays["moments"])
         for segment in segments:
             cleanup.callback(segment.close)
-        if (places := usual_places()) and segments[0].place != places[0]:
+        if (places := list_segment_directories()) and segments[0].place != places[0]:
             context.log("warning", f"{places[0]} is too small; the parameter store is a file in {segments[0].place}")
         context.store = parameters.Store(segments[0].path)
         cleanup.callback(context.store.close)
@@ -132,7 +132,7 @@ class Session:
         context.store.slots[0].header[Header.STEPS] = run.cloning_steps
         if loaded is not None:
             loaded.publish(context.store)
-            states = resumption.saved_states(context, loaded)
+            states = resumption.get_saved_states(context, loaded)
             resumption.refill_buffer(context, states)
             save_config(run, context.directory / "config.yaml")  # only now are these options known to work
             write_user_objects(context.directory, context.objects, run)
@@ -175,9 +175,9 @@ class Session:
         context.meter = Meter(context.store, run.target_window)
         context.meter.episodes.agents = context.parts.get("agents", [])
         who = f"{run.workers} actors" if run.processes.has_learner else f"{run.update}, {run.workers} workers"
-        title = f"{run.env}  {short_name(run.algorithm)}, {who} x {run.copies} environments"
+        title = f"{run.env}  {shorten_name(run.algorithm)}, {who} x {run.copies} environments"
         self.checkpointing, self.reporting = Checkpointing(context), Reporting(context)
-        context.view = terminal.view(self.show, title, run.total_steps, self.notebook)
+        context.view = terminal.make_view(self.show, title, run.total_steps, self.notebook)
         cleanup.callback(context.show_warnings)
         cleanup.callback(lambda: self.reporting.writer.close(hurry=bool(context.signal), outcome=self.outcome))
         cleanup.callback(context.view.close)
@@ -203,7 +203,7 @@ class Session:
                 context.log("info", context.parts["path"])
             if context.parts["init"] and context.loaded is None:
                 context.say(context.parts["init"])
-            for text in [*warnings, *context.parts["ignored"], *compute_path.patches(run)]:
+            for text in [*warnings, *context.parts["ignored"], *compute_path.list_patched_functions(run)]:
                 context.warn(text)
         for change in self.changes:
             context.say(f"changed: {change}")
@@ -247,11 +247,11 @@ class Session:
         """The main loop; returns whether it ended to give a service its turn with the only environment."""
         context, run, episodes = self.context, self.context.run, self.context.meter.episodes
         while context.supervisor.busy:
-            time.sleep(POLL)
-            context.supervisor.tick()
+            time.sleep(POLL_SECONDS)
+            context.supervisor.check_workers()
             episodes.poll(context.store, target)
             self.reporting.poll(self.checkpointing.saved)
-            if self.checkpointing.due() and (path := self.checkpointing.checkpoint()) is not None:
+            if self.checkpointing.is_due() and (path := self.checkpointing.pause_and_save()) is not None:
                 for service in context.services:
                     service.on_checkpoint(path)
             for service in context.services:
@@ -277,7 +277,7 @@ class Session:
         self, saved: Path | None, failure: RunFailed | ConfigError | None, raised: BaseException | None
     ) -> Result:
         """The result, or the error with the place of the trained weights."""
-        context, directory = self.context, shell_word(self.context.directory)
+        context, directory = self.context, quote_shell_word(self.context.directory)
         resume = f"`slipstream resume {directory}` continues"
         if raised is not None:
             if saved:

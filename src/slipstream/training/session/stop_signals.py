@@ -28,7 +28,7 @@ def stop_signals(
 
     terminals = [fd for fd in (1, 2) if os.isatty(fd)]
 
-    def handler(number: int, frame: object) -> None:
+    def handle_signal(number: int, frame: object) -> None:
         if number in signals.SAVE:
             save()
             return
@@ -43,7 +43,7 @@ def stop_signals(
 
     optional = *signals.HANGUP, *signals.SAVE
     unclaimed = [s for s in optional if signal.getsignal(s) is signal.SIG_DFL]  # not by nohup
-    before = {s: signal.signal(s, handler) for s in (signal.SIGINT, signal.SIGTERM, *unclaimed)}
+    before = {s: signal.signal(s, handle_signal) for s in (signal.SIGINT, signal.SIGTERM, *unclaimed)}
     signals.accept_signal(signal.SIGTERM)
     try:
         yield came

@@ -9,22 +9,22 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from slipstream.config.machine import usable_cores
+from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.training.session.result import Result
 
-NEAR = 0.95  # as good as the best: of two such, the smaller is recommended
-LENGTHENINGS = (1, 3, 9)  # of a trial that shows nothing
+NEAR_BEST_FRACTION = 0.95  # as good as the best: of two such, the smaller is recommended
+DURATION_FACTORS = (1, 3, 9)  # of a trial that shows nothing
 AUTO_SECONDS = 6.0  # of all trials of `--workers auto`
 WARM_UP = 0.4  # seconds of a trial before its first metrics that count
-EVERY = 0.2  # seconds between the metrics of a trial
+METRICS_SECONDS = 0.2  # seconds between the metrics of a trial
 Train = Callable[[Run, Path], Result]
 
 
 @dataclass(frozen=True)
 class Trial:
-    """What a short training did, from when all its workers worked to when it was stopped."""
+    """The measurements of a short training, from the start of its last worker until it was stopped."""
 
     workers: int
     copies: int
@@ -100,9 +100,9 @@ def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: flo
 def measure_trial(train: Train, run: Run, seconds: float, critical_batch: float) -> Trial | None:
     """Train for some seconds in a temporary directory; return None if the environment is too slow to show anything."""
     watch = dataclasses.replace(
-        run.watch, every=min(EVERY, seconds / 5), tensorboard=False, wandb="", mlflow="", checkpoint_every=0.0
+        run.watch, every=min(METRICS_SECONDS, seconds / 5), tensorboard=False, wandb="", mlflow="", checkpoint_every=0.0
     )
-    for factor in LENGTHENINGS:
+    for factor in DURATION_FACTORS:
         limits = dataclasses.replace(run.limits, max_seconds=factor * seconds + WARM_UP)
         options = dataclasses.replace(
             run, target_return=None, total_steps=10**15, record=False, limits=limits, watch=watch
@@ -116,27 +116,31 @@ def measure_trial(train: Train, run: Run, seconds: float, critical_batch: float)
     return None
 
 
-def worker_counts(most: int = 0, cores: int | None = None) -> list[int]:
+def list_worker_counts(most: int = 0, cores: int | None = None) -> list[int]:
     """Numbers of workers to try: up to `most`; 0: half more than there are cores, which may help or not."""
-    cores = cores or usable_cores()
+    cores = cores or count_usable_cores()
     most = most or cores + max(1, cores // 2)
     return sorted(n for n in {1, cores - 1, cores, most, *(2**i for i in range(10))} if 1 <= n <= most)
 
 
-def critical_batch_of(run: Run) -> float:
-    """Samples in flight in the run as it is configured, with a worker for each core: what its options are made for."""
-    return float(usable_cores() * run.copies * getattr(run.algo, "rollout_steps", 1))
+def estimate_critical_batch(run: Run) -> float:
+    """Estimate the critical batch as the samples in flight under the run's options, with one worker per core."""
+    return float(count_usable_cores() * run.copies * getattr(run.algo, "rollout_steps", 1))
 
 
 def recommend(trials: list[Trial]) -> Trial:
     """The trial with the most progress; of those as good, the one with the fewest workers, then copies."""
     best = max(t.progress for t in trials)
-    return min((t for t in trials if t.progress >= NEAR * best), key=lambda t: (t.workers, t.copies))
+    return min((t for t in trials if t.progress >= NEAR_BEST_FRACTION * best), key=lambda t: (t.workers, t.copies))
 
 
 def choose_workers(train: Train, with_workers: Callable[[int], Run]) -> int:
     """Return the recommended number of workers up to the cores; all cores if the environment is too slow to measure."""
-    counts, critical_batch, trials = worker_counts(usable_cores()), critical_batch_of(with_workers(1)), []
+    counts, critical_batch, trials = (
+        list_worker_counts(count_usable_cores()),
+        estimate_critical_batch(with_workers(1)),
+        [],
+    )
     for workers in counts:
         trial = measure_trial(train, with_workers(workers), max(1.0, AUTO_SECONDS / len(counts)), critical_batch)
         if trial is None:

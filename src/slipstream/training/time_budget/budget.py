@@ -23,13 +23,13 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import estimate_speed
 from slipstream.config.values import Json
 from slipstream.envs import registry
-from slipstream.errors import ConfigError, Interrupted, RunFailed, shell_word
+from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.evaluation.judge import MAX_EPISODE_STEPS, Allowance, Judge
 from slipstream.training.session.conclusion import add_verdict
-from slipstream.training.session.precision import with_precision
+from slipstream.training.session.precision import decide_precision
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.time_budget.delivery import deliver, write_command
 from slipstream.training.time_budget.ledger import Attempt, Ledger
@@ -40,7 +40,7 @@ from slipstream.training.trials import on_cluster
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
 from slipstream.watch import terminal
-from slipstream.watch.digits import figure
+from slipstream.watch.digits import format_figure
 
 PORTFOLIO_FRACTION, MAX_ATTEMPT_FRACTION = 0.55, 0.25  # of the time
 MIN_VERDICT_FRACTION, MAX_VERDICT_FRACTION, VERDICT_EPISODES = 0.03, 0.08, 300
@@ -62,7 +62,7 @@ class TimeBudget:
         self.plan, self.objects, self.directory, self.ledger = plan, objects, directory, ledger
         self.show, self.callbacks = show, callbacks
         self.begun = time.monotonic() - ledger.used
-        self.view = terminal.view("plain" if show == "auto" else show, "", 0)
+        self.view = terminal.make_view("plain" if show == "auto" else show, "", 0)
         self.judged = bool(plan.run.verdict) and not exists_once(plan.run, objects)
         self.end_of_training = self.begun + (1 - self.judged * self._estimate_verdict_fraction()) * ledger.seconds
         self.pilots: dict[object, Pilot] = {}
@@ -95,9 +95,11 @@ class TimeBudget:
                 with self.runner:
                     self._make_attempts()
             except Interrupted as error:
-                kept = f"; {self.directory} has the best policy so far" * bool(checkpoint.found(self.directory))
+                kept = f"; {self.directory} has the best policy so far" * bool(
+                    checkpoint.list_checkpoints(self.directory)
+                )
                 raise Interrupted.by(
-                    error, f"{kept}; `slipstream resume {shell_word(self.directory)}` continues"
+                    error, f"{kept}; `slipstream resume {quote_shell_word(self.directory)}` continues"
                 ) from None
             finally:
                 self._write_ledger()
@@ -158,7 +160,9 @@ class TimeBudget:
             ledger.attempts = [Attempt(1, "default", {}, cores, left, last=True)]
             return
         seconds = shortest if self._has_fixed_steps else min(share / rounds, MAX_ATTEMPT_FRACTION * left)
-        each = min(cores // slots, on_cluster.capacity(plan.run.cluster, "cpu")[1] if plan.run.cluster else cores)
+        each = min(
+            cores // slots, on_cluster.measure_capacity(plan.run.cluster, "cpu")[1] if plan.run.cluster else cores
+        )
         longest = max(VALIDATION_FRACTION * seconds * speed / 4, 2 * plan.facts.length if plan.facts else 0)
         ledger.slots, ledger.max_steps = slots, int(min(MAX_EPISODE_STEPS, longest))
         chosen = enumerate(list(candidates.items())[:count], 1)
@@ -178,7 +182,7 @@ class TimeBudget:
     def _resolve(self, options: Json, cores: int) -> Plan:
         """Make the plan of an attempt. One that shares the cluster with others runs on a single node."""
         plan = resolve_again(self.plan, options | ({"cluster": ""} if self._uses_node(cores) else {}), cores)
-        plan = with_precision(plan, self.objects, None)
+        plan = decide_precision(plan, self.objects, None)
         return replace(plan, run=check_run(replace(plan.run, time_budget=0.0)))
 
     def _uses_node(self, cores: int) -> bool:
@@ -201,12 +205,12 @@ class TimeBudget:
         for attempt in (attempt for attempt in self.ledger.attempts if not attempt.done):
             pending.put(attempt)
 
-        def work(_: int) -> None:
+        def run_queued_attempts(_: int) -> None:
             with suppress(queue.Empty):
                 while not (self.satisfied or self.runner.stopping.is_set()):
                     self._make_attempt(pending.get_nowait())
 
-        self.runner.map(work, range(slots), self._poll)
+        self.runner.map(run_queued_attempts, range(slots), self._poll)
 
     def _make_attempt(self, attempt: Attempt) -> None:
         """Train and validate an attempt, and deliver it if it is the best so far."""
@@ -239,7 +243,7 @@ class TimeBudget:
                 deliver(result.directory, self.directory)
             self._write_ledger()
             if not single:
-                score = "no episode" if attempt.score is None else figure(attempt.score)
+                score = "no episode" if attempt.score is None else format_figure(attempt.score)
                 outcome = f"{score} in validation after {attempt.steps:,} steps{', the best so far' * is_best}"
                 self.view.say(f"attempt {attempt.number}, {attempt.name}: {outcome}")
 
@@ -253,10 +257,10 @@ class TimeBudget:
             }
         plan = self._resolve(attempt.options, attempt.cores)
 
-        def note_progress(steps: int, mean_return: float) -> str:
+        def record_progress(steps: int, mean_return: float) -> str:
             if not attempt.last:
                 self.progress[attempt.number] = (
-                    f"{steps / max(1, plan.run.total_steps):.0%}, return {figure(mean_return)}"
+                    f"{steps / max(1, plan.run.total_steps):.0%}, return {format_figure(mean_return)}"
                 )
             return ""
 
@@ -271,13 +275,16 @@ class TimeBudget:
             plan.run,
             place,
             self.objects,
-            note_progress,
+            record_progress,
             (self.callbacks, Callbacks(on_checkpoint=deliver_first)),
             min(self.end_of_training, end + overrun),
             self.show if attempt.last else "none",
             plan,
         )
-        if checkpoint.found(place) and (steps := checkpoint.newest(place).state["steps"]) >= plan.run.total_steps:
+        if (
+            checkpoint.list_checkpoints(place)
+            and (steps := checkpoint.load_newest(place).state["steps"]) >= plan.run.total_steps
+        ):
             trial = replace(trial, run=replace(plan.run, total_steps=steps + 1))  # it was killed before its validation
         self._write_ledger()
         result = self.runner.train(trial, self._uses_node(attempt.cores))
@@ -358,7 +365,7 @@ class TimeBudget:
         if now > self.next_progress and (running := sorted(self.progress.copy().items())):
             self.next_progress = now + max(PROGRESS_SECONDS, self.ledger.seconds / 100)
             states = "; ".join(f"attempt {number} is at {state}" for number, state in running)
-            self.view.say(f"  {terminal.duration(now - self.begun)}  {states}")
+            self.view.say(f"  {terminal.format_duration(now - self.begun)}  {states}")
 
     def _write_ledger(self) -> None:
         self.ledger.used = time.monotonic() - self.begun

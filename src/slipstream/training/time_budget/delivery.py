@@ -16,7 +16,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import UserObjects
 from slipstream.config.source_files import hide_folder
-from slipstream.config.values import Json, nested
+from slipstream.config.values import Json, nest_options
 from slipstream.envs.controllers import name_controller
 from slipstream.errors import ConfigError
 from slipstream.system.desktop import join_command
@@ -63,7 +63,7 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
     options.pop("time_budget", None)
     options = options if plain else {"config": str(attempt / "config.yaml")}
     if objects.env is not None or objects.torso is not None or objects.controller is not None:
-        keywords = [f"{name}={value!r}" for name, value in nested(options).items()] + ["torso=..."] * bool(
+        keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()] + ["torso=..."] * bool(
             objects.torso
         )
         keywords += [f"init={name_controller(objects.controller)}"] if objects.controller else []
@@ -74,6 +74,6 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
         hide_folder(request.env) if Path(request.env).is_relative_to(Path.cwd()) else request.env,
     ]
     for name, value in options.items():
-        value = json.dumps(arguments.stored_form(value)) if isinstance(value, dict) else value
+        value = json.dumps(arguments.to_stored_form(value)) if isinstance(value, dict) else value
         words += [f"--{name.replace('_', '-')}", *map(str, value if isinstance(value, list | tuple) else [value])]
     return join_command(words)

@@ -14,7 +14,7 @@ from slipstream.config.plan import Plan
 from slipstream.config.request import Request
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
-from slipstream.errors import reading
+from slipstream.errors import explain_read_errors
 
 FILE = "budget.json"
 _writing = threading.Lock()
@@ -94,7 +94,7 @@ def read_unfinished(directory: Path) -> Ledger | None:
     """Return the ledger of a time budget that was interrupted in this directory, if there is one."""
     if not (directory / FILE).is_file():
         return None
-    with reading(f"{directory / FILE}: damaged"):
+    with explain_read_errors(f"{directory / FILE}: damaged"):
         values = relocate_sources(json.loads((directory / FILE).read_bytes()), directory)
         values["attempts"] = [Attempt(**attempt) for attempt in values["attempts"]]
         ledger = Ledger(**values)

@@ -18,7 +18,7 @@ from slipstream.training.trials.trial import Trial
 
 @dataclass(frozen=True)
 class Pilot:
-    """What a pilot run has shown.
+    """The measurements of a pilot run.
 
     Attributes:
         speed: steps/s once it was learning.
@@ -58,7 +58,7 @@ def fly_pilot(
 
     with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
         result = train(Trial("pilot", run, Path(place), objects, should_stop, deadline=deadline))
-        env = description.stored(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
+        env = description.read_description(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
     wall = time.monotonic() - marks[0][0]
     steps = max(1, result.steps - run.cloning_steps)
     speed = steps / result.seconds

@@ -17,14 +17,14 @@ from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import description
-from slipstream.errors import ArgumentError, ConfigError, reading, unknown
-from slipstream.nets.pieces import placed
+from slipstream.errors import ArgumentError, ConfigError, explain_read_errors, unknown
+from slipstream.nets.pieces import lay_out_parameters
 from slipstream.store import checkpoint, policy_file
-from slipstream.store.run_lock import trainer
+from slipstream.store.run_lock import find_trainer
 from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.environment import indices
+from slipstream.training.assembly.environment import assign_env_indices
 from slipstream.training.assembly.policy_contents import run_of
-from slipstream.training.assembly.user_objects import stored_user_objects, with_arguments
+from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.training.trained.policy import Policy
 
 
@@ -57,21 +57,22 @@ def load(
         if which:
             raise ConfigError(f"which: {which!r} names a checkpoint of a run, and {run} is a file of one policy")
         with (
-            reading(f"{run}: not a valid policy file") if torso is None else nullcontext()
+            explain_read_errors(f"{run}: not a valid policy file") if torso is None else nullcontext()
         ):  # else it may be the user's
             return _from_file(Path(run), env, torso, env_kwargs)
     if Path(run).suffix == policy_file.SUFFIX and not Path(run).exists():
         raise ConfigError(f"{run}: no such file")
-    loaded = checkpoint.policy_of(_named(Path(run), which) if which else Path(run))
+    loaded = checkpoint.read_stored_policy(_find_checkpoint(Path(run), which) if which else Path(run))
     options = run_from_dict(loaded.state["config"])
     if loaded.state.get("format", 1) < 3:
-        options = _with_integer_keys(options, checkpoint.home(Path(run)))
-    objects = stored_user_objects(run, env, torso, bool(options.exclusive))
-    if trainer(checkpoint.home(Path(run))) is not None:  # its own environments are open
+        options = _restore_integer_keys(options, checkpoint.find_run_directory(Path(run)))
+    objects = load_user_objects(run, env, torso, bool(options.exclusive))
+    if find_trainer(checkpoint.find_run_directory(Path(run))) is not None:  # its own environments are open
         objects = replace(
-            objects, first_index=indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"]
+            objects,
+            first_index=assign_env_indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"],
         )
-    return Policy(with_arguments(options, objects, Path(run), env_kwargs), objects, loaded)
+    return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
 
 
 def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:
@@ -79,14 +80,14 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
     run, objects = run_of(file, path, env, torso)
     if any(isinstance(value, External) for value in run.env_kwargs.values()):
         raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
-    run = with_arguments(run, objects, path, env_kwargs)
-    pieces, size = placed((name, array.shape) for name, array in file.weights.items())
+    run = override_env_kwargs(run, objects, path, env_kwargs)
+    pieces, size = lay_out_parameters((name, array.shape) for name, array in file.weights.items())
     weights = np.zeros(size, np.float32)
     for piece in pieces:
-        piece.of(weights)[...] = file.weights[piece.name]
+        piece.view_in(weights)[...] = file.weights[piece.name]
     state: Json = {"steps": file.steps, "version": file.version, "parts": {"environment": file.description}}
     state["usage"] = file.usage
-    if description.stored(state["parts"]) is None:
+    if description.read_description(state["parts"]) is None:
         raise ConfigError(f"{path} has no spaces, so it only serves as `init` of a run")
     policy = Policy(run, objects, checkpoint.SavedPolicy(path, state, {"weights": weights, "moments": file.moments}))
     for ours, theirs in zip(policy._flat.pieces, pieces, strict=False):
@@ -98,16 +99,16 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
     return policy
 
 
-def untrained(run: Run, objects: UserObjects) -> Policy:
+def make_untrained_policy(run: Run, objects: UserObjects) -> Policy:
     """The policy that a run of these options begins with; its environment is made for a moment."""
-    _, weights, parts = store_contents.layout(run, objects)
-    arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.first_moments(run, parts)}
+    _, weights, parts = store_contents.plan_store(run, objects)
+    arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.make_initial_moments(run, parts)}
     return Policy(
         run, objects, checkpoint.SavedPolicy(Path("untrained"), {"steps": 0, "version": 0, "parts": parts}, arrays)
     )
 
 
-def _with_integer_keys(options: Run, directory: Path) -> Run:
+def _restore_integer_keys(options: Run, directory: Path) -> Run:
     """Checkpoints of formats 1 and 2 turned the keys in `env_kwargs` into text; config.yaml has them as they were."""
     with suppress(ConfigError, TypeError):
         kwargs = load_config(directory / "config.yaml").env_kwargs
@@ -116,7 +117,7 @@ def _with_integer_keys(options: Run, directory: Path) -> Run:
     return options
 
 
-def _named(run: Path, name: str) -> Path:
+def _find_checkpoint(run: Path, name: str) -> Path:
     """A checkpoint of a run by its name.
 
     Raises:
@@ -127,4 +128,4 @@ def _named(run: Path, name: str) -> Path:
         return path
     if name == checkpoint.BEST:
         raise ConfigError(f"{run}: no best policy is kept: it was trained without evaluate_every, or not for so long")
-    raise unknown("checkpoint", name, [p.name for p in checkpoint.found(run)])
+    raise unknown("checkpoint", name, [p.name for p in checkpoint.list_checkpoints(run)])

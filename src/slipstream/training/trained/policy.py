@@ -13,27 +13,27 @@ from typing import Any
 import numpy as np
 
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.envs.core import infos
 from slipstream.envs.core.instances import Instance
-from slipstream.envs.core.spaces import paths
+from slipstream.envs.core.spaces import list_leaf_paths
 from slipstream.envs.multi_agent.rows import Agents
-from slipstream.envs.space_changes import space_changes
+from slipstream.envs.space_changes import list_space_changes
 from slipstream.envs.wrappers.hierarchy import Levels
-from slipstream.errors import ArgumentError, ConfigError, one_line
+from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
 from slipstream.store.policy_file import PolicyFile, Usage
-from slipstream.training.assembly.architecture import by_value
-from slipstream.training.assembly.environment import description_of, make_environment
-from slipstream.training.assembly.network import Compiled, flat_network
+from slipstream.training.assembly.architecture import is_value_based
+from slipstream.training.assembly.environment import get_description, make_environment
+from slipstream.training.assembly.network import Compiled, make_flat_network
 from slipstream.training.assembly.normalization import make_normalizer
-from slipstream.training.assembly.policy_contents import contents
+from slipstream.training.assembly.policy_contents import collect_policy_contents
 
 ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
 
@@ -50,20 +50,20 @@ class Policy:
         self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
         self.training_returns: list[float] = loaded.state.get("returns", [])  # the last ones, of a checkpoint
         # a run of an older format has not stored it
-        self.description = description.stored(loaded.state.get("parts", {})) or description_of(run, objects)
-        self.env: Any = self.description if self.description.team is None else self.description.stand_in()
-        self._flat = flat = flat_network(run, objects, self.description)
+        self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
+        self.env: Any = self.description if self.description.team is None else self.description.make_stand_in()
+        self._flat = flat = make_flat_network(run, objects, self.description)
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
         self.compiled, self.state_size = isinstance(flat.network, Compiled), flat.network.state_size
         if not isinstance(flat.network, Compiled):
             flat.network.eval()
-        self.forward, self.value = flat.acting()
+        self.forward, self.value = flat.make_acting_functions()
         self.normalizer: Any = make_normalizer(run, self.description)
         self._moments = loaded.arrays["moments"][: self.normalizer.size]
         self.normalizer.use(self._moments)
-        self.rng = np.random.Generator(np.random.PCG64(seeds(run, Role.EVALUATION, 2)))
+        self.rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.EVALUATION, 2)))
         self.state: Array | None = None
         self.starts: Array = np.ones(0, bool)
         self.usage = _read_usage(run, loaded)
@@ -74,7 +74,7 @@ class Policy:
     @property
     def deterministic(self) -> bool:
         """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
-        return not self.usage.samples and (by_value(self.run) or not self.description.mixed_strategies)
+        return not self.usage.samples and (is_value_based(self.run) or not self.description.mixed_strategies)
 
     def count_simulators(self, objects: UserObjects | None = None) -> int:
         """Count the environments of training if they are scarce, as they wait or take an `env_index`; else return 0."""
@@ -109,9 +109,9 @@ class Policy:
         Raises:
             ConfigError: the file cannot be written, or the agents' ids cannot be stored.
         """
-        made = contents(self.run, self.objects, self._flat.pieces, self._flat.weights, self._moments)
+        made = collect_policy_contents(self.run, self.objects, self._flat.pieces, self._flat.weights, self._moments)
         made.description, made.steps, made.version = self.description.to_dict(), self.steps, self.version
-        if description.stored({"environment": made.description}) is None:
+        if description.read_description({"environment": made.description}) is None:
             raise ConfigError("save: the agents' ids must be texts, numbers or tuples of these to be stored")
         if self.file is not None:
             made.env, made.env_kwargs, made.notes = self.file.env, self.file.env_kwargs, self.file.notes
@@ -155,19 +155,19 @@ class Policy:
             ConfigError: the observation or the mask does not fit the environment's spaces. It is a ValueError too.
         """
         try:
-            rows, mask, many = self._encoded(obs, action_mask, batched)
+            rows, mask, many = self._encode_inputs(obs, action_mask, batched)
         except (ConfigError, ValueError, TypeError, LookupError) as e:
             why = str(e).removeprefix("env: ")
             if isinstance(obs, tuple) and len(obs) in (2, 5) and isinstance(obs[-1], dict):
                 why = "obs looks like all that reset() or step() returned; pass its first item"
             elif not isinstance(e, ConfigError):
-                why = f"obs is not in {one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
+                why = f"obs is not in {format_one_line(self.description.observation_space)} ({type(e).__name__}: {e})"
             raise ArgumentError(f"act: {why}") from None
         self._warn_of_missing_reset()
         raw = self.choose(rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
             self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
-            return self.env.decided(raw)
+            return self.env.decode_actions(raw)
         chosen = self.env.decoder.decode(raw)
         return self.env.decoder.unpack(chosen if many else chosen[0])
 
@@ -181,21 +181,21 @@ class Policy:
                 stacklevel=3,
             )
 
-    def _encoded(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
+    def _encode_inputs(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
         """Observations and masks as rows, and whether they were a batch."""
         env = self.env
         if isinstance(env, Agents):
             if not isinstance(obs, dict) or not (isinstance(env, Levels) or set(obs) <= set(env.ids)):
                 raise ConfigError(f"obs must be a dictionary of observations by agent, of {env.names[:8]}")
-            return *env.shown(obs, action_mask or {}), False
-        many = self._batched(obs) if batched is None else batched
-        lead = (_length(obs, env.encoder.space),) if many else ()
+            return *env.encode_observations(obs, action_mask or {}), False
+        many = self._is_batched(obs) if batched is None else batched
+        lead = (_count_observations(obs, env.encoder.space),) if many else ()
         rows = np.asarray(env.encoder.encode(obs, lead)).reshape(-1, *env.shape)
-        if action_mask is None and infos.masked(env.encoder.space, env.head):
+        if action_mask is None and infos.has_action_mask(env.encoder.space, env.head):
             action_mask = obs[infos.MASK]
         if action_mask is None:
             return rows, None, many
-        mask = infos.whole(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
+        mask = infos.to_full_mask(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
         return rows, mask, many
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
@@ -203,11 +203,11 @@ class Policy:
         if self.state is None or len(self.state) != len(rows):
             self.state = np.zeros((len(rows), self.state_size), np.float32)
             self.starts = np.ones(len(rows), bool)
-        params, self.state = self.forward(self._normalized(rows), self.state, self.starts)
+        params, self.state = self.forward(self._normalize_observations(rows), self.state, self.starts)
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
-            return distributions.mode(self.env.head, params, mask)
-        if by_value(self.run):
+            return distributions.compute_mode(self.env.head, params, mask)
+        if is_value_based(self.run):
             choose = EpsilonGreedy(self.env.head, len(rows))
             choose.epsilon[:] = 0.05
             return choose(params, self.rng, mask)
@@ -216,16 +216,16 @@ class Policy:
     def outputs(self, rows: Array) -> Array:
         """The logits or Q-values for encoded observations `[B, *shape]`, each as the first of an episode."""
         state = np.zeros((len(rows), self.state_size), np.float32)
-        return np.array(self.forward(self._normalized(rows), state, np.ones(len(rows), bool))[0])
+        return np.array(self.forward(self._normalize_observations(rows), state, np.ones(len(rows), bool))[0])
 
-    def _normalized(self, rows: Array) -> Array:
+    def _normalize_observations(self, rows: Array) -> Array:
         if not self.normalizer.obs:
             return np.ascontiguousarray(rows)
         self.normalizer.observations(rows, out=(seen := np.zeros(rows.shape, np.float32)))
         return seen
 
-    def _batched(self, obs: Any) -> bool:
-        path, leaf = next(paths(self.env.encoder.space))
+    def _is_batched(self, obs: Any) -> bool:
+        path, leaf = next(list_leaf_paths(self.env.encoder.space))
         for key in path:
             obs = obs[key]
         return int(np.ndim(obs)) > len(leaf.shape or ())
@@ -245,26 +245,32 @@ def exists_once(run: Run, objects: UserObjects) -> bool:
     return bool(run.exclusive) or (isinstance(objects.env, Instance) and objects.env.borrowed)
 
 
-def beside(run: Path, policy: Policy, room: str, suffix: str) -> Path:
+def get_artifact_path(run: Path, policy: Policy, room: str, suffix: str) -> Path:
     """The path of an artifact of a policy, in a folder of its run's directory (also if `run` is a checkpoint)."""
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", drop_folder(policy.run.env.split(":")[-1]))
-    return (run.parent if policy.file else checkpoint.home(run)) / room / f"{name}-step{policy.steps}{suffix}"
+    return (
+        (run.parent if policy.file else checkpoint.find_run_directory(run))
+        / room
+        / f"{name}-step{policy.steps}{suffix}"
+    )
 
 
-def _length(obs: Any, space: Any) -> int:
-    for key in next(paths(space))[0]:
+def _count_observations(obs: Any, space: Any) -> int:
+    for key in next(list_leaf_paths(space))[0]:
         obs = obs[key]
     return len(obs)
 
 
-def opened(policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None) -> Environment:
+def open_environments(
+    policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None
+) -> Environment:
     """Environments for a policy to act in: `copies`, or as many as there are.
 
     Raises:
         ConfigError: they have other spaces than the policy was trained with.
     """
     copies = 1 if exists_once(options, objects) else min(copies, policy.count_simulators(objects) or copies)
-    rows = make_environment(options, objects, copies, seeds(options, Role.EVALUATION, 1), outputs=outputs)
+    rows = make_environment(options, objects, copies, derive_seeds(options, Role.EVALUATION, 1), outputs=outputs)
     check_spaces(policy, rows)
     return rows
 
@@ -278,7 +284,7 @@ def check_spaces(policy: Policy, env: Environment) -> None:
     try:
         if not policy.description.fits(described := description.describe(env)):
             raise ConfigError(f"env: it has {described}, but the policy was trained with {policy.description}")
-        for warning in space_changes(policy.description, described):
+        for warning in list_space_changes(policy.description, described):
             print(f"warning: {warning}", file=sys.stderr)
     except ConfigError:
         env.close()

@@ -17,7 +17,7 @@ from slipstream.config.values import Json
 from slipstream.errors import Interrupted
 from slipstream.system.processes import PythonChild
 from slipstream.system.standby import VARIABLE
-from slipstream.watch.usage import pss_mib
+from slipstream.watch.usage import measure_total_pss_mib
 
 SAMPLE_EVERY = 0.5  # seconds between samples of a run's processes
 GPU_EVERY = 2.0
@@ -35,7 +35,7 @@ class Tree:
         self.next_gpu = time.monotonic() if shutil.which(GPU_QUERY[0]) else float("inf")
 
     def poll(self) -> None:
-        """Take a sample."""
+        """Sample the resource usage of the process tree."""
         pids = []
         with suppress(psutil.Error):
             root = psutil.Process(self.pid)
@@ -44,7 +44,7 @@ class Tree:
                     times = process.cpu_times()
                     self.cpu[process.pid] = times.user + times.system
                     pids.append(process.pid)
-        self.peak_mib = max(self.peak_mib, pss_mib(pids) or 0.0)
+        self.peak_mib = max(self.peak_mib, measure_total_pss_mib(pids) or 0.0)
         if time.monotonic() >= self.next_gpu:
             self.next_gpu = time.monotonic() + GPU_EVERY
             with suppress(OSError, ValueError, subprocess.SubprocessError):
@@ -83,7 +83,7 @@ def execute(arguments: list[str], should_stop: Callable[[], bool]) -> Json:
 
 
 def _watch(process: PythonChild, should_stop: Callable[[], bool]) -> Tree:
-    """Wait for a child; return what was sampled."""
+    """Wait for a child process, and return its sampled resource usage."""
     tree, due = Tree(process.pid), 0.0
     while not process.has_ended():
         if should_stop():

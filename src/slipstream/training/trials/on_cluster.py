@@ -15,7 +15,7 @@ from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard
 from slipstream.training.trials.trial import Trial
 
-EVERY = 0.5  # seconds between a trial's progress reports
+REPORT_SECONDS = 0.5  # seconds between a trial's progress reports
 
 
 class Desk:
@@ -37,14 +37,14 @@ class Desk:
 
 
 def _train_for_desk(trial: Trial, seconds: float, desk: Any) -> tuple[Result, dict[str, bytes]]:
-    """On a node: train, and return the result with the files of the run."""
+    """Train on a node, and return the result with the files of the run."""
     import ray
 
     last = 0.0
 
     def should_stop(steps: int, mean_return: float) -> str:
         nonlocal last
-        if time.monotonic() < last + EVERY:
+        if time.monotonic() < last + REPORT_SECONDS:
             return ""
         last = time.monotonic()
         return str(ray.get(desk.say.remote(steps, mean_return)))
@@ -56,14 +56,14 @@ def _train_for_desk(trial: Trial, seconds: float, desk: Any) -> tuple[Result, di
     return replace(result, given=UserObjects()), files
 
 
-def capacity(address: str, device: str) -> tuple[int, int, int]:
+def measure_capacity(address: str, device: str) -> tuple[int, int, int]:
     """Join a cluster. Of the nodes that can run a trial on `device`: all cores, those of the largest, and all GPUs.
 
     Raises:
         ConfigError: there is no cluster, or no such node.
     """
     connection.connect(address)
-    suitable = [node for node in connection.nodes() if node.cores and (node.gpus or device == "cpu")]
+    suitable = [node for node in connection.list_nodes() if node.cores and (node.gpus or device == "cpu")]
     if not suitable:
         lacking = "cores" if device == "cpu" else f"a GPU, which device: {device} needs"
         raise ConfigError(f"cluster: no node of {address!r} has {lacking}")
@@ -88,7 +88,7 @@ def train_on_node(trial: Trial, gpus: float = 0.0) -> Result:
     work = ray.remote(_train_for_desk).options(**resources, max_retries=0).remote(*sent, desk)
     why = ""
     try:
-        while not ray.wait([work], timeout=EVERY)[0]:
+        while not ray.wait([work], timeout=REPORT_SECONDS)[0]:
             said = ray.get(desk.poll.remote(why))
             why = why or (should_stop(*said) if said is not None else should_stop(0, float("nan")))
         result: Result

@@ -91,7 +91,7 @@ class TrialRunner:
         try:
             return on_cluster.train_on_node(stoppable, gpus) if cluster else stoppable.train_here()
         finally:
-            for text in logged.new() if trial.show == "none" else ():
+            for text in logged.poll_lines() if trial.show == "none" else ():
                 self.warn(trial.name, text)
 
     def train_one(self, trial: Trial) -> Result:

@@ -52,7 +52,7 @@ class Trial:
         for event, functions in (pair for others in self.callbacks for pair in others.of.items()):
             callbacks.of[event] += functions
         segments = Segments(self.show, None, callbacks, deadline=self.deadline)
-        if not checkpoint.found(self.directory):
+        if not checkpoint.list_checkpoints(self.directory):
             run = check_run(self.run)
             discard(self.directory, made=False)  # what a kill before the first checkpoint has left
             self.directory.mkdir(parents=True, exist_ok=True)

@@ -10,12 +10,12 @@ from time import perf_counter
 import numpy as np
 
 from slipstream.config.process_layout import Topology
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
-from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.envs.core.snapshot import get_generator_state, restore_generator
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.errors import ConfigError
-from slipstream.experience.collector import Collector, together
+from slipstream.experience.collector import Collector, collect_rollouts
 from slipstream.experience.inference_client import Asking, Mailbox
 from slipstream.experience.rollout_queue import RolloutRing
 from slipstream.exploration.action_noise import ActionNoise
@@ -26,14 +26,16 @@ from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
 from slipstream.system.processes import lower_priority
 from slipstream.training.assembly.environment import make_environment, seed_worker
-from slipstream.training.assembly.exploration import epsilons
-from slipstream.training.assembly.pipeline import inference_shapes, make_collector, make_sink
+from slipstream.training.assembly.exploration import compute_epsilons
+from slipstream.training.assembly.pipeline import get_inference_shapes, make_collector, make_sink
 from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
+from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.self_play.opponents import join
 from slipstream.training.workers.lifecycle import pause, write_state
 
-YIELD = 5  # niceness: where cores are few the learner goes first, as actors soon wait for it (measured: 8 % faster)
+ACTOR_NICENESS = (
+    5  # niceness: where cores are few the learner goes first, as actors soon wait for it (measured: 8 % faster)
+)
 
 
 class Actor:
@@ -43,7 +45,7 @@ class Actor:
         """`learns`: its policy is learned with too, by the same worker."""
         run, objects, index, incarnation = context.run, context.objects, context.index, context.incarnation
         self.context = context
-        seed = seeds(run, Role.ENVIRONMENT, index, incarnation)
+        seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation)
         first, outputs = index * run.copies, context.directory / "outputs" / f"worker{index}"
         seed_worker(run, objects, seed)
         self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
@@ -56,7 +58,7 @@ class Actor:
                 raise ConfigError(
                     "split.double_buffer: this environment does not step asynchronously; it is for native Atari"
                 )
-            seed = seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
+            seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
             envs.append(make_environment(run, objects, run.columns, seed, training=True))
         self.collectors = [make_collector(context, self.policy, env, i) for i, env in enumerate(envs)]
 
@@ -79,7 +81,7 @@ class Actor:
             context.row[Counter.OPEN_STEPS] += context.run.copies * self.env.agents
             return stopped()
 
-        whole = together(self.collectors, snap.version, count_step if context.run.has_slow_steps else stopped)
+        whole = collect_rollouts(self.collectors, snap.version, count_step if context.run.has_slow_steps else stopped)
         context.row[Counter.OPEN_STEPS] = 0
         if not whole:
             return False
@@ -95,7 +97,9 @@ class Actor:
         for i, collector in enumerate(self.collectors):
             if isinstance(noise := collector.selector.sample, ActionNoise):
                 streams = self.context.index * rows + np.arange(rows).reshape(len(self.collectors), -1)[i]
-                noise.epsilon = collector.rollout.epsilon = epsilons(run, steps, streams, rows * run.worker_count)
+                noise.epsilon = collector.rollout.epsilon = compute_epsilons(
+                    run, steps, streams, rows * run.worker_count
+                )
 
     def _stagger(self) -> None:
         """See `Run.stagger`."""
@@ -106,7 +110,7 @@ class Actor:
                 if int(place * run.stagger / run.algo.rollout_steps) == done:
                     self.env.replace(row)
 
-    def finite(self, c: Collector) -> bool:
+    def check_finite(self, c: Collector) -> bool:
         """Whether the environment's raw outputs were finite; environments that returned others are reset.
 
         Checks the values before normalization and clipping.
@@ -119,44 +123,44 @@ class Actor:
             return True
         t, b = (int(i[0]) for i in np.nonzero(~good))
         what = "reward" if not np.isfinite(c.raw_reward[t, b]) else "observation"
-        arrays = {**arrays_of(c.rollout), "raw_reward": c.raw_reward, **({} if c.raw is None else {"raw_obs": c.raw})}
+        arrays = {**get_arrays(c.rollout), "raw_reward": c.raw_reward, **({} if c.raw is None else {"raw_obs": c.raw})}
         why = f"{what} of environment {b} not finite at step {t} of the rollout"
-        self.context.not_finite(why, self.policy.snapshot, arrays)
+        self.context.report_non_finite(why, self.policy.snapshot, arrays)
         c.drop(np.flatnonzero(~good.all(0)))
         return False
 
     def screen(self, collector: Collector) -> None:
         """Invalidate a rollout with NaN. It is still sent, because its slot is reserved."""
-        if self.finite(collector):
+        if self.check_finite(collector):
             self.context.row[Counter.NONFINITE_IN_A_ROW] = 0
         else:
-            collector.blank()
+            collector.invalidate_rollout()
             self.context.row[Counter.ROLLOUTS_DROPPED] += 1
 
     def report(self, rollout: Rollout, store: Store) -> None:
-        """Put finished episodes where the parent reads them; see `EPISODE`."""
+        """Write finished episodes to the ring that the parent reads; see `EPISODE_FIELDS`."""
         report_episodes(rollout, store, self.context.index, self.policy.snapshot.steps)
 
     def save(self) -> Saved:
-        """What it would continue from, as (JSON values, arrays)."""
-        values: Json = {"rng": generator_state(self.rng), "env": None}
+        """Return the state that `restore` takes, as (JSON values, arrays)."""
+        values: Json = {"rng": get_generator_state(self.rng), "env": None}
         if len(self.collectors) > 1:  # environments stepped by turns cannot give their state
             return values, {}
         values["env"], arrays = self.collectors[0].save()
         return values, arrays
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave.
+        """Restore the state that `save` returned.
 
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
         """
         for collector in self.collectors:
             collector.restore(values["env"], arrays)
-        self.collectors[0].rng = generator_from(values["rng"])
+        self.collectors[0].rng = restore_generator(values["rng"])
 
     def close(self) -> None:
-        """Release what its environments hold."""
+        """Close the environments."""
         for collector in self.collectors:
             collector.env.close()
 
@@ -177,13 +181,13 @@ def begin(context: WorkerContext, store: Store) -> Actor:
     """An actor that lets the learner go first."""
     # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
     if current_thread() is main_thread() and not context.run.waits and context.run.replay.throttle:
-        lower_priority(YIELD)  # before the environment starts threads of its own, which take it over
+        lower_priority(ACTOR_NICENESS)  # before the environment starts threads of its own, which take it over
     return Actor(context)
 
 
 def ask(actor: Actor, store: Store) -> list[Asking]:
     """Make an actor's collectors use the inference server."""
-    arrays, made = inference_shapes(actor.context.run, actor.env, actor.policy.network), []
+    arrays, made = get_inference_shapes(actor.context.run, actor.env, actor.policy.network), []
     for i, collector in enumerate(actor.collectors):
         box = Mailbox(store, actor.context.index, i, arrays)
         made.append(Asking(store, box, actor.policy.snapshot, collector.act))
@@ -191,8 +195,8 @@ def ask(actor: Actor, store: Store) -> list[Asking]:
     return made
 
 
-def oldest(asking: list[Asking], rollouts: list[Rollout]) -> None:
-    """Note on rollouts whose actions an inference server chose the version of the oldest weights that did.
+def mark_oldest_version(asking: list[Asking], rollouts: list[Rollout]) -> None:
+    """Mark rollouts with the oldest version of the weights with which the inference server chose their actions.
 
     They share one: rollouts of an actor are learned from in their order, and in that of their versions.
     """
@@ -215,13 +219,13 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
 
     stopped = store.is_stopped
 
-    def over() -> bool:  # in rounds the weights that it acts with decide, so that timing does not
+    def is_finished() -> bool:  # in rounds the weights that it acts with decide, so that timing does not
         return stopped() or (snapshot.steps if rounds else store.progress()[1]) >= run.total_steps
 
     row[Counter.ACTIVE] = 1
     while True:
         row[Counter.PHASE] = Phase.WAIT
-        while outbox.full(parts) and not over():  # back-pressure
+        while outbox.full(parts) and not is_finished():  # back-pressure
             begun = perf_counter()
             row[Counter.BEAT] += 1
             store.bell.wait()
@@ -240,16 +244,16 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         if requested and (rounds is None or rounds.next > control[Word.PAUSE_TICK]):
             pause(actor, store, directory)
             continue
-        if over() or control[Word.FINISH]:
+        if is_finished() or control[Word.FINISH]:
             if not independent:
                 write_state(actor, directory)
             break
-        rollouts = [outbox.free(i) for i in range(parts)]
-        if not actor.collect(rollouts, over if independent else stopped):
+        rollouts = [outbox.get_free_rollout(i) for i in range(parts)]
+        if not actor.collect(rollouts, is_finished if independent else stopped):
             break
         for rollout in rollouts:
             actor.context.count(rollout, snapshot.tick)
-        oldest(asking, rollouts)
+        mark_oldest_version(asking, rollouts)
         begun = perf_counter()
         for collector in actor.collectors:
             rollout = collector.rollout

@@ -19,7 +19,7 @@ from slipstream.config.run import Run
 from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.device import DeviceCopy, find_device
-from slipstream.nets.kernels.definitions import edited
+from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.novelty import Novelty
 from slipstream.nets.precision import configure
@@ -29,15 +29,19 @@ from slipstream.rollout import Array, Batch
 from slipstream.training.assembly.torch_network import GENERATOR
 
 
-def _algorithm_of(run: Run) -> Algorithm:
-    """With the `differentiate` that the run may use: the user's own, or in a stored run the one that it began with."""
+def _resolve_algorithm(run: Run) -> Algorithm:
+    """Return the algorithm with the user's own `differentiate`, or in a stored run with the one that it began with."""
     algorithm = find_algorithm(run.algorithm)
     own = algorithm.differentiate
     if run.autograd:  # one that is imported from Slipstream was written for another loss
         return replace(algorithm, differentiate=None) if own and own.__module__.startswith("slipstream.") else algorithm
     from slipstream.compat.algorithms import GRADIENTS
 
-    return algorithm if own or edited(run.algorithm) else replace(algorithm, differentiate=GRADIENTS.get(run.algorithm))
+    return (
+        algorithm
+        if own or find_edited_file(run.algorithm)
+        else replace(algorithm, differentiate=GRADIENTS.get(run.algorithm))
+    )
 
 
 class Backward:
@@ -53,7 +57,7 @@ class Backward:
     ) -> None:
         """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
         self.policy = policy
-        self.run, self.algorithm, self.log, self.batches = run, _algorithm_of(run), log, 0
+        self.run, self.algorithm, self.log, self.batches = run, _resolve_algorithm(run), log, 0
         networks = [n for n in (policy, target) if n is not None]
         self.twins: list[DeviceCopy] = []
         self.networks = networks if run.device == "cpu" else [self.copy_to_device(network) for network in networks]
@@ -82,7 +86,7 @@ class Backward:
         if plain and self.algorithm.differentiate is not None and not corrected:
             from slipstream.compat import by_hand
 
-            self.derivatives = [by_hand.derivatives(run, own, log) for own in self.each]
+            self.derivatives = [by_hand.make_derivatives(run, own, log) for own in self.each]
 
     def copy_to_device(self, network: Network) -> Network:
         """Return a network's copy on the run's device."""
@@ -94,42 +98,42 @@ class Backward:
         novelty = cast(Novelty, self.networks[0].novelty)
         if self.autograd:
             return novelty
-        from slipstream.compat.novelty_backprop import derivative_of
+        from slipstream.compat.novelty_backprop import make_derivative
 
-        return derivative_of(novelty) or novelty
+        return make_derivative(novelty) or novelty
 
     def _verify(self, g: int, batch: object, steps: int) -> None:
         """Change to autograd if the user's `differentiate` is not the gradient of their `loss`."""
         from slipstream.compat import by_hand
 
-        if how := by_hand.disagreement(self.run, self.each[g], self.derivatives[g], batch, steps):
+        if how := by_hand.compare_with_autograd(self.run, self.each[g], self.derivatives[g], batch, steps):
             self.log("warning", f"autograd takes the place of `differentiate` from batch {self.batches} on, as {how}")
             self.derivatives[g] = []
 
     def training_mode(self, *key: int) -> AbstractContextManager[None]:
-        """While a gradient is computed, a user's torso is in `train()` mode; `key` seeds its dropout."""
-        return self._training(key) if self.own_torsos else nullcontext()
+        """Keep a user's torso in `train()` mode while a gradient is computed; `key` seeds its dropout."""
+        return self._use_training_mode(key) if self.own_torsos else nullcontext()
 
     @contextmanager
-    def _training(self, key: tuple[int, ...]) -> Iterator[None]:
+    def _use_training_mode(self, key: tuple[int, ...]) -> Iterator[None]:
         with GENERATOR, torch.random.fork_rng(devices=[]):
             torch.default_generator.manual_seed(int(np.random.SeedSequence([self.run.seed, *key]).generate_state(1)[0]))
             try:
                 for policy in self.own_torsos:
-                    policy.learning(True)
+                    policy.set_training_mode(True)
                 yield
             finally:
                 for policy in self.own_torsos:
-                    policy.learning(False)
+                    policy.set_training_mode(False)
 
-    def network(self) -> Network:
+    def get_network(self) -> Network:
         """The network that learns, with the weights as they are now."""
         if self.twins and not self.stays_on_device:
             for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
                 twin.upload_weights(version)
         return self.networks[0]
 
-    def gradient(
+    def compute_gradient(
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
     ) -> dict[str, float]:
         """`differentiate` in `training_mode(*key)`."""
@@ -151,7 +155,7 @@ class Backward:
 
         `steps` are those of the run so far; `auxiliary()` adds the gradient of another loss and returns its terms.
         """
-        self.network()
+        self.get_network()
         terms = read_terms(self.accumulate_gradient(batch, steps)) | auxiliary()
         for twin in self.twins[:1]:
             twin.download_gradient()
@@ -186,7 +190,7 @@ class Backward:
     def _learn_each(self, team: MultiPolicy, batch: Batch, steps: int) -> Terms:
         """Each network learns from its own transitions; the terms are the means over all of these."""
         terms: Terms = {}
-        for g, (mine, own) in enumerate(team.drawn(batch)):
+        for g, (mine, own) in enumerate(team.split_batch(batch)):
             if not len(mine):
                 continue
             for name, value in read_terms(self._learn(g, own, steps)).items():

@@ -26,7 +26,7 @@ from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Calls
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.rollout import Array, Batch, fingerprints
+from slipstream.rollout import Array, Batch, compute_fingerprints
 from slipstream.rules import sync
 from slipstream.store import recording
 from slipstream.store.contribution import Contribution
@@ -35,14 +35,14 @@ from slipstream.store.layout import Header, Stage, Word
 from slipstream.store.parameters import CHECKSUM_EVERY, Store
 from slipstream.system.files import get_native_handle
 from slipstream.training.assembly.network import target_update
-from slipstream.training.assembly.updates import rate_factor, weight_decay
+from slipstream.training.assembly.updates import get_rate_factor, get_weight_decay
 from slipstream.training.workers.gradients import Gradients
 
 BEGUN, PULLED, COMPUTED, LOCKED, PUBLISHED, STALENESS, APPLIED, NORM, TERMS = range(9)  # as in c/store.h's log
 PHASES = Counter.T_PULL, Counter.T_GRADIENT, Counter.T_WAIT, Counter.T_APPLY  # between its times
-SHORTEST = 3  # updates from which a burst pays for its preparation
-LARGEST = 300_000  # weights; for more, Python's part is small, and a burst would delay the heartbeat
-PATIENCE = 2e-3  # seconds that a synchronous worker waits in a kernel for the others
+MIN_BURST_UPDATES = 3  # updates from which a burst pays for its preparation
+MAX_BURST_WEIGHTS = 300_000  # weights; for more, Python's part is small, and a burst would delay the heartbeat
+KERNEL_WAIT_SECONDS = 2e-3  # seconds that a synchronous worker waits in a kernel for the others
 
 
 @dataclass
@@ -72,29 +72,29 @@ class Bursts:
         self.done = np.zeros(1, np.int64)  # updates of the present burst
         self.standards = np.zeros((0, 2), np.float32)  # `standard` of each of them
 
-    def of_minibatches(self) -> None:
+    def learn_from_minibatches(self) -> None:
         """Learn from PPO's next minibatches; the last, which counts the rollout's steps, is left."""
         g = self.gradients
         if g.sums is not None:
             self.store.read(self.snapshot)
-            g.agree()
+            g.apply_shared_statistics()
         # A worker that left a round to Python returns at once, or the workers would never be in a burst together.
-        while self._minibatches() and self.rounds is not None:
+        while self._run_minibatches() and self.rounds is not None:
             pass
 
-    def _minibatches(self) -> int:
+    def _run_minibatches(self) -> int:
         g, steps = self.gradients, self.store.current.steps
-        if g.left <= SHORTEST or not all(g.valid) or steps >= self.run.total_steps:
+        if g.left <= MIN_BURST_UPDATES or not all(g.valid) or steps >= self.run.total_steps:
             return 0
         order, standard = g.data["order"], g.data.get("standard")
         if self.recorded_for[0] is not g.data or self.recorded_for[1] != steps:
             rows, hyper = np.zeros(order.shape[1], np.int64), g.learning.run.algo
-            data, own = ppo.with_float_actions(g.data), None if standard is None else np.zeros(2, np.float32)
+            data, own = ppo.cast_to_kernel_types(g.data), None if standard is None else np.zeros(2, np.float32)
             self.standards = np.zeros((len(order), 2), np.float32)
-            with self.net.library.recording() as calls:
+            with self.net.library.record_calls() as calls:
                 if own is not None:
                     self.net.library.take(self.standards, self.done, own[None])
-                terms = ppo.gradient(
+                terms = ppo.compute_gradient(
                     hyper, cast(CompiledPolicy, self.net), (data, rows, own), steps, self.run.total_steps
                 )
             self.program, self.recorded_for = Program(calls, rows, ppo.TERMS, terms, ppo.limits(hyper)), (g.data, steps)
@@ -104,12 +104,12 @@ class Bursts:
         g.left -= done
         return done
 
-    def of_replay(self, source: ReplayBatches) -> None:
+    def learn_from_replay(self, source: ReplayBatches) -> None:
         """Learn from SAC's batches that have been sampled already, as far as the replay ratio allows."""
-        allowed = source.limiter.ahead() if source.limiter.per_insert else 4 * SHORTEST
+        allowed = source.limiter.count_allowed_updates() if source.limiter.per_insert else 4 * MIN_BURST_UPDATES
         (version, steps), n = self.store.progress(), source.each
         count = min(int(allowed), (len(source.places[0]) - source.used) // n)
-        if count < SHORTEST or source.new or steps >= self.run.total_steps:
+        if count < MIN_BURST_UPDATES or source.new or steps >= self.run.total_steps:
             return
         order, moments = np.arange(source.used, source.used + count * n).reshape(count, n), 0
         drawn = source.drawn
@@ -119,12 +119,12 @@ class Bursts:
             rows, batch = np.zeros(n, np.int64), replace(drawn.cut(slice(n)), seeds=(*source.seeds, 0))
             counter = self.snapshot.header[Header.VERSION : Header.VERSION + 1]
             net, target = (cast(CompiledActorCritic, each) for each in (self.net, self.gradients.policy.target))
-            with self.net.library.recording() as calls, target.library.recording(calls):
-                batch = sac.taken(net, drawn, rows, batch)
-                terms = sac.gradient(self.run.algo, net, batch, target, counter)
+            with self.net.library.record_calls() as calls, target.library.record_calls(calls):
+                batch = sac.gather_transitions(net, drawn, rows, batch)
+                terms = sac.compute_gradient(self.run.algo, net, batch, target, counter)
             self.program = Program(calls, rows, sac.TERMS, terms, np.full(len(terms), np.inf))
             self.recorded_for = drawn, 0
-        marks = fingerprints(drawn, source.used, n, count)
+        marks = compute_fingerprints(drawn, source.used, n, count)
         done = self._run(order, steps, self.context.rollouts + np.arange(count), marks, version + count, moments)
         source.used += done * n
         self.context.rollouts += done
@@ -167,11 +167,22 @@ class Bursts:
         tick, holder = (control[word : word + 1] for word in (Word.TICK, Word.HOLDER))
         done[0], self.watched[2, 1] = 0, context.row[Counter.PAUSED]
         pull = (
-            store.all_slots, tick, control, self.watched, steps, moments, snapshot.header, snapshot.weights,
-            snapshot.target, order, program.rows, done, log,
-        )  # fmt: skip
+            store.all_slots,
+            tick,
+            control,
+            self.watched,
+            steps,
+            moments,
+            snapshot.header,
+            snapshot.weights,
+            snapshot.target,
+            order,
+            program.rows,
+            done,
+            log,
+        )
         rate = self.gradients.learning.algorithm.learning_rate(hyper, steps, horizon=self.run.total_steps)
-        rate *= rate_factor(self.run, store)  # it changes only together with the steps, which ends the burst
+        rate *= get_rate_factor(self.run, store)  # it changes only together with the steps, which ends the burst
         gradient, step = self.gradients.policy.gradient, (until, hyper.max_gradient_norm, rate, hyper.epsilon)
         record = get_native_handle(store.recorder.fd) if store.recorder else -1, recording.HEADER
         last: tuple[object, ...] = (
@@ -191,7 +202,14 @@ class Bursts:
             last += (entries.view(np.uint8).reshape(len(order), -1),)
         else:
             last += store.rows, Counter.ACTIVE, Counter.OFFERED, store.all_offers, store.gradients[:-1]
-            last += self._offers(len(order)), snapshot.header, gradient, program.terms, *step, PATIENCE
+            last += (
+                self._pack_contributions(len(order)),
+                snapshot.header,
+                gradient,
+                program.terms,
+                *step,
+                KERNEL_WAIT_SECONDS,
+            )
         context.row[Counter.PHASE], snapshot.held, begun = Phase.GRADIENT, -1, perf_counter()
         apply = library.commit if self.rounds is None else library.meet
         library.repeat([(library.pull, pull), *program.calls, (apply, (*last, done, log))])
@@ -203,10 +221,10 @@ class Bursts:
             self._book(versions, log[:count], begun)
         return count
 
-    def _offers(self, count: int) -> Array:
-        """The packed contributions of the next minibatches, without what the kernel fills in."""
+    def _pack_contributions(self, count: int) -> Array:
+        """Pack the contributions of the next minibatches, except for the fields that the kernel fills in."""
         g, head = self.gradients, Contribution.HEAD.size
-        g.empty(Stage.LEARN).pack(first := bytearray(head), 0)
+        g.make_empty_contribution(Stage.LEARN).pack(first := bytearray(head), 0)
         offers = np.tile(np.frombuffer(first, np.int64), (count, 1))
         offers[:, Contribution.ROWS] = g.valid[-g.left :][:count]
         return offers.view(np.uint8)
@@ -220,14 +238,20 @@ class Bursts:
         applied, norms = log[:, APPLIED], log[:, NORM]
         phases = PHASES if self.rounds is None else (*PHASES[:2], Counter.T_BLOCKED, PHASES[3])
         for counter, amount in (
-            (Counter.READS, count), (Counter.UPDATES, count), (Counter.LEARNED, count), (Counter.BEAT, count),
-            (Counter.BYTES_DOWN, count * size), (Counter.BYTES_UP, count * size),
-            (Counter.BYTES, count * (size + self.store.all_slots.shape[1])), (Counter.STALENESS, sums[STALENESS]),
-            (Counter.LOSS, sums[TERMS]), (Counter.GRADIENT_NORM, applied @ norms),
+            (Counter.READS, count),
+            (Counter.UPDATES, count),
+            (Counter.LEARNED, count),
+            (Counter.BEAT, count),
+            (Counter.BYTES_DOWN, count * size),
+            (Counter.BYTES_UP, count * size),
+            (Counter.BYTES, count * (size + self.store.all_slots.shape[1])),
+            (Counter.STALENESS, sums[STALENESS]),
+            (Counter.LOSS, sums[TERMS]),
+            (Counter.GRADIENT_NORM, applied @ norms),
             (Counter.GRADIENT_NORM_CLIPPED, applied @ np.minimum(norms, most)),
             (Counter.CLIPPED, applied @ (norms > most)),
             *((phase, sums[i + 1] - sums[i]) for i, phase in enumerate(phases)),
-        ):  # fmt: skip
+        ):
             row[counter] += amount
         row[Counter.NONFINITE_IN_A_ROW], row[Counter.PULLED] = 0, self.snapshot.version
         for staleness, times in enumerate(np.bincount(log[:, STALENESS].astype(np.int64)).tolist()):
@@ -246,8 +270,8 @@ class Bursts:
                     ring.write(phases[i], at[i], at[i + 1], *about)
 
 
-def bursts_of(gradients: Gradients, store: Store, rule: object, source: object = None) -> Callable[[], None]:
-    """What to call after an update to follow it with a burst; it does nothing where the run has none."""
+def make_burst_runner(gradients: Gradients, store: Store, rule: object, source: object = None) -> Callable[[], None]:
+    """Make the function that follows an update with a burst. It does nothing if the run has no bursts."""
     burst, imitation = _make_burst(gradients, store, rule, source), gradients.imitation
     return burst if imitation is None else lambda: None if imitation.active else burst()
 
@@ -259,9 +283,9 @@ def _make_burst(gradients: Gradients, store: Store, rule: object, source: object
     plain = (
         run.algo.optimizer == "adam"
         and run.rule == Rule()
-        and not ((run.cluster and not run.processes.has_learner) or run.check_reads or weight_decay(run))
+        and not ((run.cluster and not run.processes.has_learner) or run.check_reads or get_weight_decay(run))
     )
-    if locked and plain and not find_edited_update_path() and len(gradients.policy.gradient) <= LARGEST:
+    if locked and plain and not find_edited_update_path() and len(gradients.policy.gradient) <= MAX_BURST_WEIGHTS:
         if (
             isinstance(net, CompiledPolicy)
             and net.recordable
@@ -269,9 +293,9 @@ def _make_burst(gradients: Gradients, store: Store, rule: object, source: object
             and run.algo.magnet_tau < 1
             and not (rounds and run.algo.magnet)
         ):
-            return Bursts(gradients, store, rounds).of_minibatches
+            return Bursts(gradients, store, rounds).learn_from_minibatches
         if isinstance(net, CompiledActorCritic) and net.recordable and isinstance(source, ReplayBatches):
             as_sampled = source.sampler.blind and run.explore == "none"  # no priorities or bonus
             if run.algorithm == "sac" and as_sampled and not run.algo.chosen and run.algo.tau < 1:
-                return partial(Bursts(gradients, store).of_replay, source)
+                return partial(Bursts(gradients, store).learn_from_replay, source)
     return lambda: None

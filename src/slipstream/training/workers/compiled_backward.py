@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from slipstream.algos.compiled import compiled
+from slipstream.algos.compiled import get_compiled_algorithm
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.rollout import Array
@@ -22,14 +22,14 @@ class CompiledBackward:
 
     def __init__(self, run: Run, policy: Compiled, target: object) -> None:
         """`target` is the compiled target network, or None."""
-        self.run, self.policy, self.algorithm = run, policy, compiled(find_algorithm(run.algorithm))
+        self.run, self.policy, self.algorithm = run, policy, get_compiled_algorithm(find_algorithm(run.algorithm))
         self.targets = () if target is None else (target,)
 
-    def network(self) -> Compiled:
+    def get_network(self) -> Compiled:
         """The network that learns."""
         return self.policy
 
-    def gradient(
+    def compute_gradient(
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
     ) -> dict[str, float]:
         """Set the gradient of the loss; returns its terms. Compiled networks have no auxiliary loss or dropout."""

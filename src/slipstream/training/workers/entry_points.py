@@ -1,4 +1,4 @@
-"""What a process of a run does, by its kind. torch is imported there, not in the parent."""
+"""The entry point of each kind of process. torch is imported there, not in the parent."""
 
 from __future__ import annotations
 
@@ -32,65 +32,65 @@ def beat_into(room: Path) -> None:
 
 
 def describe(run: Run, objects: UserObjects, file: Path) -> None:
-    """In a worker process: what the store must hold, and the first weights."""
+    """Write the store's layout and the initial weights to a file. This runs in a worker process."""
     from slipstream.envs.description import Description
     from slipstream.training.assembly import store_contents
-    from slipstream.training.assembly.normalization import relabels
+    from slipstream.training.assembly.normalization import uses_hindsight
 
     beat_into(file.parent)
-    layout, weights, parts = store_contents.layout(run, objects, file.parents[1])
+    layout, weights, parts = store_contents.plan_store(run, objects, file.parents[1])
     first: checkpoint.Arrays = {
         "weights": weights,
-        "moments": store_contents.first_moments(run, parts, file.parents[1]),
+        "moments": store_contents.make_initial_moments(run, parts, file.parents[1]),
     }
     described = Description.from_dict(parts["environment"]) if run.exclusive and run.processes.has_learner else None
-    if described is not None and relabels(run) and (described.relabels or run.hierarchy.every):
-        model = store_contents.reward_model(run, dataclasses.replace(objects, description=described))
+    if described is not None and uses_hindsight(run) and (described.relabels or run.hierarchy.every):
+        model = store_contents.copy_reward_model(run, dataclasses.replace(objects, description=described))
         first["reward_model"] = np.frombuffer(model, np.uint8)
     checkpoint.write_part(file, {"layout": dataclasses.asdict(layout), "parts": parts}, first)
 
 
-def worker(job: Job) -> None:
-    """In a process of its own: a worker that acts and learns (torch is imported there, not in the parent)."""
-    from slipstream.training.workers.lifecycle import Life, live
-    from slipstream.training.workers.worker import Worker, work
+def run_worker(job: Job) -> None:
+    """Run a worker, which acts and learns."""
+    from slipstream.training.workers.lifecycle import Life, run_lifecycle
+    from slipstream.training.workers.worker import Worker, run_under_rule
 
-    live(Life(lambda context, store: Worker(context), work), job)
+    run_lifecycle(Life(lambda context, store: Worker(context), run_under_rule), job)
 
 
-def actor(job: Job) -> None:
-    """In a process of its own: an actor."""
+def run_actor(job: Job) -> None:
+    """Run an actor."""
     from slipstream.training.workers.actor import act, begin
-    from slipstream.training.workers.lifecycle import Life, live
+    from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
-    live(Life(begin, act), job)
+    run_lifecycle(Life(begin, act), job)
 
 
-def learner(job: Job) -> None:
-    """In a process of its own: a learner."""
+def run_learner(job: Job) -> None:
+    """Run a learner."""
     from slipstream.training.workers.learner import Learner, learn
-    from slipstream.training.workers.lifecycle import Life, live
+    from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
     if job.run.stays_on_device:
         from slipstream.training.workers.device.learner import DeviceLearner, learn_on_device
 
-        live(Life(DeviceLearner, learn_on_device), job)
+        run_lifecycle(Life(DeviceLearner, learn_on_device), job)
     else:
-        live(Life(Learner, learn), job)
+        run_lifecycle(Life(Learner, learn), job)
 
 
 def infer(job: Job) -> None:
-    """In a process of its own: the inference server."""
+    """Run the inference server."""
     from slipstream.training.workers.inference_server import infer
 
     infer(job)
 
 
 def serve(job: Job) -> None:
-    """In a process of its own: the server of rule `server`."""
+    """Run the parameter server of the rule `server`."""
     from slipstream.training.workers.parameter_server import serve
 
     serve(job)
 
 
-KINDS = {"worker": worker, "actor": actor, "learner": learner, "inference": infer, "server": serve}
+KINDS = {"worker": run_worker, "actor": run_actor, "learner": run_learner, "inference": infer, "server": serve}

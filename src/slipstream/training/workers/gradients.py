@@ -1,4 +1,4 @@
-"""Where a worker or learner computes its gradient: experience -> minibatches -> loss -> gradient (clip, NaN guard).
+"""Computes the gradients of a worker or learner: experience -> minibatches -> loss -> gradient (clip, NaN guard).
 
 The code for one update has a compiled twin in `training/workers/bursts.py`, which an edit to this file turns off.
 """
@@ -14,7 +14,7 @@ import numpy as np
 
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.description import describe
 from slipstream.rollout import Array, Drawn, Rollout, Saved
@@ -23,10 +23,10 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage
 from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import Compiled
-from slipstream.training.assembly.pipeline import rollout_transforms
+from slipstream.training.assembly.pipeline import make_rollout_transforms
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_compressor, step_size_of
-from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
+from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.workers.compiled_backward import CompiledBackward
 
 if TYPE_CHECKING:
@@ -52,7 +52,9 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> CompiledBackwar
 
     assert not isinstance(policy.target, Compiled)
     made = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
-    seed_device(run.device, int(seeds(run, Role.DEVICE, context.index, context.incarnation).generate_state(1)[0]))
+    seed_device(
+        run.device, int(derive_seeds(run, Role.DEVICE, context.index, context.incarnation).generate_state(1)[0])
+    )
     if run.stays_on_device and policy.magnets:
         policy.magnets = (made.copy_to_device(cast("Network", policy.magnets[0])),)
     if policy.exploration.has_loss:
@@ -70,7 +72,7 @@ class Gradients:
 
     def __init__(self, context: WorkerContext, policy: PolicyCopy, env: Described) -> None:
         run = context.run
-        self.transforms = rollout_transforms(run, env, policy.normalizer)
+        self.transforms = make_rollout_transforms(run, env, policy.normalizer)
         self.context, self.policy = context, policy
         self.learning = make_backward(context, policy)
         self.compressor = make_compressor(run, context.index, context.incarnation, len(policy.gradient))
@@ -108,10 +110,10 @@ class Gradients:
                 experience = transform(experience, rng)
         self.experience = experience
         if finite and policy.exploration.has_loss and experience.samples:
-            self.learning.network()  # brings the newest weights to the device
+            self.learning.get_network()  # brings the newest weights to the device
             self.auxiliary = policy.exploration.before_update(experience, moments, self.context.numbers)
         if finite and algorithm.prepare is not None:
-            network = self.learning.network()
+            network = self.learning.get_network()
             self._divide(algorithm.prepare(self.context.run.algo, network, experience, rng, *policy.magnets))
             self.left = len(self.data["order"])
             if self.standardizes and algorithm.advantage_sums is not None:
@@ -121,7 +123,7 @@ class Gradients:
         self.data, order = data, data["order"]
         self.valid = (np.count_nonzero(data["valid"], 0)[order] * (order >= 0)).sum(1).tolist()
 
-    def empty(self, stage: Stage, moments: Array | None = None, mark: int = 0) -> Contribution:
+    def make_empty_contribution(self, stage: Stage, moments: Array | None = None, mark: int = 0) -> Contribution:
         """A contribution without a gradient, for the rollout collected last; `moments` and `mark` are of that."""
         context, snap = self.context, self.policy.snapshot
         return Contribution(
@@ -139,13 +141,13 @@ class Gradients:
             stage=stage if self.joint else Stage.COLLECT,
         )
 
-    def first(self, fresh: Rollout, finite: bool, mark: int) -> Contribution:
+    def compute_first_contribution(self, fresh: Rollout, finite: bool, mark: int) -> Contribution:
         """The first contribution of a rollout: the sums of its advantages where those are exchanged, else `next`."""
         if self.sums is None:
-            return self.next(fresh, finite, mark)
-        return replace(self.empty(Stage.EXCHANGE, fresh.moments, mark), sums=self.sums.reshape(-1))
+            return self.compute_next_contribution(fresh, finite, mark)
+        return replace(self.make_empty_contribution(Stage.EXCHANGE, fresh.moments, mark), sums=self.sums.reshape(-1))
 
-    def agree(self) -> bool:
+    def apply_shared_statistics(self) -> bool:
         """Apply the sums of all workers, which were pulled last; False if they stop the epochs."""
         own, self.sums, kl, self.kl = self.sums, None, self.kl, None
         snapshot, algorithm, hyper = self.policy.snapshot, self.learning.algorithm, self.context.run.algo
@@ -158,7 +160,9 @@ class Gradients:
         samples, total = (snapshot.sums if exchanged else kl)[:2].tolist()
         return not algorithm.too_far(hyper, {"approx_kl": total / max(samples, 1)})
 
-    def next(self, fresh: Rollout | Drawn | None, finite: bool = True, mark: int = 0) -> Contribution:
+    def compute_next_contribution(
+        self, fresh: Rollout | Drawn | None, finite: bool = True, mark: int = 0
+    ) -> Contribution:
         """The next gradient, with the weights pulled last.
 
         Args:
@@ -169,9 +173,9 @@ class Gradients:
         context, snap, begun = self.context, self.policy.snapshot, perf_counter()
         context.row[Counter.PHASE] = Phase.GRADIENT
         self.loss = self.norm = 0.0
-        if (self.sums is not None or self.kl is not None) and not self.agree():
+        if (self.sums is not None or self.kl is not None) and not self.apply_shared_statistics():
             self.left = 0
-            return replace(self.empty(Stage.COLLECT), samples=self.steps, sums=self.last_kl)
+            return replace(self.make_empty_contribution(Stage.COLLECT), samples=self.steps, sums=self.last_kl)
         rows, self.last_kl = self.rows, NO_SUMS
         finite = finite and self._learn(rows)
         self.left = max(0, self.left - 1)
@@ -211,7 +215,7 @@ class Gradients:
 
     @property
     def batch(self) -> object:
-        """What the next gradient is made of: the rollout, or its next minibatch."""
+        """The data of the next gradient: the rollout, or its next minibatch."""
         minibatch = self.learning.algorithm.minibatch
         if not self.left or minibatch is None:
             return self.experience
@@ -233,7 +237,7 @@ class Gradients:
         if not rows:
             return True  # nothing but resets: a gradient of 0
         snapshot = self.policy.snapshot
-        terms = self.learning.gradient(
+        terms = self.learning.compute_gradient(
             self.batch, snapshot.steps, self.add_auxiliary_gradient, (context.index, snapshot.version)
         )
         if self.imitation is not None and self.imitation.active:
@@ -244,7 +248,7 @@ class Gradients:
         if not (math.isfinite(norm) and math.isfinite(terms["loss"])):
             wrong = [k for k, v in terms.items() if k != "explained_variance" and not math.isfinite(v)] or ["gradient"]
             why = f"{' and '.join(wrong)} not finite (gradient norm {norm})"
-            context.not_finite(why, self.policy.snapshot, arrays_of(self.experience))
+            context.report_non_finite(why, self.policy.snapshot, get_arrays(self.experience))
             return False
         if not self.joint:  # else the optimizer clips the mean
             self._clip(norm)
@@ -277,7 +281,7 @@ class Gradients:
         row[Counter.GRADIENT_NORM_CLIPPED] += clipped
 
     def save(self) -> Saved:
-        """What `restore` continues from, as (JSON values, arrays)."""
+        """Return the state that `restore` takes, as (JSON values, arrays)."""
         values: Json = {}
         arrays: dict[str, Array] = {}
         if self.left:
@@ -292,7 +296,7 @@ class Gradients:
         return values, arrays
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave."""
+        """Restore the state that `save` returned."""
         self.left, self.steps = values.get("left", 0), values.get("samples", 0)
         if self.left:
             self._divide({k[5:]: v for k, v in arrays.items() if k.startswith("data.")})

@@ -11,12 +11,12 @@ import numpy as np
 import torch
 
 from slipstream.config.cloning import Q_TEMPERATURE
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import Description
 from slipstream.nets.imitation import Examples, compute_distillation_loss, compute_outputs
 from slipstream.nets.policy import Policy, adopt, flatten
 from slipstream.store import checkpoint
-from slipstream.training.assembly.architecture import by_value
+from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.fine_tuning.source import EXAMPLES_FILE
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.torch_network import make_network
@@ -57,9 +57,9 @@ class Imitation:
         if version < (OFF_POLICY_CRITIC_UPDATES if self.run.has_replay else CRITIC_UPDATES):
             policy.gradient[self.of_actor] = 0
             return {}
-        examples, rng = self.examples, np.random.default_rng(seeds(self.run, Role.CLONING, 1, version))
+        examples, rng = self.examples, np.random.default_rng(derive_seeds(self.run, Role.CLONING, 1, version))
         rows = examples.sample_indices(rng, recurrent=self.module.state_size > 0)
-        obs, scale = examples.obs[rows], 1 / Q_TEMPERATURE if by_value(self.run) else 1.0
+        obs, scale = examples.obs[rows], 1 / Q_TEMPERATURE if is_value_based(self.run) else 1.0
         if policy.normalizer.obs:
             policy.normalizer.observations(obs, obs)
         mask, teacher = (torch.from_numpy(array[rows.ravel()]) for array in (examples.mask, examples.target))

@@ -9,25 +9,25 @@ from __future__ import annotations
 from collections.abc import Callable
 from time import perf_counter
 
-from slipstream.config.machine import torch_threads
+from slipstream.config.machine import set_torch_threads
 from slipstream.config.run import Run, UserObjects
 from slipstream.experience.inference_client import Mailbox
-from slipstream.rollout import Array, Shapes, aligned
+from slipstream.rollout import Array, Shapes, allocate_aligned
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Snapshot, Word
 from slipstream.store.parameters import Store
-from slipstream.store.timing import file_of
-from slipstream.system.wakeup import LONGEST
-from slipstream.training.assembly.environment import description_of
-from slipstream.training.assembly.network import Compiled, FlatNetwork, flat_network
-from slipstream.training.assembly.pipeline import inference_shapes
+from slipstream.store.timing import get_trace_path
+from slipstream.system.wakeup import MAX_WAIT_SECONDS
+from slipstream.training.assembly.environment import get_description
+from slipstream.training.assembly.network import Compiled, FlatNetwork, make_flat_network
+from slipstream.training.assembly.pipeline import get_inference_shapes
 from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
 
 Questions = list[tuple[Mailbox, int]]
 
 
-def _pinned(array: Array, device: str) -> Array:
+def _allocate_pinned(array: Array, device: str) -> Array:
     """An array like this one in memory that the device copies from by itself, where it does."""
     if device == "cpu":
         return array
@@ -43,22 +43,22 @@ class Desk:
 
     def __init__(
         self, run: Run, store: Store, boxes: list[Mailbox], arrays: Shapes, snapshot: Snapshot, policy: FlatNetwork
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`policy` computes with the weights of `snapshot`; `arrays` are those of a question."""
         self.store, self.row, self.boxes, self.snapshot = store, store.row, boxes, snapshot
-        self.forward = policy.acting()[0]
+        self.forward = policy.make_acting_functions()[0]
         self.renew: Callable[[], None] = lambda: None
         if run.device != "cpu" and not isinstance(policy.network, Compiled):
-            from slipstream.nets.acting import acting_on
+            from slipstream.nets.acting import make_device_forward
 
-            self.forward, self.renew = acting_on(run.device, policy.network)
+            self.forward, self.renew = make_device_forward(run.device, policy.network)
         self.wait, self.rows = run.split.inference_wait, arrays["params"][0][0]
         self.most = max(1, run.split.inference_batch // self.rows) if run.split.inference_batch else len(boxes)
         self.room = {}  # what is asked, side by side
         for name in ("obs", "before", "starts"):
             shape, dtype = arrays[name]
-            room = aligned((shape[0] * self.most, *shape[1:]), dtype)
-            self.room[name] = _pinned(room, run.device)
+            room = allocate_aligned((shape[0] * self.most, *shape[1:]), dtype)
+            self.room[name] = _allocate_pinned(room, run.device)
 
         self.pull()
 
@@ -70,12 +70,12 @@ class Desk:
         self.store.spans.add(Counter.T_PULL, begun, self.snapshot.version)
         self.row[Counter.BYTES_DOWN] += self.snapshot.weights.nbytes
 
-    def due(self) -> tuple[Questions, float]:
+    def select_due_requests(self) -> tuple[Questions, float]:
         """The requests to answer now, oldest first; or none, and the seconds to wait for more.
 
         It waits only for actors that are acting.
         """
-        there = [(box, number) for box in self.boxes if (number := box.asked())]
+        there = [(box, number) for box in self.boxes if (number := box.get_pending_request())]
         there.sort(key=lambda question: question[0].since)
         if not there:
             return [], 1.0
@@ -86,7 +86,7 @@ class Desk:
         return there[: self.most], 0.0
 
     def answer(self, questions: Questions) -> None:
-        """One forward pass for all of them."""
+        """Answer a batch of requests with one forward pass."""
         row, snap, begun = self.row, self.snapshot, perf_counter()
         row[Counter.T_QUEUED] += sum(begun - box.since for box, _ in questions) * self.rows
         if snap.tick < max(box.least for box, _ in questions):
@@ -106,13 +106,13 @@ class Desk:
         self.store.spans.add(Counter.T_COLLECT, begun, snap.version, total)
 
 
-def desk(run: Run, objects: UserObjects, store: Store) -> Desk:
+def make_desk(run: Run, objects: UserObjects, store: Store) -> Desk:
     """The server's parts."""
-    env = description_of(run, objects)
-    policy = flat_network(run, objects, env, on_device=True)
-    torch_threads(run.split.threads)
+    env = get_description(run, objects)
+    policy = make_flat_network(run, objects, env, on_device=True)
+    set_torch_threads(run.split.threads)
     snapshot = Snapshot(policy.weights, store.layout.moments)
-    arrays = inference_shapes(run, env, policy.network)
+    arrays = get_inference_shapes(run, env, policy.network)
     boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]
     return Desk(run, store, boxes, arrays, snapshot, policy)
 
@@ -125,19 +125,19 @@ def infer(job: Job) -> None:
     row[Counter.PHASE], row[Counter.INCARNATION] = Phase.STARTING, incarnation
     try:
         if run.trace:
-            store.spans.keep(file_of(directory, index, incarnation), log)
-        answers = desk(run, job.objects, store)
+            store.spans.keep(get_trace_path(directory, index, incarnation), log)
+        answers = make_desk(run, job.objects, store)
         log("info", "inference server started", incarnation=incarnation)
         while not control[Word.STOP]:
             row[Counter.BEAT] += 1
             row[Counter.PAUSED] = control[Word.PAUSE]  # it keeps nothing, so nothing is to be saved
-            questions, longest = answers.due()
+            questions, longest = answers.select_due_requests()
             row[Counter.PHASE] = Phase.COLLECT if questions else Phase.WAIT
             if questions:
                 answers.answer(questions)
                 continue
             begun = perf_counter()
-            store.bell.wait(min(longest, LONGEST))
+            store.bell.wait(min(longest, MAX_WAIT_SECONDS))
             store.spans.add(Counter.T_IDLE, begun)
         row[Counter.PHASE] = Phase.LEFT
     finally:

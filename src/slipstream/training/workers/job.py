@@ -1,4 +1,4 @@
-"""What the parent tells a process that it starts."""
+"""The job description that the parent sends to a new process."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from slipstream.config.run import Run, UserObjects
 
 @dataclass(frozen=True)
 class Job:
-    """One worker, actor, learner or server.
+    """The description of one worker, actor, learner or server.
 
     Attributes:
         index: its seat.

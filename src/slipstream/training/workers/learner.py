@@ -12,11 +12,11 @@ from dataclasses import replace
 from pathlib import Path
 from time import perf_counter
 
-from slipstream.config.machine import torch_threads
-from slipstream.config.seeding import Role, seeds
+from slipstream.config.machine import set_torch_threads
+from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core import instances
-from slipstream.envs.core.snapshot import generator_from, generator_state
+from slipstream.envs.core.snapshot import get_generator_state, restore_generator
 from slipstream.experience.normalizer import normalize_rollout
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.experience.rollout_queue import RolloutQueue
@@ -25,13 +25,13 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 from slipstream.store.parameters import Store
-from slipstream.training.assembly.environment import Described, description_of, indices, make_environment
-from slipstream.training.assembly.normalization import relabels
+from slipstream.training.assembly.environment import Described, assign_env_indices, get_description, make_environment
+from slipstream.training.assembly.normalization import uses_hindsight
 from slipstream.training.assembly.pipeline import make_source, normalizes_late
 from slipstream.training.assembly.policy_copy import PolicyCopy
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
-from slipstream.training.workers.bursts import bursts_of
+from slipstream.training.workers.bursts import make_burst_runner
 from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.lifecycle import pause, write_state
 
@@ -42,10 +42,10 @@ class Learner:
     def __init__(self, context: WorkerContext, store: Store) -> None:
         run, objects = context.run, context.objects
         self.context = context
-        self.env: Described = description_of(run, objects)
+        self.env: Described = get_description(run, objects)
         self.opened: Environment | None = None
-        if relabels(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
-            self.env = self.opened = _for_rewards(context)
+        if uses_hindsight(run) and (self.env.relabels or run.hierarchy.every):  # HER calls its compute_reward
+            self.env = self.opened = _make_reward_environment(context)
         self.policy = PolicyCopy(run, objects, self.env, learns=True)
         self.source: RolloutQueue | ReplayBatches = make_source(context, store, self.env, self.policy.network)
         self.gradients = Gradients(context, self.policy, self.env)
@@ -78,7 +78,7 @@ class Learner:
                 return None
             mark = context.count(fresh, snapshot.tick, isinstance(source, RolloutQueue))
             self.gradients.begin(fresh, True, source.rng)
-        contribution = self.gradients.next(fresh, mark=mark)
+        contribution = self.gradients.compute_next_contribution(fresh, mark=mark)
         if begins:
             contribution.sources = source.sources
         if not self.gradients.left:
@@ -86,43 +86,43 @@ class Learner:
         return contribution
 
     def save(self) -> Saved:
-        """Everything it would continue from, as (JSON values, arrays)."""
+        """Return the state that `restore` takes, as (JSON values, arrays)."""
         values, arrays = self.gradients.save()
-        values |= {"rng": generator_state(self.source.rng), "env": None}
+        values |= {"rng": get_generator_state(self.source.rng), "env": None}
         if isinstance(self.source, ReplayBatches):
             values["recall"], kept = self.source.save()
             arrays |= kept
         return values, arrays
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave."""
-        self.source.rng = generator_from(values["rng"])
+        """Restore the state that `save` returned."""
+        self.source.rng = restore_generator(values["rng"])
         self.gradients.restore(values, arrays)
         if isinstance(self.source, ReplayBatches):
             self.source.restore(values["recall"], arrays)
 
     def close(self) -> None:
-        """Release what its environment holds, if that is still open."""
+        """Close the learner's environment, if it is still open."""
         if self.opened is not None and not self.context.objects.reward_model:
             self.opened.close()
 
 
-def _for_rewards(context: WorkerContext) -> Environment:
+def _make_reward_environment(context: WorkerContext) -> Environment:
     """An environment that is never stepped; where it exists once, a closed copy of it."""
     run, objects, index = context.run, context.objects, context.index
     if objects.reward_model:
         objects = replace(objects, env=lambda **_: instances.copy_of(context.objects.reward_model))
-    first = indices(run)["learners"] + index - run.worker_count
-    sequence = seeds(run, Role.ENVIRONMENT, index, context.incarnation)
+    first = assign_env_indices(run)["learners"] + index - run.worker_count
+    sequence = derive_seeds(run, Role.ENVIRONMENT, index, context.incarnation)
     return make_environment(replace(run, time_limit=0), objects, 1, sequence, training=True, first=first)
 
 
 def learn(learner: Learner, store: Store, directory: Path) -> None:
     """Learn until the run's steps are used up or the parent says stop."""
     run, source, gradients, snapshot = learner.context.run, learner.source, learner.gradients, learner.policy.snapshot
-    torch_threads(run.split.threads)
+    set_torch_threads(run.split.threads)
     rule, row, control = make_rule(run, store, learner.env), store.row, store.control
-    burst = bursts_of(gradients, store, rule, source)
+    burst = make_burst_runner(gradients, store, rule, source)
     while not control[Word.STOP]:
         begun = perf_counter()
         rule.pull(snapshot)
@@ -131,7 +131,7 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
         if snapshot.steps >= run.total_steps and not gradients.left:
             write_state(learner, directory)
             break
-        if not gradients.left and control[Word.PAUSE] > row[Counter.PAUSED] and source.drained():
+        if not gradients.left and control[Word.PAUSE] > row[Counter.PAUSED] and source.is_drained():
             pause(learner, store, directory)
             continue
         contribution = learner.compute(store.is_stopped)
@@ -144,5 +144,5 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
             source.release()
             store.spans.add(Counter.T_COLLECT, begun)
     if isinstance(source, RolloutQueue):
-        row[Counter.ROLLOUTS_DROPPED] += source.left()
+        row[Counter.ROLLOUTS_DROPPED] += source.count_remaining()
     row[Counter.PHASE] = Phase.LEFT

@@ -19,7 +19,7 @@ from slipstream.store.layout import Word, as_memoryview
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
-from slipstream.store.timing import file_of
+from slipstream.store.timing import get_trace_path
 from slipstream.system import signals
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.job import Job
@@ -27,18 +27,18 @@ from slipstream.watch.log import Log
 
 
 class Member(Protocol):
-    """What a worker, an actor and a learner have in common."""
+    """The interface that workers, actors and learners share."""
 
     context: WorkerContext
 
     def save(self) -> Saved:
-        """Everything it would continue from, as (JSON values, arrays)."""
+        """Return the state that `restore` takes, as (JSON values, arrays)."""
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave; raises ValueError where that is impossible."""
+        """Restore the state that `save` returned; raise ValueError if that is impossible."""
 
     def close(self) -> None:
-        """Release what its environments hold."""
+        """Close the environments."""
 
 
 AnyMember = TypeVar("AnyMember", bound=Member)
@@ -46,13 +46,13 @@ AnyMember = TypeVar("AnyMember", bound=Member)
 
 @dataclass(frozen=True)
 class Life(Generic[AnyMember]):
-    """What a process is: how it is made, and its loop."""
+    """The constructor and the main loop of one kind of process."""
 
     make: Callable[[WorkerContext, Store], AnyMember]
     loop: Callable[[AnyMember, Store, Path], None]
 
 
-def live(life: Life[AnyMember], job: Job) -> None:
+def run_lifecycle(life: Life[AnyMember], job: Job) -> None:
     """A process from its start to its end. A restored worker keeps its saved incarnation if its environment can."""
     run, index, directory = job.run, job.index, job.directory
     mine = run.recorded and (not run.processes.hubs or index >= run.worker_count)  # a server or learners keep it alone
@@ -62,7 +62,7 @@ def live(life: Life[AnyMember], job: Job) -> None:
     log = Log(directory, worker=index)
     member: AnyMember | None = None
     if run.trace:
-        store.spans.keep(file_of(directory, index, job.incarnation), log)
+        store.spans.keep(get_trace_path(directory, index, job.incarnation), log)
 
     def make(incarnation: int) -> AnyMember:
         context = WorkerContext(
@@ -98,19 +98,23 @@ def live(life: Life[AnyMember], job: Job) -> None:
 
 
 def _watch_environments(store: Store) -> None:
-    """Give a heartbeat between calls to environments, and leave there when the run stops, or on a signal in one."""
+    """Send heartbeats between environment calls. Raise there when the run stops, or within a call on a signal."""
     row, control, beat, stop = store.row, as_memoryview(store.control), int(Counter.BEAT), int(Word.STOP)
 
-    def heartbeat() -> None:
+    def send_heartbeat() -> None:
         row[beat] += 1
         if control[stop]:
             raise Stopped
 
     def interrupt(*_: object) -> None:
-        if control[stop] and HEARTBEAT.get() is heartbeat and row[Counter.PHASE] in (Phase.STARTING, Phase.COLLECT):
+        if (
+            control[stop]
+            and HEARTBEAT.get() is send_heartbeat
+            and row[Counter.PHASE] in (Phase.STARTING, Phase.COLLECT)
+        ):
             raise Stopped
 
-    HEARTBEAT.set(heartbeat)
+    HEARTBEAT.set(send_heartbeat)
     if threading.current_thread() is threading.main_thread():
         signal.signal(signals.INTERRUPT, interrupt)
         signals.accept_signal(signals.INTERRUPT)
@@ -130,15 +134,15 @@ def begin(make: Callable[[int], AnyMember], incarnation: int, log: Log, resume: 
     return make(incarnation)
 
 
-def state_of(member: Member) -> Saved:
-    """Everything a worker would continue from, and which it is."""
+def get_worker_state(member: Member) -> Saved:
+    """Return a worker's identity and the state from which it would resume."""
     values, arrays = member.save()
     c = member.context
     return {"index": c.index, "incarnation": c.incarnation, "rollouts": c.rollouts, **values}, arrays
 
 
 def restore(member: Member, values: Json, arrays: dict[str, Array]) -> None:
-    """Continue from what `state_of` gave.
+    """Restore the state that `get_worker_state` returned.
 
     Raises:
         ValueError: the environment's state could not be saved or does not come back.
@@ -164,6 +168,6 @@ def pause(member: Member, store: Store, directory: Path) -> None:
 def write_state(member: Member, directory: Path) -> None:
     """Write `workers/N.state`, from which a resumed run continues; a full disk does not end the worker."""
     try:
-        checkpoint.write_part(directory / "workers" / f"{member.context.index}.state", *state_of(member))
+        checkpoint.write_part(directory / "workers" / f"{member.context.index}.state", *get_worker_state(member))
     except OSError as e:
         member.context.log("warning", f"could not write the worker's state: {e}")

@@ -16,11 +16,11 @@ from slipstream.config.registry import find_algorithm
 from slipstream.store.contribution import count
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Slot, Word
-from slipstream.store.messages import Message, Rings, ServerEnd, sending
+from slipstream.store.messages import Message, Rings, ServerEnd, find_active_senders
 from slipstream.store.optimizer import SharedOptimizer
 from slipstream.store.parameters import Store
 from slipstream.store.recording import Recorder
-from slipstream.store.timing import file_of
+from slipstream.store.timing import get_trace_path
 from slipstream.training.assembly.updates import make_compressor, make_optimizer
 from slipstream.training.workers.job import Job
 from slipstream.watch.log import Log
@@ -47,18 +47,18 @@ class Server:
         self.buffers: dict[int, NDArray[np.float32]] = {}
 
     def poll(self) -> bool:
-        """Note what has arrived; make an update if enough has. Returns whether anything was done."""
+        """Read new messages, and update if there are enough. Return whether anything was done."""
         for worker in range(len(self.seen)):
-            while self.transport.arrived(worker, self.seen[worker]):
+            while self.transport.has_arrived(worker, self.seen[worker]):
                 self.seen[worker] += 1
                 self.queue.append((worker, self.seen[worker]))
-        if not self.queue or (self.options.quorum > 1 and len(self.queue) < self.quorum()):
+        if not self.queue or (self.options.quorum > 1 and len(self.queue) < self.compute_quorum()):
             return False
         taken, self.queue = self.queue[: self.options.quorum], self.queue[self.options.quorum :]
         self.apply(taken)
         return True
 
-    def quorum(self) -> int:
+    def compute_quorum(self) -> int:
         """Gradients to wait for: those that can still come are no more than the workers free to send one.
 
         A worker is not free while it is paused, or waits for slower ones (`max_staleness`): waiting for it would
@@ -69,7 +69,7 @@ class Server:
         active = rows[:, Counter.ACTIVE] == 1
         if not active.any():
             return 1
-        free = sending(store)
+        free = find_active_senders(store)
         if self.options.max_staleness is not None:
             clocks = rows[:, Counter.CLOCK]
             free &= clocks - clocks[active].min() <= self.options.max_staleness
@@ -80,10 +80,10 @@ class Server:
         return max(1, min(self.options.quorum, len(self.queue) + int(free.sum())))
 
     def apply(self, taken: list[tuple[int, int]]) -> None:
-        """One transaction with these messages; each is acknowledged once that is published."""
+        """Apply messages in one transaction, and acknowledge each after the new version is published."""
         store, row = self.store, self.store.row
         with store.update(lazy=True) as slot:
-            messages = self._new(slot, taken)
+            messages = self._read_new_messages(slot, taken)
             version = slot.version
             contributions = [m.contribution for m in messages]
             row[Counter.PULLED] = min((c.version for c in contributions), default=version)
@@ -101,7 +101,7 @@ class Server:
         for worker, number in taken:
             self.transport.acknowledge(worker, number)
 
-    def _new(self, slot: Slot, taken: list[tuple[int, int]]) -> list[Message]:
+    def _read_new_messages(self, slot: Slot, taken: list[tuple[int, int]]) -> list[Message]:
         """The messages that are not in these weights yet, their gradients unpacked."""
         messages: list[Message] = []
         for place, (worker, number) in enumerate(taken):
@@ -138,7 +138,7 @@ def serve(job: Job) -> None:
         packing = make_compressor(run, 0, 0, store.layout.weights)
         server = Server(store, optimizer, rate, packing.decode if packing else None, Rings(store))
         if run.trace:
-            store.spans.keep(file_of(directory, index, incarnation), log)
+            store.spans.keep(get_trace_path(directory, index, incarnation), log)
         log("info", "server started", incarnation=incarnation)
         held = run.compress.startswith("topk") and "feedback=no" not in run.compress
         if held and not incarnation and a.optimizer != "sgd":
@@ -149,7 +149,7 @@ def serve(job: Job) -> None:
             if server.poll():
                 continue
             row[Counter.PHASE] = Phase.WAIT
-            if control[Word.PAUSE] > row[Counter.PAUSED] and not server.queue and not sending(store).any():
+            if control[Word.PAUSE] > row[Counter.PAUSED] and not server.queue and not find_active_senders(store).any():
                 row[Counter.PAUSED] = control[Word.PAUSE]
             begun = perf_counter()
             server.transport.wait()

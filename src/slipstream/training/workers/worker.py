@@ -23,13 +23,13 @@ from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Stage, Word
 from slipstream.store.parameters import Store
-from slipstream.store.running_stats import difference_of_each
-from slipstream.training.assembly.normalization import normalizer_sizes
+from slipstream.store.running_stats import subtract_each
+from slipstream.training.assembly.normalization import get_normalizer_sizes
 from slipstream.training.assembly.pipeline import normalizes_late
 from slipstream.training.assembly.updates import make_rule
 from slipstream.training.assembly.worker_context import WorkerContext
 from slipstream.training.workers.actor import Actor
-from slipstream.training.workers.bursts import bursts_of
+from slipstream.training.workers.bursts import make_burst_runner
 from slipstream.training.workers.gradients import Gradients
 from slipstream.training.workers.lifecycle import pause, write_state
 
@@ -56,34 +56,34 @@ class Worker:
         context, snapshot, gradients = self.context, self.policy.snapshot, self.gradients
         context.row[Counter.PULLED] = snapshot.version
         if gradients.left:
-            return gradients.next(None), None
+            return gradients.compute_next_contribution(None), None
         if self.held is not None:
             return self._learn_from_held(self.held), None
         if gradients.joint and snapshot.stage != Stage.COLLECT:  # it has joined in the middle of a batch
-            return replace(gradients.empty(Stage.COLLECT), rollout=context.rollouts), None
+            return replace(gradients.make_empty_contribution(Stage.COLLECT), rollout=context.rollouts), None
         context.row[Counter.PHASE] = Phase.COLLECT
         collector = self.actor.collectors[0]
         rollout = collector.rollout
         if not self.actor.collect([rollout], stopped):
             return None
         mark = context.count(rollout, snapshot.tick)
-        finite = self.actor.finite(collector)
+        finite = self.actor.check_finite(collector)
         if finite and self.pulls_again:
             self.held, size = rollout, self.policy.normalizer.size
             self.before, moments = snapshot.moments[:size].copy(), np.zeros_like(rollout.moments)
             moments[:size], rollout.moments[:size] = rollout.moments[:size], 0  # exploration may still add to the rest
-            return gradients.empty(Stage.EXCHANGE, moments, mark), rollout
+            return gradients.make_empty_contribution(Stage.EXCHANGE, moments, mark), rollout
         gradients.begin(rollout, finite, self.actor.rng)
-        return gradients.first(rollout, finite, mark), rollout
+        return gradients.compute_first_contribution(rollout, finite, mark), rollout
 
     def _learn_from_held(self, rollout: Rollout) -> Contribution:
         self.held, policy, run = None, self.policy, self.context.run
         if self.late:
-            sizes = normalizer_sizes(policy.normalizer)
-            gathered = difference_of_each(policy.snapshot.moments[: len(self.before)], self.before, sizes)
+            sizes = get_normalizer_sizes(policy.normalizer)
+            gathered = subtract_each(policy.snapshot.moments[: len(self.before)], self.before, sizes)
             normalize_rollout(policy.normalizer, rollout, gathered, run.reward_scale)
         self.gradients.begin(rollout, True, self.actor.rng)
-        return self.gradients.first(rollout, True, 0)
+        return self.gradients.compute_first_contribution(rollout, True, 0)
 
     @property
     def may_pause(self) -> bool:
@@ -91,12 +91,12 @@ class Worker:
         return self.held is None and not (self.gradients.joint and self.policy.snapshot.stage == Stage.EXCHANGE)
 
     def save(self) -> Saved:
-        """Everything it would continue from, as (JSON values, arrays)."""
+        """Return the state that `restore` takes, as (JSON values, arrays)."""
         (values, arrays), (more, kept) = self.actor.save(), self.gradients.save()
         return values | more, arrays | kept
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave.
+        """Restore the state that `save` returned.
 
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
@@ -105,22 +105,22 @@ class Worker:
         self.gradients.restore(values, arrays)
 
     def close(self) -> None:
-        """Release what its environments hold."""
+        """Close the environments."""
         self.actor.close()
 
 
-def work(worker: Worker, store: Store, directory: Path) -> None:
-    """The life of a worker, under the run's update rule."""
-    loop(worker, make_rule(worker.context.run, store, worker.actor.env), store, directory)
+def run_under_rule(worker: Worker, store: Store, directory: Path) -> None:
+    """Run a worker's loop under the run's update rule."""
+    act_and_learn(worker, make_rule(worker.context.run, store, worker.actor.env), store, directory)
 
 
-def loop(worker: Worker, rule: Rule, store: Store, directory: Path) -> None:
+def act_and_learn(worker: Worker, rule: Rule, store: Store, directory: Path) -> None:
     """Act and learn until the run's steps are used up or the parent says stop."""
     run, row, control, snapshot = worker.context.run, store.row, store.control, worker.policy.snapshot
 
     stopped = store.is_stopped
 
-    burst = bursts_of(worker.gradients, store, rule)
+    burst = make_burst_runner(worker.gradients, store, rule)
     while True:
         begun = perf_counter()
         rule.pull(snapshot)

@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-FAN = 16
-SMALL = 4096  # nodes of a level that are searched as one
+FAN_OUT = 16
+MAX_FLAT_NODES = 4096  # nodes of a level that are searched as one
 
 
 class SumTree:
@@ -21,11 +21,11 @@ class SumTree:
     def __init__(self, leaves: int) -> None:
         sizes = [max(1, leaves)]
         while sizes[-1] > 1:
-            sizes.append(-(-sizes[-1] // FAN))
+            sizes.append(-(-sizes[-1] // FAN_OUT))
         # each level is padded to whole families, whose absent members weigh 0
-        self.levels = [np.zeros((-(-n // FAN), FAN)) for n in sizes]
+        self.levels = [np.zeros((-(-n // FAN_OUT), FAN_OUT)) for n in sizes]
         self.flat = [level.reshape(-1) for level in self.levels]
-        self.top = next(i for i, n in enumerate(sizes) if n <= SMALL)  # where the search begins
+        self.top = next(i for i, n in enumerate(sizes) if n <= MAX_FLAT_NODES)  # where the search begins
 
     @property
     def total(self) -> float:
@@ -37,11 +37,11 @@ class SumTree:
         return np.asarray(self.flat[0][leaves])
 
     def set(self, leaves: NDArray[np.int64], weights: Any) -> None:
-        """Give leaves weights (finite, not negative); the last one counts for a leaf that comes twice."""
+        """Set the weights of leaves (finite, not negative). For a repeated leaf, the last weight counts."""
         self.flat[0][leaves] = weights
         at = leaves
         for below, above in zip(self.levels[:-1], self.flat[1:], strict=True):
-            at = at // FAN
+            at = at // FAN_OUT
             if 4 * len(at) > len(below):  # all of a small level at once
                 below.sum(1, out=above[: len(below)])
             else:
@@ -56,11 +56,11 @@ class SumTree:
         rest = np.minimum(at, np.nextafter(ends[-1], 0))
         node = ends.searchsorted(rest, "right")
         rest -= np.where(node > 0, ends[node - 1], 0)
-        first = FAN * np.arange(len(rest))
+        first = FAN_OUT * np.arange(len(rest))
         for level in reversed(self.levels[: self.top]):
             ends = level[node].cumsum(1)
             np.minimum(rest, np.nextafter(ends[:, -1], 0), out=rest)
             child = (ends <= rest[:, None]).argmin(1)
             rest -= np.where(child > 0, ends.reshape(-1)[first + child - 1], 0)
-            node = node * FAN + child
+            node = node * FAN_OUT + child
         return np.asarray(node, np.int64)

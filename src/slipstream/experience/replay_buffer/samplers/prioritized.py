@@ -15,7 +15,7 @@ from slipstream.experience.replay_buffer.samplers._sum_tree import SumTree
 from slipstream.rollout import Array
 
 Cells = NDArray[np.int64]
-LEAST, MOST = 1e-6, 1e6  # bounds of a priority, so that no transition starves or dominates
+MIN_PRIORITY, MAX_PRIORITY = 1e-6, 1e6  # bounds of a priority, so that no transition starves or dominates
 
 
 class Sampler:
@@ -30,7 +30,7 @@ class Sampler:
         self.top = 1.0  # the largest weight so far
 
     def put(self, cells: Cells, valid: NDArray[np.bool_]) -> None:
-        """Say which of these (distinct) cells hold a transition now, a new one each."""
+        """Mark which of these distinct cells hold a new transition."""
         self.size += int(valid.sum()) - int((self.tree.weights(cells) > 0).sum())
         self.tree.set(cells, np.where(valid, self.top, 0.0))
 
@@ -50,16 +50,16 @@ class Sampler:
     def update(self, cells: Cells, errors: NDArray[np.float32]) -> None:
         """New priorities from temporal-difference errors; those that are not finite change nothing."""
         good = np.isfinite(errors)
-        weights = np.clip(np.abs(errors[good].astype(np.float64)), LEAST, MOST) ** self.alpha
+        weights = np.clip(np.abs(errors[good].astype(np.float64)), MIN_PRIORITY, MAX_PRIORITY) ** self.alpha
         self.tree.set(cells[good], weights)
         self.top = max(self.top, float(weights.max(initial=0.0)))
 
     def save(self) -> dict[str, Array]:
-        """What `restore` continues from."""
+        """Return the state that `restore` takes."""
         return {"weights": self.tree.flat[0], "top": np.array([self.top])}
 
     def restore(self, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave."""
+        """Restore the state that `save` returned."""
         weights = arrays["weights"]
         self.tree.set(np.arange(len(weights)), weights)
         self.size, self.top = int((weights > 0).sum()), float(arrays["top"][0])

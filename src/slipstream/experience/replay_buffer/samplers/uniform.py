@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 from slipstream.rollout import Array
 
 Cells = NDArray[np.int64]
-SCANNED = 32  # empty cells that are scanned in the time of one random number
+SCANS_PER_DRAW = 32  # empty cells that are scanned in the time of one random number
 
 
 class Sampler:
@@ -25,7 +25,7 @@ class Sampler:
         self.filled = 0  # none from here on has been named
 
     def put(self, cells: Cells, valid: NDArray[np.bool_]) -> None:
-        """Say which of these (distinct) cells hold a transition now."""
+        """Mark which of these distinct cells hold a transition."""
         self.size += int(valid.sum()) - int(self.valid[cells].sum())
         self.valid[cells] = valid
         # Count all named cells, also empty ones, so that the result does not depend on when this is called.
@@ -39,7 +39,7 @@ class Sampler:
         missing = count = count * batches
         # Each actor fills its own part of the cells, so at first nearly every random cell would be rejected.
         rejected = count * (self.filled / self.size - 1)
-        if self.may_list and rejected > count + self.size + self.filled / SCANNED:
+        if self.may_list and rejected > count + self.size + self.filled / SCANS_PER_DRAW:
             held = np.flatnonzero(self.valid[: self.filled])
             return held[rng.integers(0, len(held), count)], np.ones(count, np.float32)
         while missing:
@@ -50,13 +50,13 @@ class Sampler:
         return np.concatenate(sampled), np.ones(count, np.float32)
 
     def update(self, cells: Cells, errors: NDArray[np.float32]) -> None:
-        """Nothing depends on errors."""
+        """Ignore the TD errors, which uniform sampling does not use."""
 
     def save(self) -> dict[str, Array]:
-        """What `restore` continues from."""
+        """Return the state that `restore` takes."""
         return {"valid": self.valid, "filled": np.array([self.filled])}
 
     def restore(self, arrays: dict[str, Array]) -> None:
-        """Continue from what `save` gave."""
+        """Restore the state that `save` returned."""
         self.valid[:], self.filled = arrays["valid"], int(arrays["filled"][0])
         self.size = int(self.valid.sum())

@@ -6,21 +6,40 @@ import pickletools
 from dataclasses import dataclass, field
 from typing import Any
 
-MOST_OPCODES = 200_000  # a tensor takes about 30
+MAX_OPCODES = 200_000  # a tensor takes about 30
 CONSTANTS: dict[str, Any] = {"NEWFALSE": False, "NEWTRUE": True, "NONE": None, "EMPTY_TUPLE": ()}
 VALUES = (
-    "GLOBAL", "BINUNICODE", "SHORT_BINUNICODE", "BININT", "BININT1", "BININT2", "LONG1", "BINFLOAT", "BINBYTES",
-    "SHORT_BINBYTES", "BYTEARRAY8",
-)  # fmt: skip
+    "GLOBAL",
+    "BINUNICODE",
+    "SHORT_BINUNICODE",
+    "BININT",
+    "BININT1",
+    "BININT2",
+    "LONG1",
+    "BINFLOAT",
+    "BINBYTES",
+    "SHORT_BINBYTES",
+    "BYTEARRAY8",
+)
 TAKEN = {  # items of the stack; 0: up to the mark
-    "TUPLE1": 1, "TUPLE2": 2, "TUPLE3": 3, "TUPLE": 0, "SETITEM": 2, "SETITEMS": 0, "APPEND": 1, "APPENDS": 0,
-    "REDUCE": 2, "NEWOBJ": 2, "STACK_GLOBAL": 2, "BUILD": 1,
-}  # fmt: skip
+    "TUPLE1": 1,
+    "TUPLE2": 2,
+    "TUPLE3": 3,
+    "TUPLE": 0,
+    "SETITEM": 2,
+    "SETITEMS": 0,
+    "APPEND": 1,
+    "APPENDS": 0,
+    "REDUCE": 2,
+    "NEWOBJ": 2,
+    "STACK_GLOBAL": 2,
+    "BUILD": 1,
+}
 
 
 @dataclass(eq=False)
 class Call:
-    """What unpickling would call, as `module name`, and the state that it would give the result."""
+    """A call that unpickling would make, as `module name`, with the state that it would give the result."""
 
     function: str
     arguments: tuple[Any, ...] = field(repr=False)
@@ -28,7 +47,7 @@ class Call:
 
     @property
     def name(self) -> str:
-        """Of the function or class, without its module."""
+        """The name of the function or class, without its module."""
         return self.function.rpartition(" ")[2]
 
 
@@ -42,8 +61,8 @@ def parse(data: bytes) -> Any:
     marks: list[int] = []
     memo: dict[object, Any] = {}
     for count, (opcode, argument, _) in enumerate(pickletools.genops(data)):
-        if count > MOST_OPCODES:
-            raise ValueError(f"its pickle is longer than the limit of {MOST_OPCODES:,} opcodes")
+        if count > MAX_OPCODES:
+            raise ValueError(f"its pickle is longer than the limit of {MAX_OPCODES:,} opcodes")
         name = opcode.name
         if name in VALUES or name in CONSTANTS:
             stack.append(CONSTANTS.get(name, argument))

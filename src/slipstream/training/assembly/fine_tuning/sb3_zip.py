@@ -12,21 +12,25 @@ import numpy as np
 
 from slipstream.config.archives import open_zip, read_entry
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import bounded, is_image, leaves, width
+from slipstream.envs.core.spaces import count_features, find_bounded_components, is_image, list_leaves
 from slipstream.envs.description import Description, space_to_dict
-from slipstream.errors import ConfigError, reading
+from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.store.checkpoint import Arrays
 from slipstream.store.policy_file import PolicyFile
 from slipstream.store.policy_limits import check_sizes
 from slipstream.training.assembly.fine_tuning import sb3_objects
-from slipstream.training.assembly.fine_tuning.torch_archive import tensors
+from slipstream.training.assembly.fine_tuning.torch_archive import read_tensors
 
 NOTE = "stable_baselines3"  # the key of its plain hyperparameters among a policy's notes
-RATIO = 20  # by which a zip may expand; weights hardly compress
+MAX_EXPANSION = 20  # by which a zip may expand; weights hardly compress
 ALGORITHMS = {  # by an attribute that only this one saves
-    "top_quantiles_to_drop_per_net": "tqc", "policy_delay": "td3", "target_entropy": "sac",
-    "exploration_fraction": "dqn", "clip_range": "ppo", "vf_coef": "a3c",
-}  # fmt: skip
+    "top_quantiles_to_drop_per_net": "tqc",
+    "policy_delay": "td3",
+    "target_entropy": "sac",
+    "exploration_fraction": "dqn",
+    "clip_range": "ppo",
+    "vf_coef": "a3c",
+}
 ACTIVATIONS = {"Tanh": "tanh", "ReLU": "relu", "SiLU": "silu"}
 EXTRACTORS = ("FlattenExtractor", "NatureCNN", "CombinedExtractor")
 AS_ORIGINAL = "as_original"  # a key of `policy_kwargs`: the network is built as Stable-Baselines3 builds it
@@ -42,35 +46,38 @@ def read(path: Path) -> PolicyFile:
     Raises:
         ConfigError: it is no such zip, or its policy is of a custom class.
     """
-    with reading(f"init: {path} is damaged, or no model of Stable-Baselines3"), open_zip(path, RATIO) as archive:
-        data, theirs = json.loads(read_entry(archive, "data")), tensors(read_entry(archive, "policy.pth"))
-        variables = tensors(read_entry(archive, "pytorch_variables.pth")) if "target_entropy" in data else {}
+    with (
+        explain_read_errors(f"init: {path} is damaged, or no model of Stable-Baselines3"),
+        open_zip(path, MAX_EXPANSION) as archive,
+    ):
+        data, theirs = json.loads(read_entry(archive, "data")), read_tensors(read_entry(archive, "policy.pth"))
+        variables = read_tensors(read_entry(archive, "pytorch_variables.pth")) if "target_entropy" in data else {}
         module = data["policy_class"].get("__module__", "")
         if not module.startswith(("stable_baselines3.", "sb3_contrib.tqc.", "sb3_contrib.common.maskable.")):
             raise ConfigError(
                 f"init: {path} cannot be imported, as it has a policy class of {module}; those of Stable-Baselines3, "
                 "TQC and MaskablePPO can"
             )
-        values = dict(sb3_objects.hyperparameters(data))
+        values = dict(sb3_objects.read_hyperparameters(data))
         notes: Json = {NOTE: {name: value for name, value in values.items() if value is not ...}}
         notes["unread"] = [name for name, value in values.items() if value is ...]
         with suppress(*sb3_objects.UNREADABLE):  # the environment then has to bring them
-            both = (sb3_objects.space(data[name]) for name in ("observation_space", "action_space"))
+            both = (sb3_objects.read_space(data[name]) for name in ("observation_space", "action_space"))
             notes["spaces"] = [space_to_dict(space) for space in both]
-        return _converted(data, theirs, variables, notes)
+        return _convert_model(data, theirs, variables, notes)
 
 
-def _class_name(text: object) -> str:
+def _parse_class_name(text: object) -> str:
     return str(text).rpartition(".")[2].rstrip("'>")
 
 
-def _layers(theirs: Arrays, prefix: str) -> Layers:
+def _list_layers(theirs: Arrays, prefix: str) -> Layers:
     """The weights and biases of a layer, or of a sequence of layers, in order."""
     names = [name.removesuffix("weight") for name in theirs if re.fullmatch(rf"{prefix}\.(\d+\.)?weight", name)]
     return [(theirs[f"{name}weight"], theirs[f"{name}bias"]) for name in names]
 
 
-def _named(layers: Layers, *names: str) -> Arrays:
+def _name_parameters(layers: Layers, *names: str) -> Arrays:
     """The parameters of layers with these names; a single name that ends with a dot numbers them."""
     each = [f"{names[0]}{i}" for i in range(len(layers))] if names[0].endswith(".") else names
     pairs = zip(each, layers, strict=False)
@@ -79,36 +86,38 @@ def _named(layers: Layers, *names: str) -> Arrays:
     }
 
 
-def actor_and_critic(theirs: Arrays) -> tuple[Arrays, Arrays]:
+def convert_actor_and_critic(theirs: Arrays) -> tuple[Arrays, Arrays]:
     """The parameters after the feature extractor under our names, in Stable-Baselines3's units."""
-    shared = _layers(theirs, r"mlp_extractor\.shared_net")  # before its version 1.8
+    shared = _list_layers(theirs, r"mlp_extractor\.shared_net")  # before its version 1.8
     prefixes = r"mlp_extractor\.policy_net", "action_net", r"q_net\.q_net", r"actor\.latent_pi", r"actor\.mu"
-    *hidden, (weight, bias) = shared + [layer for prefix in prefixes for layer in _layers(theirs, prefix)]
+    *hidden, (weight, bias) = shared + [layer for prefix in prefixes for layer in _list_layers(theirs, prefix)]
     # gSDE has a matrix in the place of this layer
-    for more in _layers(theirs, r"actor\.log_std") or [(0 * weight, 0 * bias - 1)] * ("actor.log_std" in theirs):
+    for more in _list_layers(theirs, r"actor\.log_std") or [(0 * weight, 0 * bias - 1)] * ("actor.log_std" in theirs):
         weight, bias = np.concatenate([weight, more[0]]), np.concatenate([bias, more[1]])
-    actor = _named(hidden, "torso.layers.") | _named([(weight, bias)], "pi")
+    actor = _name_parameters(hidden, "torso.layers.") | _name_parameters([(weight, bias)], "pi")
     if (log_std := theirs.get("log_std")) is not None:
         actor["log_std"] = log_std if log_std.ndim == 1 else 0 * bias + log_std.mean()
-    critic = _named(shared + _layers(theirs, r"mlp_extractor\.value_net"), "value_torso.layers.")
-    critic |= _named(_layers(theirs, "value_net"), "v")
+    critic = _name_parameters(shared + _list_layers(theirs, r"mlp_extractor\.value_net"), "value_torso.layers.")
+    critic |= _name_parameters(_list_layers(theirs, "value_net"), "v")
     networks = sorted({name.split(".")[1] for name in theirs if re.match(r"critic\.qf\d\d?\.", name)})
-    for i, each in enumerate(zip(*(_layers(theirs, rf"critic\.{name}") for name in networks), strict=True)):
+    for i, each in enumerate(zip(*(_list_layers(theirs, rf"critic\.{name}") for name in networks), strict=True)):
         critic[f"weights.{i}"] = np.stack([weight.T for weight, _ in each])
         critic[f"biases.{i}"] = np.stack([bias[None] for _, bias in each])
     return actor, critic
 
 
-def _converted(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -> PolicyFile:
+def _convert_model(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -> PolicyFile:
     algorithm = next(name for key, name in ALGORITHMS.items() if key in data)
     on_policy, given = algorithm in ("ppo", "a3c"), data["policy_kwargs"]
-    (ours, critic), gamma = actor_and_critic(theirs), notes[NOTE]["gamma"]
+    (ours, critic), gamma = convert_actor_and_critic(theirs), notes[NOTE]["gamma"]
     matches = (re.fullmatch(r"(?:q_net\.|actor\.)?features_extractor\.(.*)", name) for name in theirs)
     extractor = {match[1]: theirs[match[0]] for match in matches if match}
-    hidden = [len(bias) for _, bias in _layers(ours, r"torso\.layers")]
+    hidden = [len(bias) for _, bias in _list_layers(ours, r"torso\.layers")]
     q_biases = [array for name, array in critic.items() if name.startswith("biases.")]
-    value = [len(bias) for _, bias in _layers(critic, r"value_torso\.layers")] + [b.shape[2] for b in q_biases[:-1]]
-    activation = _class_name(given.get("activation_fn", "Tanh" if on_policy else "ReLU"))
+    value = [len(bias) for _, bias in _list_layers(critic, r"value_torso\.layers")] + [
+        b.shape[2] for b in q_biases[:-1]
+    ]
+    activation = _parse_class_name(given.get("activation_fn", "Tanh" if on_policy else "ReLU"))
     kwargs: Json = {"net_arch": {"pi": hidden, "vf": value if critic else hidden}, "activation_fn": activation}
     kwargs |= {key: given[key] for key in ("normalize_images", "features_extractor_kwargs") if key in given}
     custom = str(given.get("features_extractor_class", "")) if "common.torch_layers." not in str(given) else ""
@@ -136,11 +145,13 @@ def _converted(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -> Po
         raise ConfigError("init: a model of Stable-Baselines3 with squash_output cannot be imported")
     net: Json = {"core": "none", "relative_goals": False}
     if any(other_network.values()):
-        kwargs |= {AS_ORIGINAL: True} | ({"features_extractor_class": _class_name(custom)} if custom else {})
+        kwargs |= {AS_ORIGINAL: True} | ({"features_extractor_class": _parse_class_name(custom)} if custom else {})
         ours |= {f"torso.extractor.{name}": array for name, array in extractor.items()}
     elif cnn:
         net |= {"torso": "nature", "centre": False, "background": False}
-        ours |= _named(_layers(extractor, "cnn"), "torso.layers.") | _named(_layers(extractor, "linear"), "torso.fc")
+        ours |= _name_parameters(_list_layers(extractor, "cnn"), "torso.layers.") | _name_parameters(
+            _list_layers(extractor, "linear"), "torso.fc"
+        )
         kwargs.pop("features_extractor_kwargs", None)
     else:
         net |= {"torso": "mlp", "hidden": hidden, "activation": ACTIVATIONS[activation]}
@@ -170,8 +181,8 @@ def _converted(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -> Po
 
 def scale_bytes_in_dict(weights: Arrays, env: Description) -> Arrays:
     """The weights of an MLP for the entries of a Dict that are bytes, which we divide by 255 and it does not."""
-    parts = leaves(env.observation_space)
-    factor = np.repeat([255 if is_image(part) else 1 for part in parts], [width(part) for part in parts])
+    parts = list_leaves(env.observation_space)
+    factor = np.repeat([255 if is_image(part) else 1 for part in parts], [count_features(part) for part in parts])
     scaled = dict(weights)
     for pair in () if env.dtype == np.uint8 else (("torso.layers.0", "pi"), ("value_torso.layers.0", "v")):
         first = next((name for layer in pair if (name := f"{layer}.weight") in weights), None)
@@ -183,10 +194,12 @@ def scale_bytes_in_dict(weights: Arrays, env: Description) -> Arrays:
     return scaled
 
 
-def action_units(env: Description) -> tuple[np.ndarray, np.ndarray]:
+def get_action_units(env: Description) -> tuple[np.ndarray, np.ndarray]:
     """The middle and half the range of each continuous action, which are 0 and 1 to our Gaussian policies."""
     space: Any = env.action_space
-    low, high = (np.where(bounded(space), end.ravel(), unit) for end, unit in ((space.low, -1), (space.high, 1)))
+    low, high = (
+        np.where(find_bounded_components(space), end.ravel(), unit) for end, unit in ((space.low, -1), (space.high, 1))
+    )
     return (high + low) / 2, np.where(high > low, (high - low) / 2, 1)
 
 
@@ -208,7 +221,7 @@ def fit(weights: Arrays, env: Description, extractor: bool = False) -> Arrays:
                 fitted[f"{layer}.weight"] = fitted[f"{layer}.weight"] * 255
         fitted = {name: array for name, array in fitted.items() if not name.startswith(("weights.", "biases."))}
     if "log_std" in fitted and env.head.kind == "gaussian" and fitted["log_std"].shape == env.head.action_shape:
-        middle, half = action_units(env)
+        middle, half = get_action_units(env)
         fitted["pi.weight"], fitted["pi.bias"] = (
             fitted["pi.weight"] / half[:, None],
             (fitted["pi.bias"] - middle) / half,

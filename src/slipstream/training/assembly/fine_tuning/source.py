@@ -7,20 +7,32 @@ from pathlib import Path
 from slipstream.config.files import run_from_dict
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import UserObjects
-from slipstream.config.values import Json, flat
+from slipstream.config.values import Json, flatten_options
 from slipstream.errors import ConfigError
 from slipstream.nets.pieces import Piece
 from slipstream.store import checkpoint, policy_file
 from slipstream.store.policy_file import PolicyFile
 from slipstream.training.assembly.fine_tuning import sb3_zip
-from slipstream.training.assembly.policy_contents import contents
+from slipstream.training.assembly.policy_contents import collect_policy_contents
 
 FILE = "init.safetensors"  # in a run's directory
 EXAMPLES_FILE = "cloning.safetensors"  # likewise: the states of cloning, with the clone's outputs
 NOT_INHERITED = (
-    "seed", "copies", "exclusive", "kernels", "explore", "net.log_std", "net.orthogonal", "net.sparse", "net.fast_lstm",
-    "net.standardize_rnd", "hierarchy.lower", "hierarchy.frozen", "revised_adapters", "autograd",
-)  # fmt: skip
+    "seed",
+    "copies",
+    "exclusive",
+    "kernels",
+    "explore",
+    "net.log_std",
+    "net.orthogonal",
+    "net.sparse",
+    "net.fast_lstm",
+    "net.standardize_rnd",
+    "hierarchy.lower",
+    "hierarchy.frozen",
+    "revised_adapters",
+    "autograd",
+)
 # With the same algorithm these are inherited too: they shape its networks, or set the scale of its values.
 OF_ALGORITHM = (
     "gamma",
@@ -49,7 +61,7 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
             raise ConfigError(f"init: {path} cannot be imported, as it has {what}; `load` of slipstream.sb3 takes it")
         return file
     try:
-        file = policy_file.read(path) if policy_file.is_policy_file(path) else _of_run(path)
+        file = policy_file.read(path) if policy_file.is_policy_file(path) else _read_run_policy(path)
     except ConfigError as e:
         raise ConfigError(f"init: {e}") from None
     if policy_file.FLAT in file.weights:
@@ -57,21 +69,21 @@ def read(name: str, directory: Path | None = None) -> PolicyFile:
     return file
 
 
-def _of_run(path: Path) -> PolicyFile:
-    loaded = checkpoint.policy_of(path)
+def _read_run_policy(path: Path) -> PolicyFile:
+    loaded = checkpoint.read_stored_policy(path)
     parts = loaded.state.get("parts", {})
     if "pieces" not in parts:  # the best policy has only the description
-        parts = checkpoint.newest(checkpoint.home(path)).state["parts"]
+        parts = checkpoint.load_newest(checkpoint.find_run_directory(path)).state["parts"]
     pieces = [Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]]
     run = run_from_dict(loaded.state["config"])
-    stored = contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
+    stored = collect_policy_contents(run, UserObjects(), pieces, loaded.arrays["weights"], loaded.arrays["moments"])
     stored.steps, stored.description = int(loaded.state["steps"]), parts.get("environment")
     return stored
 
 
-def inherited(source: PolicyFile, asked: Json) -> Json:
+def inherit_options(source: PolicyFile, asked: Json) -> Json:
     """The options, by dotted names, that keep the meaning of the source's weights; the user's `asked` override them."""
-    theirs = flat(source.options)
+    theirs = flatten_options(source.options)
     algorithm = asked.get("algorithm", theirs["algorithm"])
     kept = {name: value for name, value in theirs.items() if not name.startswith("algo.") and name not in NOT_INHERITED}
     switches = "net.parts", "net.background", "revised_traffic"

@@ -9,29 +9,47 @@ import numpy as np
 from slipstream.config.files import run_to_dict
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
-from slipstream.config.values import flat
+from slipstream.config.values import flatten_options
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 from slipstream.store.policy_file import PolicyFile
-from slipstream.training.assembly.environment import critics_of
+from slipstream.training.assembly.environment import describe_critics
 from slipstream.training.assembly.fine_tuning import sb3_zip
 from slipstream.training.assembly.network import FlatNetwork
 
 POLICY = "the policy"
 GROUPS = {  # by the first part of a parameter's name; a group is taken whole or not at all
-    "torso": POLICY, "core": POLICY, "pi": POLICY, "log_std": "the action noise", "value_torso": "the value function",
-    "v": "the value function", "weights": "the Q-networks", "biases": "the Q-networks", "encoder": "the Q-networks",
-    "log_temperature": "the temperature", "spread": "the quantiles", "ensemble": "the ensemble", "novelty": "RND",
-}  # fmt: skip
+    "torso": POLICY,
+    "core": POLICY,
+    "pi": POLICY,
+    "log_std": "the action noise",
+    "value_torso": "the value function",
+    "v": "the value function",
+    "weights": "the Q-networks",
+    "biases": "the Q-networks",
+    "encoder": "the Q-networks",
+    "log_temperature": "the temperature",
+    "spread": "the quantiles",
+    "ensemble": "the ensemble",
+    "novelty": "RND",
+}
 # With other values of these, the same weights would compute another policy.
 SAME = (
-    "normalize_observations", "observation_offset", "observation_scale", "net.activation", "net.centre",
-    "net.relative_goals", "net.window", "net.heads", "agent_id", "hierarchy.reach",
-)  # fmt: skip
+    "normalize_observations",
+    "observation_offset",
+    "observation_scale",
+    "net.activation",
+    "net.centre",
+    "net.relative_goals",
+    "net.window",
+    "net.heads",
+    "agent_id",
+    "hierarchy.reach",
+)
 
 
-def _grouped(shapes: dict[str, tuple[int, ...]]) -> dict[str, dict[str, tuple[int, ...]]]:
+def _group_parameters(shapes: dict[str, tuple[int, ...]]) -> dict[str, dict[str, tuple[int, ...]]]:
     groups: dict[str, dict[str, tuple[int, ...]]] = {}
     for name, shape in shapes.items():
         part = re.sub(r"^members\.[^.]+\.", "", name).partition(".")[0]
@@ -40,7 +58,7 @@ def _grouped(shapes: dict[str, tuple[int, ...]]) -> dict[str, dict[str, tuple[in
 
 
 def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNetwork) -> str:
-    """Give a new network the source's weights; returns a line about them.
+    """Copy the source's weights into a new network, and return a line that describes the transfer.
 
     Raises:
         ConfigError: the policies have other shapes or actions, or an option would change what the weights mean.
@@ -50,8 +68,8 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
         extractor = sb3_zip.AS_ORIGINAL in source.notes[sb3_zip.NOTE].get("policy_kwargs", ())
         weights = sb3_zip.scale_bytes_in_dict(weights, env) if run.revised_adapters and not extractor else weights
         weights = sb3_zip.fit(weights, env, extractor)
-    here = _grouped({piece.name: piece.shape for piece in network.pieces})
-    there = _grouped({name: array.shape for name, array in weights.items()})
+    here = _group_parameters({piece.name: piece.shape for piece in network.pieces})
+    there = _group_parameters({name: array.shape for name, array in weights.items()})
     _check(source, run, env, here[POLICY], there.get(POLICY, {}))
     fitting = [group for group in here if here[group] == there.get(group)]
     theirs, ours = (find_algorithm(name) for name in (source.options["algorithm"], run.algorithm))
@@ -59,11 +77,11 @@ def put_weights(source: PolicyFile, run: Run, env: Description, network: FlatNet
         fitting = [POLICY]
     for piece in network.pieces:
         if any(piece.name in here[group] for group in fitting):
-            piece.of(network.weights)[...] = weights[piece.name]
+            piece.view_in(network.weights)[...] = weights[piece.name]
     if run.teacher:
         labels = f"{source.steps:,} steps of DAgger" if source.steps else "behaviour cloning"
         return f"starts from a clone of {run.init.rpartition('/')[2]}, by {labels}; the critic is fitted first"
-    statistics = zip(("observation statistics", "reward statistics"), _statistics(source, run), strict=True)
+    statistics = zip(("observation statistics", "reward statistics"), _choose_statistics(source, run), strict=True)
     taken = fitting + [f"the {name}" for name, applies in statistics if applies]
     fresh = (
         [group for group in here if group not in fitting] + ["the optimizer"] + ["the replay buffer"] * run.has_replay
@@ -82,7 +100,7 @@ def _check(
                 f"init: {name} is {was} in {run.init}, and {now} in this run; the spaces and the options of net must "
                 f"be the same{torso}"
             )
-    theirs, ours = flat(source.options), flat(run_to_dict(run))
+    theirs, ours = flatten_options(source.options), flatten_options(run_to_dict(run))
     for name in (*SAME, *(["unit_invariant"] if run.normalize_observations else [])):
         if theirs.get(name, ours[name]) != ours[name]:
             raise ConfigError(f"init: {name} is {theirs[name]} in {run.init}, and {ours[name]} in this run")
@@ -90,15 +108,15 @@ def _check(
         raise ConfigError(f"init: the actions' distribution is {kind} in {run.init}, and {env.head.kind} in this run")
 
 
-def _statistics(source: PolicyFile, run: Run) -> tuple[bool, bool]:
+def _choose_statistics(source: PolicyFile, run: Run) -> tuple[bool, bool]:
     """Whether the statistics of observations, and those of rewards, are taken."""
-    critics = critics_of(run)
+    critics = describe_critics(run)
     alike = (source.options["algorithm"] == "xqc") == bool(critics and critics.support)  # it keeps other statistics
     return run.normalize_observations, run.normalize_rewards and bool(source.options.get("normalize_rewards")) and alike
 
 
-def moments(source: PolicyFile, run: Run, sizes: list[int], networks: int) -> Array:
+def transfer_moments(source: PolicyFile, run: Run, sizes: list[int], networks: int) -> Array:
     """The statistics that the run begins with. `sizes`: of each network's observations, then of their rewards."""
-    made, end = np.zeros(sum(sizes)), sum(sizes[: networks * sum(_statistics(source, run))])
+    made, end = np.zeros(sum(sizes)), sum(sizes[: networks * sum(_choose_statistics(source, run))])
     made[:end] = source.moments[:end]
     return made

@@ -19,7 +19,7 @@ import torch
 from torch import Tensor
 
 from slipstream.algos import _minibatches
-from slipstream.config.machine import torch_threads
+from slipstream.config.machine import set_torch_threads
 from slipstream.config.process_layout import DEVICE_GROUP_UPDATES
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.nets.multi_policy import MultiPolicy
@@ -31,9 +31,9 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Stage, Word
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
-from slipstream.training.assembly.normalization import moment_sizes
-from slipstream.training.assembly.updates import make_optimizer, rate_factor
-from slipstream.training.assembly.worker_context import WorkerContext, arrays_of
+from slipstream.training.assembly.normalization import get_moment_sizes
+from slipstream.training.assembly.updates import get_rate_factor, make_optimizer
+from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.workers.backward import Backward
 from slipstream.training.workers.device.minibatches import cut_minibatches
 from slipstream.training.workers.device.optimizer import DeviceOptimizer
@@ -62,7 +62,7 @@ class DeviceLearner(Learner):
         super().__init__(context, store)
         run, self.store, self.group = context.run, store, Group()
         self.backward = backward = cast(Backward, self.gradients.learning)
-        self.shared = make_optimizer(run, store, moment_sizes(run, self.env))
+        self.shared = make_optimizer(run, store, get_moment_sizes(run, self.env))
         self.optimizer = DeviceOptimizer(self.shared, backward.twins, run.algo.max_gradient_norm)
         self.cuts_minibatches = backward.takes_tensors and backward.algorithm.minibatch is _minibatches.minibatch
         # A `prepare` that was written for NumPy may read `data["obs"]`, and a team finds its networks there.
@@ -108,8 +108,10 @@ class DeviceLearner(Learner):
         row[Counter.PHASE], begun, algorithm = Phase.GRADIENT, perf_counter(), self.backward.algorithm
         self.context.count(fresh, snapshot.tick, marked=True)
         gradients.begin(fresh, True, self.source.rng)
-        gradients.agree()
-        rate = algorithm.learning_rate(run.algo, snapshot.steps, horizon=run.total_steps) * rate_factor(run, self.store)
+        gradients.apply_shared_statistics()
+        rate = algorithm.learning_rate(run.algo, snapshot.steps, horizon=run.total_steps) * get_rate_factor(
+            run, self.store
+        )
         for batch in self._iterate_batches():
             row[Counter.BEAT] += 1
             if gradients.rows:
@@ -118,7 +120,7 @@ class DeviceLearner(Learner):
                     break
             gradients.left = max(0, gradients.left - 1)
         gradients.left = 0
-        counts = replace(gradients.empty(Stage.COLLECT, fresh.moments), samples=gradients.steps)
+        counts = replace(gradients.make_empty_contribution(Stage.COLLECT, fresh.moments), samples=gradients.steps)
         self.group.contributions.append(replace(counts, taken=self.source.taken, sources=self.source.sources))
         self.group.releases.append(self.source.defer_release())
         # The next batch may be taken before this one is published.
@@ -184,7 +186,7 @@ class DeviceLearner(Learner):
         if not (np.isfinite(norms).all() and all(math.isfinite(terms["loss"]) for terms in metrics)):
             optimizer.load_state(self.store.current)
             why = f"a loss or gradient of the last {len(metrics)} updates not finite"
-            self.context.not_finite(why, self.policy.snapshot, arrays_of(self.gradients.experience))
+            self.context.report_non_finite(why, self.policy.snapshot, get_arrays(self.gradients.experience))
             return None
         for update in metrics:
             self.gradients.record_terms(update)
@@ -208,7 +210,7 @@ def _is_remote(term: Tensor | float) -> bool:
 def learn_on_device(learner: DeviceLearner, store: Store, directory: Path) -> None:
     """Learn until the run's steps are used up or the parent says stop."""
     run, source, row, control = learner.context.run, learner.source, store.row, store.control
-    torch_threads(run.split.threads)
+    set_torch_threads(run.split.threads)
     while True:
         row[Counter.BEAT] += 1
         finished = learner.policy.snapshot.steps >= run.total_steps
@@ -220,10 +222,10 @@ def learn_on_device(learner: DeviceLearner, store: Store, directory: Path) -> No
         elif finished:
             write_state(learner, directory)
             break
-        elif pausing and source.drained():
+        elif pausing and source.is_drained():
             pause(learner, store, directory)
         else:
             learner.advance()
     if not isinstance(source, ReplayBatches):
-        row[Counter.ROLLOUTS_DROPPED] += source.left()
+        row[Counter.ROLLOUTS_DROPPED] += source.count_remaining()
     row[Counter.PHASE] = Phase.LEFT
