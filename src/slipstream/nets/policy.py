@@ -102,6 +102,8 @@ class Policy(nn.Module):
             if name in ("torso", "value_torso", "encoder"):
                 module.train(on)
 
+    learning = set_training_mode  # the released name
+
     @property
     def deviations(self) -> Tensor | None:
         """The log standard deviations that it acts by, where they are the same in all states."""
