@@ -87,13 +87,13 @@ test-lowest:
 	$(LOWEST_INSTALL) --resolution lowest-direct -e '.[$(LOWEST_EXTRAS),robotics,federated]'
 	$(LOWEST_PYTEST) -m "slow or not slow" tests/commands/test_federated.py tests/envs/test_robot_arms.py
 
-# In an environment of its own, as gymnax needs an older Gymnasium. It also has the environments of tuples of agents.
+# In an environment of its own, as gymnax needs an older Gymnasium. It also has environments of tuples of agents, and `gym`.
 JAX := .venv-jax
 test-jax: $(VENV)/.core
 	test -x $(JAX)/bin/python || $(PYTHON) -m venv $(JAX)
 	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python torch==2.13.0 \
-	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env
-	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py
+	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy
+	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py tests/envs/test_foreign_conventions.py
 
 test-windows: $(VENV)/.core  # under Wine
 	sh .ci/wine.sh

@@ -17,8 +17,8 @@ from typing import Any
 import slipstream as ss
 from slipstream.commands import cli
 from slipstream.config.files import SCHEDULES, run_from_dict
-from slipstream.config.reference import Option, groups, options_in
-from slipstream.config.registry import hyperparameters, names
+from slipstream.config.reference import Option, group_options, list_options
+from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.values import ALIASES, get_option_types
 
 DOCS = Path(__file__).parent
@@ -50,7 +50,7 @@ def options_page() -> str:
         '`--net.core-size`, and in Python `net={"core_size": 128}`. Each [algorithm\'s page](../algorithms/index.md) '
         "lists its hyperparameters, the group `algo`.\n",
     ]
-    for name, (title, options) in groups(run_from_dict({})).items():
+    for name, (title, options) in group_options(run_from_dict({})).items():
         if name != "algo":
             parts += [f"## {name}\n", f"{title}\n", table(options)]
     parts += ["## Aliases\n", "| alias | option |\n| --- | --- |"]
@@ -100,7 +100,11 @@ def write_typed_options() -> str:
     groups = {name: hint for name, hint in get_option_types(ss.Run).items() if dataclasses.is_dataclass(hint)}
     classes = {annotate(hint): annotate_fields(hint) for hint in groups.values()}
     algo = classes["AlgoOptions"] = {}
-    for name, kind in (pair for each in names("algorithm") for pair in annotate_fields(hyperparameters(each)).items()):
+    for name, kind in (
+        pair
+        for each in list_built_in_names("algorithm")
+        for pair in annotate_fields(get_hyperparameter_class(each)).items()
+    ):
         choices = [*algo.get(name, kind).split(" | "), *kind.split(" | ")]
         algo[name] = " | ".join(dict.fromkeys(choices + ["Callable[[float], float]"] * (name in SCHEDULES)))
     classes["ReplayOptions"]["demonstrations"] = "object"
@@ -121,10 +125,12 @@ def generated() -> dict[Path, str]:
     pages = {DOCS / "reference" / "options.md": options_page(), DOCS / "reference" / "api.md": api_page()}
     pages[DOCS / "reference" / "commands.md"] = commands_page()
     pages[DOCS.parent / "src" / "slipstream" / "config" / "typed_options.py"] = write_typed_options()
-    for algorithm in names("algorithm"):
+    for algorithm in list_built_in_names("algorithm"):
         page = DOCS / "algorithms" / f"{algorithm}.md"
         head, mark, _ = page.read_text(encoding="utf-8").partition("<!-- generated -->\n")
-        pages[page] = f"{head}{mark}\n{table(options_in(hyperparameters(algorithm)(), 'algo.'))}\n<!-- end -->\n"
+        pages[page] = (
+            f"{head}{mark}\n{table(list_options(get_hyperparameter_class(algorithm)(), 'algo.'))}\n<!-- end -->\n"
+        )
     return pages
 
 

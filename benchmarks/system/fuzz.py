@@ -148,8 +148,8 @@ def stored_arguments(room: Path) -> Case:
     table = pd.DataFrame(columns, pd.date_range("2020-01-01", periods=2, tz="UTC"))
     values = [table, pd.Series([1, 2]), {1: (2, {3}), "r": range(4)}, [np.eye(2), b"a", datetime.date(2020, 1, 1)]]
     encoded, outside = [arguments.encode(value) for value in values], {}
-    kwargs = arguments.separate({"large": [np.arange(500), table]}, outside, "env_kwargs")
-    ((path, packed),) = arguments.files(kwargs, outside, room).items()
+    kwargs = arguments.separate_arguments({"large": [np.arange(500), table]}, outside, "env_kwargs")
+    ((path, packed),) = arguments.list_missing_files(kwargs, outside, room).items()
     path.parent.mkdir()
 
     def case(rng: Random) -> Callable[[], object]:

@@ -18,11 +18,13 @@ from slipstream.compat.algorithms import GRADIENTS
 from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.registry import find_algorithm, hyperparameters, names
+from slipstream.config.registry import find_algorithm, get_hyperparameter_class, list_built_in_names
 from slipstream.errors import ConfigError
 from slipstream.rollout import Batch
 
-ALGORITHMS = [n for n in names("algorithm") if find_algorithm(n).critics is None]  # of the others: test_critics.py
+ALGORITHMS = [
+    n for n in list_built_in_names("algorithm") if find_algorithm(n).critics is None
+]  # of the others: test_critics.py
 HORIZON = 1000
 NETS = [
     (head, core, masks)
@@ -80,7 +82,7 @@ VARIANTS = [
 @pytest.mark.parametrize("variant", VARIANTS, ids=lambda v: ",".join(v) or "defaults")
 def test_without_autograd_the_gradient_is_the_same(name, variant):
     """`differentiate`, where there is one, is `loss` and its backward pass: every term and every weight."""
-    module, kind = find_algorithm(name), hyperparameters(name)
+    module, kind = find_algorithm(name), get_hyperparameter_class(name)
     if name not in GRADIENTS or not variant.keys() <= {f.name for f in dataclasses.fields(kind)}:
         pytest.skip("not for this algorithm")
     hyper = kind(**variant)
@@ -124,7 +126,7 @@ def fits(name, head, core="none"):
 
 
 def test_hyperparameters_are_a_small_frozen_dataclass_that_can_be_checked(name):
-    hyper = hyperparameters(name)
+    hyper = get_hyperparameter_class(name)
     assert dataclasses.is_dataclass(hyper)
     assert 0 < len(dataclasses.fields(hyper)) <= 30
     assert hyper.__doc__
@@ -140,7 +142,7 @@ def test_hyperparameters_are_a_small_frozen_dataclass_that_can_be_checked(name):
 
 
 def test_values_out_of_range_are_rejected_by_name(name):
-    hyper = hyperparameters(name)
+    hyper = get_hyperparameter_class(name)
     for f in dataclasses.fields(hyper):
         if isinstance(f.default, bool) or not isinstance(f.default, int | float):
             continue
@@ -154,7 +156,7 @@ def test_the_loss_of_random_experience_is_finite_and_has_a_gradient(name, head, 
     if not fits(name, head, core):
         pytest.skip("not for this algorithm")
     for seed in range(3):
-        loss, terms, flat = gradient(name, hyperparameters(name)(), head, core, masks, seed)
+        loss, terms, flat = gradient(name, get_hyperparameter_class(name)(), head, core, masks, seed)
         assert loss.shape == ()
         assert loss.dtype == torch.float32
         assert terms["loss"] == pytest.approx(loss.item())
@@ -168,7 +170,7 @@ def test_the_loss_of_random_experience_is_finite_and_has_a_gradient(name, head, 
 
 def test_the_loss_is_a_pure_function_of_its_arguments(name):
     """Nothing of its own is drawn or kept: that is what makes a run replayable. The rollout is not changed."""
-    hyper, kept = hyperparameters(name)(), {}
+    hyper, kept = get_hyperparameter_class(name)(), {}
 
     def keep(rollout):
         kept["rollout"] = rollout
@@ -194,7 +196,7 @@ def test_rewards_of_rows_that_are_not_valid_are_irrelevant(name, core):
 
     if not fits(name, "categorical", core):
         pytest.skip("not for this algorithm")
-    hyper = hyperparameters(name)()
+    hyper = get_hyperparameter_class(name)()
     _, _, expected = gradient(name, hyper, core=core)
     _, _, got = gradient(name, hyper, core=core, change=change)
     np.testing.assert_array_equal(expected, got)
@@ -206,12 +208,12 @@ def test_nan_in_the_experience_is_seen_in_the_loss(name):
     def change(rollout):
         rollout.reward[rollout.valid] = np.nan
 
-    loss, _, flat = gradient(name, hyperparameters(name)(), change=change)
+    loss, _, flat = gradient(name, get_hyperparameter_class(name)(), change=change)
     assert not (math.isfinite(loss.item()) and np.isfinite(flat).all())
 
 
 def test_the_learning_rate_is_a_function_of_global_steps(name):
-    module, hyper = find_algorithm(name), hyperparameters(name)()
+    module, hyper = find_algorithm(name), get_hyperparameter_class(name)()
     rates = [module.learning_rate(hyper, s, HORIZON) for s in (0, 500, HORIZON, 10 * HORIZON)]
     assert rates[0] == hyper.learning_rate
     assert rates == sorted(rates, reverse=True)

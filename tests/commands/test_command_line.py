@@ -19,7 +19,7 @@ import slipstream as ss
 from slipstream.commands import cli
 from slipstream.commands.train_options import train_options
 from slipstream.config.files import run_from_dict
-from slipstream.config.registry import names
+from slipstream.config.registry import list_built_in_names
 
 ROOT = Path(__file__).parents[2]
 TINY = ("--workers", "1", "--copies", "2", "--algo.rollout-steps", "5", "--backend", "thread", "--show", "none")
@@ -408,7 +408,7 @@ def test_help_fits_one_screen_and_names_every_algorithm(capsys: pytest.CaptureFi
     assert do("train", "--help") == 0
     text = capsys.readouterr().out
     assert len(text.splitlines()) <= 24
-    assert all(re.search(rf"\b{name}\b", text) for name in names("algorithm"))
+    assert all(re.search(rf"\b{name}\b", text) for name in list_built_in_names("algorithm"))
 
 
 def test_help_of_a_group_has_the_values_of_the_algorithm(capsys: pytest.CaptureFixture[str]) -> None:

@@ -199,7 +199,7 @@ def test_ranges() -> None:
 
 
 def test_every_algorithm_states_ranges_that_fit() -> None:
-    from slipstream.config.registry import names
+    from slipstream.config.registry import list_built_in_names
 
-    for name in names("algorithm"):
+    for name in list_built_in_names("algorithm"):
         assert len(get_search_space(run_from_dict({"algorithm": name}), {})) >= 4, name

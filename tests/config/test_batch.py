@@ -13,7 +13,7 @@ from slipstream.config import presets
 from slipstream.config.checks import check_run
 from slipstream.config.facts import Facts
 from slipstream.config.plan import Plan
-from slipstream.config.registry import names
+from slipstream.config.registry import list_built_in_names
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
 from slipstream.envs import registry
@@ -52,7 +52,10 @@ def derived(facts: Facts = SMALL, **options: Any) -> Plan:
 def all_presets() -> list[tuple[str, str]]:
     found = []
     for pattern, options in presets._load_presets().items():
-        named = {options.get("algorithm", Run.algorithm), *(name for name in names("algorithm") if name in options)}
+        named = {
+            options.get("algorithm", Run.algorithm),
+            *(name for name in list_built_in_names("algorithm") if name in options),
+        }
         env = pattern.replace("*", "x")
         found += [(env, algorithm) for algorithm in sorted(named) if presets.has_preset(env, algorithm)]
     return found

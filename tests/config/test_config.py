@@ -24,7 +24,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import list_differences, load_config, run_from_dict, run_to_dict, save_config
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import find_preset, find_preset_for_options
-from slipstream.config.registry import PACKAGE, find_rule, hyperparameters, names
+from slipstream.config.registry import PACKAGE, find_rule, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
 from slipstream.config.values import nest_options
@@ -117,7 +117,7 @@ def test_a_newer_format_is_rejected(tmp_path):
 
 
 def test_every_option_has_a_line_of_documentation():
-    for kind in (Run, Net, Limits, Watch, hyperparameters("a3c")):
+    for kind in (Run, Net, Limits, Watch, get_hyperparameter_class("a3c")):
         source = Path(inspect.getfile(kind)).read_text()
         for f in dataclasses.fields(kind):
             after = source.split(f"    {f.name}:", 1)[1].splitlines()[1]
@@ -407,8 +407,8 @@ def test_yaml_cannot_run_code(tmp_path):
 
 
 def test_packages_list_their_built_in_parts():
-    assert {"lock", "hogwild", "sync"} <= set(names("update"))
-    assert "a3c" in names("algorithm")
+    assert {"lock", "hogwild", "sync"} <= set(list_built_in_names("update"))
+    assert "a3c" in list_built_in_names("algorithm")
     with pytest.raises(ConfigError, match="'lock'"):
         find_rule("locked")
 
@@ -445,7 +445,7 @@ def test_a_group_given_as_a_value_is_rejected_by_name():
         nest_options({"algo": 3, "algo.gamma": 1})
 
 
-@pytest.mark.parametrize("algorithm", [None, *names("algorithm")])
+@pytest.mark.parametrize("algorithm", [None, *list_built_in_names("algorithm")])
 def test_every_preset_is_valid_for_every_algorithm(algorithm):
     files = sorted((PACKAGE / "config" / "presets").glob("*.yaml"))
     environments = [e for file in files for ids in yaml.safe_load(file.read_text()) for e in ids.split()]

@@ -22,7 +22,7 @@ from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_to_dict
 from slipstream.config.plan import Source, list_values
 from slipstream.config.process_layout import Topology
-from slipstream.config.registry import hyperparameters, names
+from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.config.values import ALIASES, nest_options
 from slipstream.nets.kernels import library
@@ -137,7 +137,7 @@ def test_one_derived_choice_leaves_the_others_on() -> None:
     assert run.explore_ranges == (-0.5, 0.5)
 
 
-@pytest.mark.parametrize("algorithm", names("algorithm"))
+@pytest.mark.parametrize("algorithm", list_built_in_names("algorithm"))
 def test_a_hint_names_an_option_that_the_algorithm_takes(algorithm: str) -> None:
     run = plan_for("mine", {"algorithm": algorithm}, SMALL).run
     for name in {"batch", "tau", "quorum", *(other for others in hints.OTHER_NAMES.values() for other in others)}:
@@ -152,7 +152,7 @@ def test_a_hint_names_an_option_that_the_algorithm_takes(algorithm: str) -> None
 
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_every_boolean_flag_works_without_a_value(algorithm: str) -> None:
-    kinds = list_option_types(ss.Run) | list_option_types(hyperparameters(algorithm), "algo.")
+    kinds = list_option_types(ss.Run) | list_option_types(get_hyperparameter_class(algorithm), "algo.")
     flags = [name for name, kind in kinds.items() if kind in BOOLEANS]
     assert {"exclusive", "waits", "kernels", "trace"} <= set(flags)
     negated = ["{}{}no-{}".format(*name.rpartition(".")) for name in flags]

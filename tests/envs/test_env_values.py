@@ -56,8 +56,8 @@ def test_a_table_comes_back_equal(rows: int, tmp_path: Path) -> None:
         "kind": pd.Categorical(["a", "b"] * (rows // 2)),
     }
     table, outside = pd.DataFrame(columns, index).assign(count=pd.array([1, None] * (rows // 2), "Int64")), {}
-    kwargs = arguments.separate({"table": table, "column": table["price"]}, outside, "env_kwargs")
-    for path, data in arguments.files(kwargs, outside, tmp_path).items():
+    kwargs = arguments.separate_arguments({"table": table, "column": table["price"]}, outside, "env_kwargs")
+    for path, data in arguments.list_missing_files(kwargs, outside, tmp_path).items():
         path.parent.mkdir(exist_ok=True)
         path.write_bytes(data)
     kwargs = arguments.decode(json.loads(json.dumps(arguments.to_stored_form(kwargs))))

@@ -84,7 +84,7 @@ def test_the_accelerated_lstm_computes_what_torch_does(
     assert isinstance(core, LSTM)
     weight, found = torch.randn(T, B, 8), []
     for accelerated in (True, False):
-        core.accelerator = path.accelerate if accelerated else None
+        core.accelerator = path.run_lstm if accelerated else None
         given = x.clone().requires_grad_()
         outputs, _ = core(given, state, starts, carry=False)
         slopes = torch.autograd.grad((outputs * weight).sum(), [given, *core.parameters()])

@@ -34,7 +34,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.contracts import Algorithm
 from slipstream.config.files import run_from_dict
 from slipstream.config.options import Hierarchy, Limits, Net, Replay, Rule, Split, Watch
-from slipstream.config.registry import hyperparameters, names
+from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
 from slipstream.config.yaml_files import read_yaml
@@ -346,7 +346,7 @@ def options() -> set[str]:
     """Every option of a run, as `limits.max_restarts`."""
     groups = [("net", Net), ("limits", Limits), ("watch", Watch), ("rule", Rule)]
     groups += [("split", Split), ("replay", Replay), ("hierarchy", Hierarchy)]
-    groups += [("algo", hyperparameters(name)) for name in names("algorithm")]
+    groups += [("algo", get_hyperparameter_class(name)) for name in list_built_in_names("algorithm")]
     return {f.name for f in fields(Run)} | {f"{g}.{f.name}" for g, cls in groups for f in fields(cls)}
 
 
@@ -463,7 +463,7 @@ def test_generated_pages_are_current() -> None:
         assert page.read_text(encoding="utf-8") == text, f"{page.name} is out of date: run `python docs/build.py`"
 
 
-@pytest.mark.parametrize("algorithm", names("algorithm"))
+@pytest.mark.parametrize("algorithm", list_built_in_names("algorithm"))
 def test_algorithm_pages_have_the_same_sections(algorithm: str) -> None:
     headings = re.findall(r"^## (.*)$", prose(f"docs/algorithms/{algorithm}.md"), re.M)
     assert headings == ["Supported spaces", "Example", "Results", "Hyperparameters"]

@@ -14,7 +14,7 @@ from gymnasium import spaces
 import slipstream as ss
 from slipstream.config.checks import check_run
 from slipstream.config.files import run_from_dict
-from slipstream.config.registry import names
+from slipstream.config.registry import list_built_in_names
 
 PAGE = Path(__file__).parents[2] / "docs/algorithms/index.md"
 HEAD, _, *ROWS = [
@@ -62,7 +62,7 @@ def request(algorithm: str, feature: str) -> tuple[Any, dict[str, Any]]:
 
 
 def test_every_algorithm_has_a_row() -> None:
-    assert sorted(TABLE) == sorted(names("algorithm"))
+    assert sorted(TABLE) == sorted(list_built_in_names("algorithm"))
 
 
 @pytest.mark.parametrize("feature", HEAD[1:])

@@ -15,7 +15,7 @@ import pytest
 import torch
 from store_tools import SAMPLES, Family, Host, make, push_ones, rule_for, rule_store, snapshot, until
 
-from slipstream.config.registry import find_rule, names
+from slipstream.config.registry import find_rule, list_built_in_names
 from slipstream.store import recording, running_stats
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import STALENESS_BINS, Counter, Phase
@@ -23,7 +23,9 @@ from slipstream.store.layout import Slot, Snapshot, Word
 from slipstream.store.optimizer import SharedOptimizer, get_state_layout
 from slipstream.store.parameters import Store
 
-RULES = [r for r in names("update") if not find_rule(r).replicated]  # those with common weights; see test_gossip.py
+RULES = [
+    r for r in list_built_in_names("update") if not find_rule(r).replicated
+]  # those with common weights; see test_gossip.py
 CONSISTENT = [r for r in RULES if find_rule(r).Rule.consistent]
 RATE = 2.0**-10
 

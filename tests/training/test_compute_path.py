@@ -179,7 +179,7 @@ def test_auto_precision_follows_the_density_of_the_images(
         )
 
     for module in (machine, checks):
-        monkeypatch.setattr(module, "native_bfloat16", lambda: ("avx512_bf16",))
+        monkeypatch.setattr(module, "detect_native_bfloat16", lambda: ("avx512_bf16",))
     ss.train(
         images, run=tmp_path / "r", options=ss.Run(precision="auto"), **SMALL | {"total_steps": 20, "net": {}} | options
     )

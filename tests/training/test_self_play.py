@@ -32,7 +32,7 @@ from slipstream.training.self_play.opponents import (
     Opponents,
     prioritize_opponents,
 )
-from slipstream.training.self_play.pool import DECAY_GAMES, PRIOR_DRAWS, SCALE, Pool, Tally, list_files, score_of
+from slipstream.training.self_play.pool import DECAY_GAMES, PRIOR_DRAWS, SCALE, Pool, Tally, list_files, result_to_score
 
 pytest.importorskip("pyspiel")
 TTT = "openspiel:tic_tac_toe"
@@ -393,7 +393,7 @@ def test_ratings_by_hand(tmp_path):
 
 
 def test_scores():
-    assert [score_of(r) for r in (3.0, 0.0, -0.5)] == [1.0, 0.5, 0.0]
+    assert [result_to_score(r) for r in (3.0, 0.0, -0.5)] == [1.0, 0.5, 0.0]
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ def into_minibatches(
     rng: np.random.Generator,
     beyond_magnet: Array | None = None,
 ) -> dict[str, Array]:
-    """The rollout with the arrays in `estimates`, and the order of its minibatches.
+    """Bundle the rollout with the arrays in `estimates`, and draw the order of its minibatches.
 
     `beyond_magnet` is log pi(a|s) - log magnet(a|s); see `add_magnet_penalty`.
     """
@@ -71,7 +71,7 @@ def into_minibatches(
 
 
 def add_magnet_penalty(hyper: Hyperparameters, data: dict[str, Array], unit: float = 1.0) -> Array:
-    """The advantages with the magnet's penalty, in the `unit` by which the loss divides them.
+    """Add the magnet's penalty to the advantages, in the `unit` by which the loss divides them.
 
     The gradient of KL(pi || magnet) is the policy gradient with log pi(a|s) - log magnet(a|s) as the advantage.
     """

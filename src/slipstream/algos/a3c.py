@@ -103,7 +103,7 @@ class Hyperparameters:
 def loss(
     hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int
 ) -> tuple[Tensor, Terms]:
-    """The loss of one rollout, and its terms for the metrics.
+    """Compute the loss of one rollout, and its terms for the metrics.
 
     -log pi(a|s) A - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Mnih et al. 2016, alg. S3,
     with A and R by GAE).

@@ -137,7 +137,7 @@ def loss(
     horizon: int,
     target: Policy,
 ) -> tuple[Tensor, Terms]:
-    """The loss of one batch and its metrics; stores the TD errors in the batch.
+    """Compute the loss of one batch and its metrics, and store the TD errors in the batch.
 
     L = mean of w h(Q(s, a) - y), with h the Huber loss or half the square, and y = R + discount * Q'(s', argmax_a Q(s',
     a)) for the target network Q'. Without `double`, y uses max_a Q'(s', a) (Mnih et al. 2015; van Hasselt et al. 2016).

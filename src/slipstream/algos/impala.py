@@ -105,7 +105,7 @@ class Hyperparameters:
 def loss(
     hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int
 ) -> tuple[Tensor, Terms]:
-    """The loss of one batch of rollouts, and its terms for the metrics.
+    """Compute the loss of one batch of rollouts, and its terms for the metrics.
 
     -rho log pi(a|s) A - beta H(pi) + c_v (v - V)^2 / 2, the mean over valid rows, with v, rho and A by V-trace
     (Espeholt et al. 2018, sec. 4.2).

@@ -108,7 +108,7 @@ def explore(
 def loss(
     hyper: Hyperparameters, policy: Policy, rollout: RolloutTensors, steps: int, horizon: int, target: Policy
 ) -> tuple[Tensor, Terms]:
-    """The loss of one rollout, and its terms for the metrics.
+    """Compute the loss of one rollout, and its terms for the metrics.
 
     L = mean of (R - Q(s, a))^2 / 2 over valid steps. R is the n-step return to the end of the rollout or episode,
     bootstrapped with the target network (Mnih et al. 2016).

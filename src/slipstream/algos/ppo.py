@@ -172,7 +172,7 @@ def prepare(
 
 
 def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> dict[str, Array]:
-    """Log-probabilities under the behaviour policy and, if that differs, the proximal one, which gave `log_prob`."""
+    """Return the log-probabilities of the behaviour policy, and `log_prob` as the proximal policy's if that differs."""
     if rollout.log_prob is None or hyper.decoupled is None:  # `check_run` sets it where PPO has a learner
         return {"log_prob": log_prob}
     return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
@@ -198,7 +198,7 @@ def log_probs_and_values(policy: Policy, rollout: Rollout) -> tuple[Array, Array
 def loss(
     hyper: Hyperparameters, policy: Policy, batch: dict[str, Tensor], steps: int, horizon: int
 ) -> tuple[Tensor, Terms]:
-    """The loss of one minibatch, and its terms for the metrics.
+    """Compute the loss of one minibatch, and its terms for the metrics.
 
     -w min(rho A, clip(rho, 1 - eps, 1 + eps) A) - beta H(pi) + c_v (R - V)^2 / 2, the mean over valid rows (Schulman
     et al. 2017, eqs. 7 and 9). With the proximal policy p and the behaviour policy mu, rho = pi(a|s) / p(a|s) and
@@ -208,7 +208,7 @@ def loss(
     Args:
         hyper: hyperparameters.
         policy: the network, holding the newest weights pulled.
-        batch: what `minibatch` returned, `[T, M, ...]`.
+        batch: the result of `minibatch`, `[T, M, ...]`.
         steps: global environment steps, for the schedules.
         horizon: steps at which schedules end.
     """

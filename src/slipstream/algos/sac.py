@@ -170,7 +170,7 @@ def explore(
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic
 ) -> tuple[Tensor, Terms]:
-    """The loss of one batch and its metrics; stores the TD errors in the batch.
+    """Compute the loss of one batch and its metrics, and store the TD errors in the batch.
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount (min_j Q'_j(s', a') - alpha log pi(a'|s'))
     with a' sampled from the policy, Q' the target networks (eq. 5 to 7).

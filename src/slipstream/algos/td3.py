@@ -135,7 +135,7 @@ def target_update(hyper: Hyperparameters, since: int) -> float:
 def loss(
     hyper: Hyperparameters, policy: ActorCritic, batch: BatchTensors, steps: int, horizon: int, target: ActorCritic
 ) -> tuple[Tensor, Terms]:
-    """The loss of one batch and its metrics; stores the TD errors in the batch.
+    """Compute the loss of one batch and its metrics, and store the TD errors in the batch.
 
     Critics: mean of w (Q_i(s, a) - y)^2 / 2, summed over i, y = R + discount min_j Q'_j(s', a'), a' the target policy's
     action with clipped noise (algorithm 1). The actor loss is -Q_1(s, pi(s)) at every second update. In between its

@@ -138,7 +138,7 @@ def loss(
     horizon: int,
     target: ActorCritic,
 ) -> tuple[Tensor, Terms]:
-    """The loss of one batch and its metrics; stores the TD errors in the batch.
+    """Compute the loss of one batch and its metrics, and store the TD errors in the batch.
 
     Critics: the cross-entropy with the distribution of R + discount (z - alpha log pi(a'|s')), where the atoms z have
     the probabilities of the target critic whose mean is lowest. Policy and temperature: as in SAC.
@@ -187,7 +187,7 @@ def loss(
 
 
 def projected(returns: Tensor, probabilities: Tensor, support: float) -> Tensor:
-    """A distribution `[N, atoms]` on the atoms: each return's probability is split between its two neighbours."""
+    """Project a distribution `[N, atoms]` onto the support, splitting each probability between two neighbours."""
     import torch
 
     last = returns.shape[-1] - 1

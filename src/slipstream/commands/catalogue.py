@@ -15,7 +15,7 @@ from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
 from slipstream.config.machine import is_installed
 from slipstream.config.presets import find_preset
-from slipstream.config.registry import KINDS, find_algorithm, is_path, list_entry_points, names
+from slipstream.config.registry import KINDS, find_algorithm, is_path, list_built_in_names, list_entry_points
 from slipstream.config.values import Json
 
 NEEDS = {  # module of an entry point -> (package it imports, extra or None)
@@ -79,7 +79,7 @@ def list_components() -> dict[str, dict[str, str]]:
     """Algorithms, rules, samplers and compressions, each with the first line of its documentation."""
     by_kind: dict[str, dict[str, str]] = {}
     for option, kind in KINDS.items():
-        ours = {name: _read_summary_line(kind.folder / f"{name}.py") for name in names(option)}
+        ours = {name: _read_summary_line(kind.folder / f"{name}.py") for name in list_built_in_names(option)}
         others = {name: _describe_entry_point(module) for name, module in list_entry_points(option).items()}
         by_kind[kind.what] = ours | others
     return by_kind

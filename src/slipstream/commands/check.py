@@ -28,7 +28,7 @@ from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.random_play import RandomPlay
 from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
-from slipstream.training.assembly.environment import make_environment, request
+from slipstream.training.assembly.environment import build_request, make_environment
 from slipstream.training.session import probe
 from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.precision import decide_precision
@@ -320,7 +320,7 @@ def _run_gymnasium_checker(run: Run, objects: UserObjects) -> Iterator[Problem]:
     """Collect the errors and warnings of Gymnasium's `check_env`, without rendering or opening a second copy."""
     from gymnasium.utils.env_checker import check_env as gymnasium_check
 
-    asked = request(run, objects, 1, derive_seeds(run, Role.EVALUATION, 7))
+    asked = build_request(run, objects, 1, derive_seeds(run, Role.EVALUATION, 7))
     rows = registry.make_single(asked)
     assert isinstance(rows, Copies)
     env = rows.envs[0]

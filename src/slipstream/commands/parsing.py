@@ -56,9 +56,10 @@ def _answer_help(cls: type, arguments: list[str], prog: str) -> None:
         if tyro.conf.Positional in marks:
             usage.append(head := settings.get("metavar") or name.upper())
         else:
-            head = ", ".join([f"--{name}", *(settings.get("aliases") or ())])
+            flags = [f"--{name}", *(settings.get("aliases") or ())]
+            head = ", ".join(flags)
             if plain[field.name] is bool:
-                head += f", --no-{name}"
+                head += "".join(f", --no-{flag[2:]}" for flag in flags if flag.startswith("--"))
             else:
                 head += f" {settings.get('metavar') or describe_type(plain[field.name])}"
         if field.default and field.default is not dataclasses.MISSING:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from slipstream.commands.parsing import format_entry
-from slipstream.config.reference import Option, groups
+from slipstream.config.reference import Option, group_options
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run
 from slipstream.config.values import ALIASES
@@ -42,7 +42,7 @@ def format_help(run: Run, prog: str, group: str | None) -> str:
     Raises:
         ConfigError: there is no such group.
     """
-    by_group = groups(run)
+    by_group = group_options(run)
     if group is None:
         return COMMON.format(usage=prog if prog.endswith("RUN") else f"{prog} ENV", groups=", ".join(by_group))
     if group != "all" and group not in by_group:

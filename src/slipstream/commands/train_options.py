@@ -18,7 +18,7 @@ from slipstream.commands.train_help import format_help
 from slipstream.config import hints
 from slipstream.config.arguments import to_stored_form
 from slipstream.config.facts import Access
-from slipstream.config.registry import hyperparameters, names
+from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import read_request
 from slipstream.config.resolver import draft_run
 from slipstream.config.run import Run
@@ -151,7 +151,11 @@ def _negate(flag: str) -> str:
 def _list_boolean_flags() -> set[str]:
     """List every boolean option by its name on the command line, also those of all built-in algorithms."""
     kinds = [*list_option_types(Run).items(), *((name, type(value)) for name, value in OF_THE_COMMAND.items())]
-    kinds += [pair for name in names("algorithm") for pair in list_option_types(hyperparameters(name), "algo.").items()]
+    kinds += [
+        pair
+        for name in list_built_in_names("algorithm")
+        for pair in list_option_types(get_hyperparameter_class(name), "algo.").items()
+    ]
     return {f"--{name}" for name, kind in kinds if kind in BOOLEANS}
 
 

@@ -154,7 +154,7 @@ class ActorCriticDerivative:
 
     def __init__(self, policy: ActorCritic, learns: bool = True, layers: type[Layers] = Layers) -> None:
         """`policy` has been flattened, so that its gradients are there; one that does not learn needs less memory."""
-        self.policy, self.inputs, activation = policy, policy.torso.numpy_inputs, policy.net.activation
+        self.policy, self.inputs, activation = policy, policy.torso.prepare_numpy_inputs, policy.net.activation
         linear: list[Any] = [*cast(Any, policy.torso).layers, policy.pi]
         self.actor = layers(
             [layer.weight.detach().t() for layer in linear],

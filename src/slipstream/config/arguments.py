@@ -57,7 +57,7 @@ class External:
 
 
 def encode(value: Any, arrays: Arrays | None = None) -> Any:
-    """A value as plain data. With `arrays`, NumPy arrays are put there and only named.
+    """Encode a value as plain data. With `arrays`, NumPy arrays are stored there and referred to by name.
 
     Raises:
         Unstorable: it is, or holds, an object of another type. Subclasses count as other types.
@@ -113,7 +113,7 @@ def _encode_array(value: Array, arrays: Arrays | None) -> Json:
 
 
 def _encode_table(value: Any, arrays: Arrays | None, pandas: Any) -> Json:
-    """A DataFrame, a Series or a Timestamp; only if it comes back equal, with its dtypes."""
+    """Encode a DataFrame, a Series or a Timestamp, provided that it decodes to an equal value with its dtypes."""
     if isinstance(value, pandas.Timestamp):
         return {TYPE: "timestamp", "column": _encode_column(pandas.DatetimeIndex([value]), arrays, pandas)}
     frame = isinstance(value, pandas.DataFrame)
@@ -156,7 +156,7 @@ def _encode_column(column: Any, arrays: Arrays | None, pandas: Any) -> Json:
 
 
 def decode(data: object, arrays: Arrays | None = None) -> Any:
-    """The value that `encode` was given; anything that is no plain data stays as it is.
+    """Decode the result of `encode`. Anything that is not plain data stays unchanged.
 
     Raises:
         ConfigError: a `$type` that is unknown or incomplete, or a table where pandas is not installed.
@@ -186,7 +186,7 @@ def _count_array_bytes(data: object, arrays: Arrays) -> int:
 
 
 def _require_list(data: object, arrays: Arrays | None = None) -> list[Any]:
-    """A decoded list; a range in its place could be of any length."""
+    """Decode a list, and reject a range in its place, which could have any length."""
     if type(data) is not list:
         raise ValueError(f"{abbreviate_value(data)} is not a list")
     return [_decode(item, arrays) for item in data]
@@ -260,12 +260,12 @@ def _from_table(kind: str, data: dict[str, Any], arrays: Arrays | None) -> Any:
 
 
 def to_stored_form(kwargs: dict[str, Any]) -> Json:
-    """Arguments as a configuration holds them; one that does not fit is only named."""
+    """Convert arguments for the configuration; a large or unstorable one is replaced by a reference."""
     return {name: encode(_inline_or_reference(f"env_kwargs.{name}", value)) for name, value in kwargs.items()}
 
 
 def _inline_or_reference(name: str, value: object) -> Any:
-    """The value itself where it is small and can be written, else its `External`."""
+    """Return a small, storable value itself, and an `External` for any other."""
     with suppress(Unstorable, RecursionError):
         plain = encode(value)
         if len(text := json.dumps(plain)) <= MAX_INLINE_CHARACTERS or TYPE not in text:
@@ -276,15 +276,15 @@ def _inline_or_reference(name: str, value: object) -> Any:
         return External(type(value).__name__, name, False)
 
 
-def separate(kwargs: dict[str, Any], outside: dict[str, Any], option: str) -> Json:
-    """Arguments with an `External` for each that stays outside the configuration; its value goes to `outside`."""
+def separate_arguments(kwargs: dict[str, Any], outside: dict[str, Any], option: str) -> Json:
+    """Move large and unstorable arguments to `outside`, and put an `External` in the place of each."""
     made = {name: _inline_or_reference(f"{option}.{name}", value) for name, value in kwargs.items()}
     outside.update({v.key: kwargs[name] for name, v in made.items() if v is not kwargs[name]})
     return made
 
 
 def join_arguments(kwargs: dict[str, Any], outside: dict[str, Any]) -> Json:
-    """The reverse of `separate`.
+    """Replace each `External` among the arguments by its value from `outside`.
 
     Raises:
         ConfigError: an argument is not at hand; says how to give it.
@@ -312,7 +312,7 @@ def _pack_npz(value: object) -> bytes:
     return data.getvalue()
 
 
-def files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> dict[Path, bytes]:
+def list_missing_files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> dict[Path, bytes]:
     """The files that a run's directory still lacks for these arguments."""
     stored = {v.key for v in kwargs.values() if isinstance(v, External) and v.stored and v.key in outside}
     paths = {key: directory / FOLDER / f"{key}.npz" for key in stored}
@@ -320,7 +320,7 @@ def files(kwargs: dict[str, Any], outside: dict[str, Any], directory: Path) -> d
 
 
 def read(directory: Path, kwargs: dict[str, Any]) -> Json:
-    """The values in a run's directory of those arguments that are stored there, by key.
+    """Read the arguments that are stored as files in a run's directory, by key.
 
     Raises:
         ConfigError: a file is damaged.

@@ -44,7 +44,7 @@ class BatchPlan:
         fixed: the reference number is also the most that help.
         sized: the user has set the size of the batch, by the workers together with the shape of their rollouts.
         most_copies: in one worker, where the environment has a limit.
-        agents: of one environment, if that is known.
+        agents: the number of agents in one environment, if that is known.
         light: the network is small, so that one learner keeps up with several actors.
     """
 
@@ -59,7 +59,7 @@ class BatchPlan:
     light: bool = False
 
     def for_cores(self, cores: int) -> Sized:
-        """The run for a machine: with the user's number of workers, or with the most that help."""
+        """Adapt the run to a machine, with the user's number of workers or else the most that help."""
         run = self.run
         asked = run.workers if "workers" in self.given else 0
         if asked == "auto" or run.exclusive or asked < 0 or run.copies < 1 or run.algo.rollout_steps < 1:
@@ -88,7 +88,7 @@ class BatchPlan:
         return made, lines
 
     def for_workers(self, workers: int) -> Run:
-        """The run with this many workers."""
+        """Divide the run's batch among this many workers."""
         run = self._choose_schedule(replace(self.run, workers=workers))
         if self.sized or run.has_replay:
             pass
@@ -144,7 +144,7 @@ class BatchPlan:
         return run.device != "cpu" and run.processes.has_learner
 
     def _count_min_workers(self) -> int:
-        """Workers share a core where the user's options leave no other way to keep the updates."""
+        """Count the fewest workers that keep the planned updates under the user's options, even on fewer cores."""
         return 1 if self._keeps_updates(self.for_workers(1)) else self.workers
 
     def _keeps_updates(self, run: Run) -> bool:
@@ -199,7 +199,7 @@ class BatchPlan:
         return self._set_unstated(run, rollout_steps=max(1, round(steps / run.copies)))
 
     def _split_batch(self, run: Run) -> Run:
-        """A learner's batch as several smaller rollouts, so that the policy lag does not grow with the actors."""
+        """Split a learner's batch into smaller rollouts, so that the policy lag does not grow with the actors."""
         if "split.batch" in self.given or run.split.double_buffer:
             return run
         steps = run.copies * run.algo.rollout_steps
@@ -257,7 +257,7 @@ class BatchPlan:
 
 
 def raise_limits_for_workers(run: Run, given: frozenset[str], agents: int = 1) -> Run:
-    """The run with the limits that are not `given` raised as far as its workers need."""
+    """Raise the limits that the user has not `given` as far as the run's workers need."""
     workers = run.workers if isinstance(run.workers, int) else 1
     if run.has_replay and "replay.capacity" not in given:
         least = run.least_rows * workers * run.copies * agents

@@ -13,9 +13,9 @@ from slipstream.config.registry import (
     find_algorithm,
     find_rule,
     find_sampler,
+    list_built_in_names,
     make_name_absolute,
     make_spec_absolute,
-    names,
     parse_compression,
 )
 from slipstream.config.run import Run
@@ -25,7 +25,7 @@ from slipstream.errors import ConfigError, unknown
 
 
 def _check_rule(run: Run, workers: int | str) -> None:
-    """Options of the update rule: in range, and meant for the rule chosen."""
+    """Check that the update rule's options are in range and belong to the chosen rule."""
     r = run.rule
     r.check()
     if workers != "auto" and run.update_rule.served and r.quorum > int(workers):
@@ -79,7 +79,7 @@ def _check_exploration(run: Run) -> None:
     if run.explore != "ucb":
         return
     if not find_algorithm(run.algorithm).ENSEMBLE:
-        able = ", ".join(name for name in names("algorithm") if find_algorithm(name).ENSEMBLE)
+        able = ", ".join(name for name in list_built_in_names("algorithm") if find_algorithm(name).ENSEMBLE)
         raise ConfigError(
             f"explore: ucb is for algorithms that learn an ensemble of values ({able}), not for {run.algorithm!r}; "
             "all algorithms support counts and rnd"
@@ -105,7 +105,7 @@ def _check_hierarchy(run: Run) -> None:
             raise ConfigError(f"hierarchy.lower: {h.lower} is for a hierarchical agent: give hierarchy.every, too")
         return
     if not find_algorithm(run.algorithm).TURNS:
-        able = ", ".join(name for name in names("algorithm") if find_algorithm(name).TURNS)
+        able = ", ".join(name for name in list_built_in_names("algorithm") if find_algorithm(name).TURNS)
         raise ConfigError(f"hierarchy.every: {h.every} is for {able}, not for {run.algorithm!r}")
     provided = {
         "policies": run.policies != "shared",
@@ -118,7 +118,7 @@ def _check_hierarchy(run: Run) -> None:
 
 
 def _check_evaluation(run: Run) -> None:
-    """Options of evaluations: in range, and given only where there are any."""
+    """Check that the options of evaluation are in range, and given only if the run evaluates."""
     for name, low in (("every", 0), ("episodes", 1), ("patience", 0)):
         if (value := getattr(run, f"evaluate_{name}")) < low:
             raise ConfigError(f"evaluate_{name}: {value} is too small; the minimum is {low}")
@@ -144,7 +144,7 @@ def _check_schedule(run: Run) -> None:
 
 
 def _check_split(run: Run) -> None:
-    """Options of the learner: in range, and meant for an algorithm that has one."""
+    """Check that the learner's options are in range, and that the algorithm has a learner."""
     s = run.split
     s.check()
     if s.schedule is not None:
@@ -284,7 +284,7 @@ def list_unused_options(run: Run, mlp: bool, deviations: bool, images: bool, goa
 
 
 def check_run(run: Run) -> Run:
-    """Every cross-check in one place; returns the run with `workers`, `precision` and `replay.learners` filled in.
+    """Run all cross-checks, and return the run with `workers`, `precision` and `replay.learners` filled in.
 
     Raises:
         ConfigError: names the option, its value and what is allowed.

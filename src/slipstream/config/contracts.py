@@ -25,7 +25,7 @@ class Contract:
 
     @classmethod
     def bind_module(cls, module: object, name: str, where: str) -> Self:
-        """The contract as `module` fulfils it; `where` names it in messages.
+        """Check that a module fulfils the contract, and return its members; `where` names it in messages.
 
         Raises:
             ConfigError: something is missing; names it, with its form.

@@ -152,7 +152,7 @@ def _round_to_power_of_two(value: float, low: int, high: int) -> int:
 
 
 def _derive_normalization(facts: Facts, asked: Options, own_torso: bool) -> Derived:
-    """Running statistics, so that nothing depends on units; not where the user's options are in the raw units."""
+    """Normalize by running statistics, so that units do not matter, unless the user's options are in raw units."""
     if facts.game:
         return _derive_game_units(facts, asked, own_torso)
     in_raw_units = {"reward_scale", "algo.lowest_reward", "algo.highest_reward"} & set(asked)
@@ -179,7 +179,7 @@ def _derive_normalization(facts: Facts, asked: Options, own_torso: bool) -> Deri
 
 
 def _derive_game_units(facts: Facts, asked: Options, own_torso: bool) -> Derived:
-    """Fixed units where possible: statistics would amplify rare features, and move under a pool's opponents."""
+    """Prefer fixed scales in games: statistics would amplify rare features, and drift under a pool's opponents."""
     options: Options = {}
     lines = []
     if facts.largest > 2 and not (facts.bytes or own_torso):
@@ -202,7 +202,7 @@ def _derive_policy_sharing(facts: Facts, asked: Options) -> Derived:
 
 
 def _derive_discount(facts: Facts, asked: Options) -> Derived:
-    """The episodes of random play say nothing of how far consequences reach, so they do not enter."""
+    """Choose the discount without the episode lengths of random play, which say nothing about the horizon."""
     gamma, why = 0.99, "rewards count for about 100 steps; raise it where consequences come later"
     if facts.mixed_strategies:
         gamma, why = 1.0, "a discount would change the game's equilibria"
@@ -210,14 +210,14 @@ def _derive_discount(facts: Facts, asked: Options) -> Derived:
 
 
 def _derive_recurrence(facts: Facts, asked: Options, own_torso: bool) -> Derived:
-    """An LSTM where the environment is partially observable, unless the user has chosen the kind of network."""
+    """Choose an LSTM for a partially observable environment, unless the user has chosen the kind of network."""
     if not facts.hidden or own_torso or {"net.core", "net.critic", "algo.hindsight"} & set(asked):
         return {}, []
     return {"net.core": "lstm"}, [f"an LSTM, as {facts.hidden} in random play; policy.reset() starts an episode"]
 
 
 def _derive_exploration(algorithm: str, facts: Facts, asked: Options) -> Derived:
-    """An exploration bonus where random play finds nothing to prefer."""
+    """Choose an exploration bonus if the rewards of random play are sparse."""
     if facts.sparse is None or facts.goals or "explore" in asked:
         return {}, []
     until = facts.sparse + 1e-4 * abs(facts.sparse)  # sums of the same rewards differ by their rounding
@@ -260,7 +260,7 @@ def _derive_network(algorithm: str, facts: Facts, asked: Options, own_torso: boo
 
 
 def count_reference_workers(asked: Options) -> int:
-    """The workers that a configuration is derived for: the user's if the shape of their rollouts is given too."""
+    """Count the workers to derive a configuration for: the user's, if the rollout shape is given too."""
     workers = asked.get("workers")
     shaped = {"copies", "algo.rollout_steps"} & set(asked)
     return workers if shaped and isinstance(workers, int) and workers > 0 else REFERENCE_WORKERS
@@ -312,7 +312,7 @@ def _derive_ppo(algorithm: str, facts: Facts, asked: Options) -> Derived:
 
 
 def _derive_self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
-    """PPO in a game: many games at once, as a move is cheap, and entropy, or both sides settle on one game."""
+    """Derive PPO for a game: many parallel games, as moves are cheap, and entropy, so that the games stay varied."""
     workers = count_reference_workers(asked)
     copies = max(1, asked.get("copies", _derive_batch_size(asked) // (workers * 30)))
     options, _ = _derive_ppo(algorithm, replace(facts, agents=1), {**asked, "copies": copies, "workers": workers})
@@ -336,7 +336,7 @@ def _derive_self_play(algorithm: str, facts: Facts, asked: Options) -> Derived:
 
 
 def _derive_short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Derived:
-    """A3C, IMPALA and n-step Q-learning: one update for each rollout."""
+    """Derive the options of A3C, IMPALA and n-step Q-learning, which make one update per rollout."""
     if facts.game and algorithm != "nstep_q":
         return {
             "algo.learning_rate": 1e-3,
@@ -353,7 +353,7 @@ def _derive_short_rollouts(algorithm: str, facts: Facts, asked: Options) -> Deri
 
 
 def _derive_off_policy(algorithm: str, facts: Facts, asked: Options) -> Derived:
-    """Fewer updates for each step as the budget grows; rewards are normalized, so they are about 0.1 in size."""
+    """Derive off-policy options: the replay ratio falls as the budget grows, and normalized rewards are about 0.1."""
     budget = _get_step_budget(asked)
     recurrent = asked.get("net.core", "none") != "none"
     her = facts.goals and asked.get("replay.hindsight") != "none" and not recurrent and asked.get("algo.n_step", 1) == 1
@@ -399,7 +399,7 @@ def _derive_dqn(facts: Facts, asked: Options, her: bool) -> Options:
 
 
 def _derive_xqc(budget: int, her: bool) -> Options:
-    """A very small budget has few updates, so each is cheaper and goes further."""
+    """Derive XQC's options. A very small budget has few updates, so it gets smaller networks and larger steps."""
     if budget > VERY_FEW_STEPS:
         return {}
     return {

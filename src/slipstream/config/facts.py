@@ -71,7 +71,7 @@ class Facts:
         unmeasured: why `hidden`, `sparse`, `conflict` or `step_seconds` was not measured, by that name.
         offset, scale: `Run.observation_offset` and `Run.observation_scale`.
         conflict: why two copies cannot be open at once; empty if nothing speaks against it.
-        returns: of the episodes of random play.
+        returns: the episode returns of random play.
         warnings: what went wrong in random play.
         waits: its steps spent most of their time waiting off the CPU.
         most_copies: in one process, where its family has a limit.

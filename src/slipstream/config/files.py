@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.config import arguments, hints, source_files
-from slipstream.config.registry import expand_a2c, hyperparameters, make_name_absolute
+from slipstream.config.registry import expand_a2c, get_hyperparameter_class, make_name_absolute
 from slipstream.config.run import Run
 from slipstream.config.values import (
     KWARGS,
@@ -40,7 +40,7 @@ FORMAT = 4
 
 
 def run_from_dict(values: Json, base: Run | None = None) -> Run:
-    """A run from nested plain values laid over `base` (default: the defaults).
+    """Build a run from nested plain values that override `base`, or the defaults.
 
     Raises:
         ConfigError: an unknown key (with the nearest valid one) or a value of the wrong type.
@@ -51,7 +51,7 @@ def run_from_dict(values: Json, base: Run | None = None) -> Run:
     values |= {name: arguments.decode(values[name]) for name in KWARGS if name in values}
     if isinstance(values.get("algo"), dict):
         values["algo"] = sample_schedules(values["algo"])
-    hyper = hyperparameters(algorithm)
+    hyper = get_hyperparameter_class(algorithm)
     algo = base.algo if type(base.algo) is hyper else hyper()
     base = dataclasses.replace(base, algorithm=algorithm, algo=algo)
     try:
@@ -87,7 +87,7 @@ def sample_schedules(algo: Json) -> Json:
 
 
 def run_to_dict(run: Run) -> Json:
-    """Plain nested values, as YAML and JSON hold them."""
+    """Convert a run to nested plain values for YAML and JSON."""
 
     def to_plain_data(value: object) -> Any:
         if isinstance(value, dict):

@@ -5,7 +5,13 @@ from __future__ import annotations
 import dataclasses
 
 from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS
-from slipstream.config.registry import find_algorithm, find_rule, hyperparameters, names, shorten_name
+from slipstream.config.registry import (
+    find_algorithm,
+    find_rule,
+    get_hyperparameter_class,
+    list_built_in_names,
+    shorten_name,
+)
 from slipstream.config.run import Run
 from slipstream.errors import nearest
 
@@ -72,7 +78,7 @@ def suggest_options(unknown: str, accepted: list[str]) -> list[str]:
 def explain_foreign_option(unknown: str, run: Run) -> str:
     """Say which algorithms have a hyperparameter that the run's lacks; the text is empty for any other name."""
     group, _, leaf = unknown.rpartition(".")
-    owners = [name for name in names("algorithm") if leaf in vars(hyperparameters(name)())]
+    owners = [name for name in list_built_in_names("algorithm") if leaf in vars(get_hyperparameter_class(name)())]
     if group not in ("", "algo") or not owners or leaf in vars(run.algo):
         return ""
     return f" It is a hyperparameter of {', '.join(owners)}, and not of {shorten_name(run.algorithm)}."

@@ -84,7 +84,7 @@ def _list_cgroups() -> set[str]:
 
 
 def _read_cgroup_quotas() -> list[float]:
-    """CPU quotas of these groups."""
+    """Read the CPU quotas of this process's cgroups."""
     quotas = (
         parse_cpu_quota(
             _read(f"/sys/fs/cgroup{group}/cpu.max"),
@@ -97,7 +97,7 @@ def _read_cgroup_quotas() -> list[float]:
 
 
 def _read_cgroup_free_bytes() -> Iterator[int]:
-    """Bytes below the memory limit of each of these groups. Its usage includes the page cache, which is reclaimed."""
+    """Read the bytes left below each cgroup's memory limit. The page cache counts as free, as it is reclaimed."""
     for group in _list_cgroups():
         for folder, limit, usage, prefix in (
             (f"/sys/fs/cgroup{group}", "memory.max", "memory.current", ""),

@@ -43,7 +43,7 @@ class Net:
     """Images in Dict and Tuple observations go through CNNs, and the other entries through the MLP."""
     centre: bool = True
     """The CNN subtracts each channel's mean from an image."""
-    background: bool | None = on_in_new_runs()
+    background: bool | None = on_in_new_runs(documented=True)
     """The CNN subtracts a fixed background, taken from the run's first observations, from every image."""
     hidden: tuple[int, ...] = (64, 64)
     """Widths of the MLP's hidden layers."""
@@ -53,7 +53,7 @@ class Net:
     """Initialize built-in layers orthogonally, rather than uniformly within 1 / sqrt(inputs) as torch does."""
     activation: Literal["tanh", "relu", "silu"] = "tanh"
     """Activation function of the MLP."""
-    sparse: bool | None = on_in_new_runs()
+    sparse: bool | None = on_in_new_runs(documented=True)
     """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
     standardize_rnd: bool | None = on_in_new_runs()
     """RND standardizes its inputs by running statistics of its own, where observations are not normalized."""

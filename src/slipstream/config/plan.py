@@ -39,7 +39,7 @@ class Plan:
 
     Attributes:
         run: the options. `run.processes` is the layout of the processes.
-        origins: of every option, by its dotted name.
+        origins: the source and reason of every option, by its dotted name.
         notes: the choices that the user should read at the start of training.
         layout_notes: the same about the workers and their batch.
         warnings: what is wrong, but does not keep the environment from being trained.

@@ -75,7 +75,7 @@ def read_field_docs(cls: type) -> dict[str, str]:
 
 
 def describe_type(hint: object) -> str:
-    """A type in the words of the command line."""
+    """Describe a type as the command line's help shows it."""
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin is typing.Literal:
         return "|".join(map(str, arguments))
@@ -86,7 +86,7 @@ def describe_type(hint: object) -> str:
     return "YAML" if origin is dict else hint.__name__.upper() if isinstance(hint, type) else "VALUE"
 
 
-def options_in(group: object, prefix: str = "") -> Iterator[Option]:
+def list_options(group: object, prefix: str = "") -> Iterator[Option]:
     """The options of one dataclass, without nested groups, derived state, and switches that only stored runs need."""
     cls: type = type(group)
     hints, texts = typing.get_type_hints(cls), read_field_docs(cls)
@@ -96,13 +96,13 @@ def options_in(group: object, prefix: str = "") -> Iterator[Option]:
             yield Option(prefix + field.name, describe_type(hints[field.name]), value, texts.get(field.name, ""))
 
 
-def groups(run: Run) -> dict[str, tuple[str, list[Option]]]:
+def group_options(run: Run) -> dict[str, tuple[str, list[Option]]]:
     """Each group's title and options."""
     home = {name: group for group, names in GROUPS.items() for name in names}
     by_group = {
-        g: (title, [o for o in options_in(run) if home.get(o.name, "general") == g]) for g, title in TITLES.items()
+        g: (title, [o for o in list_options(run) if home.get(o.name, "general") == g]) for g, title in TITLES.items()
     }
     for name, value in vars(run).items():
         if dataclasses.is_dataclass(value):
-            by_group[name] = read_field_docs(Run)[name], list(options_in(value, f"{name}."))
+            by_group[name] = read_field_docs(Run)[name], list(list_options(value, f"{name}."))
     return by_group

@@ -55,7 +55,7 @@ KINDS = {  # by the option that chooses one
 
 
 def find_algorithm(name: str) -> Algorithm:
-    """The algorithm of a name.
+    """Find an algorithm by its name.
 
     Raises:
         ConfigError: there is none, or it lacks something.
@@ -66,11 +66,11 @@ def find_algorithm(name: str) -> Algorithm:
 
 def get_defaults_name(name: str) -> str:
     """The name under which an algorithm's defaults are looked up; raises as `find_algorithm`."""
-    if name in names("algorithm") or not (original := find_algorithm(name).DEFAULTS_OF):
+    if name in list_built_in_names("algorithm") or not (original := find_algorithm(name).DEFAULTS_OF):
         return name
-    if original not in names("algorithm"):
-        raise ConfigError(str(unknown(f"algorithm: {name}: DEFAULTS_OF", original, names("algorithm"))))
-    theirs, own = ({field.name for field in fields(hyperparameters(each))} for each in (original, name))
+    if original not in list_built_in_names("algorithm"):
+        raise ConfigError(str(unknown(f"algorithm: {name}: DEFAULTS_OF", original, list_built_in_names("algorithm"))))
+    theirs, own = ({field.name for field in fields(get_hyperparameter_class(each))} for each in (original, name))
     return original if theirs <= own else name
 
 
@@ -88,25 +88,25 @@ def expand_a2c(options: Mapping[str, Any]) -> Json:
     return {**options, "algorithm": "a3c", "update": "sync"}
 
 
-def hyperparameters(name: str) -> type:
+def get_hyperparameter_class(name: str) -> type:
     """The dataclass of hyperparameters of an algorithm; raises as `find_algorithm`."""
     return find_algorithm(name).Hyperparameters
 
 
 def find_rule(name: str) -> UpdateRule:
-    """The update rule of a name; raises as `find_algorithm`."""
+    """Find an update rule by its name; raises as `find_algorithm`."""
     rule: UpdateRule = _find_component("update", name)
     return rule
 
 
 def find_sampler(name: str) -> ReplaySampler:
-    """The sampler of a name; raises as `find_algorithm`."""
+    """Find a sampler by its name; raises as `find_algorithm`."""
     sampler: ReplaySampler = _find_component("replay.kind", name)
     return sampler
 
 
 def find_compression(name: str) -> Compression:
-    """The compression of a name, without its options; raises as `find_algorithm`."""
+    """Find a compression by its name, without options; raises as `find_algorithm`."""
     compression: Compression = _find_component("compress", name)
     return compression
 
@@ -125,8 +125,8 @@ def parse_compression(spec: str) -> Callable[..., Any]:
 
 
 @functools.cache
-def names(option: str) -> list[str]:
-    """The built-in names: the files of the package."""
+def list_built_in_names(option: str) -> list[str]:
+    """List the built-in names of a kind of component, which are the files of its package."""
     return sorted(f.stem for f in KINDS[option].folder.glob("*.py") if not f.stem.startswith("_"))
 
 
@@ -143,7 +143,7 @@ def is_path(name: str) -> bool:
 
 
 def make_name_absolute(name: str) -> str:
-    """A name as it is stored: a path becomes absolute, as later commands may run elsewhere."""
+    """Make a name absolute if it is a path, as later commands may run in another directory."""
     return str(Path(name).expanduser().resolve()) if is_path(name) else name
 
 
@@ -190,11 +190,13 @@ def _load_component(option: str, name: str, path: str = "", changed: int = 0) ->
     kind = KINDS[option]
     if path:
         module = import_file(option, path)
-    elif name in names(option):
+    elif name in list_built_in_names(option):
         module = importlib.import_module(f"{kind.room}.{name}")
     else:
         module = _import(option, name, list_entry_points(option).get(name, name))
-    where = f"{option}: {name}" + (f" ({module.__file__})" if name not in names(option) and not path else "")
+    where = f"{option}: {name}" + (
+        f" ({module.__file__})" if name not in list_built_in_names(option) and not path else ""
+    )
     return kind.contract.bind_module(module, name, where)
 
 
@@ -204,7 +206,7 @@ def _import(option: str, name: str, dotted: str) -> ModuleType:
     except (ImportError, ValueError) as e:  # an empty name is a ValueError
         missing = getattr(e, "name", None) or ""
         if dotted.startswith(missing):
-            near = unknown(option, name, [*names(option), *list_entry_points(option)])
+            near = unknown(option, name, [*list_built_in_names(option), *list_entry_points(option)])
             own = f" No module of yours is called {name!r} either." if "." in name else ""
             raise ConfigError(f"{near}{own} Name a custom one by its file, as in ./{KINDS[option].example}") from None
         raise ConfigError(f"{option}: {name} cannot be imported: {e}") from e

@@ -11,7 +11,7 @@ from types import ModuleType
 
 from slipstream.config import arguments as env_arguments
 from slipstream.config.files import read_config, run_from_dict, sample_schedules
-from slipstream.config.registry import expand_a2c, get_import_name, hyperparameters, names
+from slipstream.config.registry import expand_a2c, get_hyperparameter_class, get_import_name, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import KWARGS, Json, coerce, flatten_options, nest_options, replace_aliases
 from slipstream.errors import ConfigError, abbreviate_value
@@ -98,12 +98,12 @@ def _normalize_name(name: object) -> str:
 
 def list_algorithms_with(option: str) -> list[str]:
     """List the built-in algorithms that have a hyperparameter, such as `algo.tau`."""
-    return [name for name in names("algorithm") if not find_foreign_options(name, {option: None})]
+    return [name for name in list_built_in_names("algorithm") if not find_foreign_options(name, {option: None})]
 
 
 def find_foreign_options(algorithm: str, options: Json) -> list[str]:
     """List the hyperparameters among the options that an algorithm does not have."""
-    own = {f"algo.{f.name}" for f in dataclasses.fields(hyperparameters(algorithm))}
+    own = {f"algo.{f.name}" for f in dataclasses.fields(get_hyperparameter_class(algorithm))}
     return [name for name in options if name.startswith("algo.") and name not in own]
 
 

@@ -20,7 +20,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.options import Split
 from slipstream.config.plan import Origin, Plan, Source, list_values
 from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
-from slipstream.config.registry import get_defaults_name, names
+from slipstream.config.registry import get_defaults_name, list_built_in_names
 from slipstream.config.request import Request, find_foreign_options, is_exclusive
 from slipstream.config.run import Run
 from slipstream.config.time_limits import estimate_speed, get_time_limit, shorten_rollouts
@@ -76,7 +76,9 @@ def draft_run(request: Request, access: Access, unparsed: Iterable[str] = ()) ->
     elif is_derived(request, access):
         options = _get_preset_choices(request, access) | options
         needed = options | dict.fromkeys(unparsed)
-        able = (name for name in ("ppo", "a3c", *names("algorithm")) if not find_foreign_options(name, needed))
+        able = (
+            name for name in ("ppo", "a3c", *list_built_in_names("algorithm")) if not find_foreign_options(name, needed)
+        )
         base = run_from_dict({"env": request.env, "algorithm": options.get("algorithm") or next(able, "ppo")})
     else:
         base = run_from_dict(

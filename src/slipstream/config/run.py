@@ -22,7 +22,7 @@ from slipstream.config.options import Rule as Rule
 from slipstream.config.options import Split as Split
 from slipstream.config.options import Watch as Watch
 from slipstream.config.process_layout import ProcessLayout, Topology
-from slipstream.config.registry import find_algorithm, find_rule, hyperparameters
+from slipstream.config.registry import find_algorithm, find_rule, get_hyperparameter_class
 
 EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
 
@@ -356,7 +356,7 @@ class Run(Compatibility):
 
 def _rebuild_run(values: dict[str, Any]) -> Run:
     algo = values["algo"]
-    return Run(**{**values, "algo": None if algo is None else hyperparameters(values["algorithm"])(**algo)})
+    return Run(**{**values, "algo": None if algo is None else get_hyperparameter_class(values["algorithm"])(**algo)})
 
 
 @dataclass(frozen=True)
@@ -376,7 +376,7 @@ class UserObjects:
         env: a factory of environments, or the name of another environment.
         registered: environments that the calling process has registered.
         arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
-        description: of the environment, once it is known.
+        description: the environment's description, once it is known.
         reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
         first_index: `env_index` of the run's first environment.
         stand_in: makes the `StandIn` of an external environment, while its program is training.

@@ -154,7 +154,7 @@ def get_changeable_ranges(run: Run) -> dict[str, Range | Choice]:
 
 
 def parse_range(name: str, value: object) -> Range | Choice:
-    """A range as Python, YAML and people write it.
+    """Parse a search range from a Python value, a YAML value or a text.
 
     Raises:
         ConfigError: it is none, or empty.
@@ -175,5 +175,5 @@ def parse_range(name: str, value: object) -> Range | Choice:
 
 
 def parse_number(text: str) -> int | float:
-    """`10_000` and `1e-3` as numbers."""
+    """Parse numbers such as `10_000` and `1e-3`."""
     return int(text) if re.fullmatch(r"[+-]?[\d_]+", text) else float(text)

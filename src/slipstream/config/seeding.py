@@ -27,5 +27,5 @@ class Role(IntEnum):
 
 
 def derive_seeds(run: Run, role: Role, *more: int) -> np.random.SeedSequence:
-    """The seed of one role (of one worker, of one incarnation)."""
+    """Derive the seed sequence of a role, and optionally of a worker and its incarnation."""
     return np.random.SeedSequence(run.seed, spawn_key=(role, *more))

@@ -82,7 +82,7 @@ def overlay_options(base: Any, values: dict[str, Any], where: str) -> Any:
 
 
 def coerce(value: Any, hint: Any, where: str) -> Any:
-    """`value` as the type `hint`, or an error that names the field, the value and what is allowed."""
+    """Convert `value` to the type `hint`, or raise an error with the field, the value and the allowed values."""
     origin, args = typing.get_origin(hint), typing.get_args(hint)
     if hint is Any:
         return value
@@ -123,7 +123,7 @@ def coerce(value: Any, hint: Any, where: str) -> Any:
 
 
 def nest_options(flat: dict[str, Any]) -> dict[str, Any]:
-    """`{"algo.gamma": 0.9}` or `{"algo": {"gamma": 0.9}}` -> the latter."""
+    """Nest dotted names: `{"algo.gamma": 0.9}` becomes `{"algo": {"gamma": 0.9}}`."""
     out: dict[str, Any] = {}
     for key, value in flat.items():
         *parents, leaf = str(key).split(".")
@@ -142,7 +142,7 @@ def nest_options(flat: dict[str, Any]) -> dict[str, Any]:
 
 
 def flatten_options(values: dict[str, Any], where: str = "") -> dict[str, Any]:
-    """Nested values by their dotted names."""
+    """Flatten nested options to dotted names."""
     out: dict[str, Any] = {}
     for key, value in values.items():
         if isinstance(value, dict) and key not in KWARGS:

@@ -58,7 +58,7 @@ def to_yaml(values: Json) -> str:
 
 
 def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
-    """A YAML file that holds a mapping.
+    """Read a YAML file that holds a mapping.
 
     Raises:
         ConfigError: it cannot be read, is past a limit, or is not YAML; names the line.

@@ -62,7 +62,7 @@ class Collector:
         self.raw_returns: dict[tuple[int, int], float] = {}  # likewise
         T, B, shape = steps, env.copies * env.agents, env.shape
         self.raw = np.zeros((T + 1, B, *shape), env.dtype) if normalizer.obs else None
-        self.stack = stack_of(described, normalizer.obs)
+        self.stack = count_stacked_frames(described, normalizer.obs)
         self.params: Array | None = None  # [T, B, P], what the network said
         self.behaviour, self.as_given = behaviour, raw
         self.log_prob = log_prob or partial(distributions.log_prob, env.head)
@@ -356,6 +356,6 @@ def collect_rollouts(collectors: list[Collector], version: int, stopped: Callabl
     return True
 
 
-def stack_of(env: Description, normalized: bool) -> int:
-    """Frames that an environment stacks in an observation, each to be stored once; 1 where it does not."""
+def count_stacked_frames(env: Description, normalized: bool) -> int:
+    """Count the frames that an environment stacks in an observation, to store each once; 1 without stacking."""
     return 1 if normalized else env.stack

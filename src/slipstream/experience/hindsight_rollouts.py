@@ -19,7 +19,7 @@ class HindsightRollouts:
     """Appends relabelled copies of a rollout's columns."""
 
     def __init__(self, goals: Goals, times: int, scale: float) -> None:
-        """`times` that each column is added; `scale` is that of its rewards."""
+        """Each column is added `times` times with other goals, and `scale` multiplies its rewards."""
         self.goals, self.times, self.scale = goals, times, scale
 
     def __call__(self, rollout: Rollout, rng: np.random.Generator) -> Rollout:

@@ -20,7 +20,7 @@ from slipstream.store.parameters import Store
 
 
 def get_mailbox_shapes(env: Form, rows: int, state: int, dtype: Any) -> Shapes:
-    """The arrays of a question, `obs`, `before` and `starts`, and of its answer, `params` and `after`."""
+    """Return the shapes of a request (`obs`, `before`, `starts`) and of its response (`params`, `after`)."""
     f, outputs = np.dtype(np.float32), env.head.parameters
     return {
         "obs": ((rows, *env.shape), np.dtype(dtype)),
@@ -40,7 +40,7 @@ class Mailbox:
     """Questions of one collector, one at a time, numbered from 1; either end may be opened again at any time."""
 
     def __init__(self, store: Store, actor: int, place: int, arrays: Shapes) -> None:
-        """`place`: which of the actor's collectors."""
+        """`place` is the index of the actor's collector."""
         base = store.questions + actor * store.layout.questions + place * count_mailbox_bytes(arrays)
         self.tally = Tally(store, actor, base, 1, hub=store.layout.workers - 1)
         self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, base + 2 * CACHE_LINE))
@@ -74,7 +74,7 @@ class Mailbox:
     # -- the server's end --------------------------------------------------------------------------
 
     def get_pending_request(self) -> int:
-        """Number of the question that waits for an answer; 0: none."""
+        """Return the number of the request that awaits a response, or 0."""
         number = int(self.tally.head[0])
         if number == self.tally.tail[0]:
             return 0
@@ -101,7 +101,7 @@ class Asking:
     """A collector's policy that uses the inference server, or the local network while the server is down."""
 
     def __init__(self, store: Store, box: Mailbox, snapshot: Snapshot, alone: Forward) -> None:
-        """`alone` computes the network with the weights of `snapshot`."""
+        """`alone` is the actor's own forward function, which uses the weights of `snapshot`."""
         self.store, self.row, self.box, self.snapshot, self.alone = store, store.row, box, snapshot, alone
         self.server = as_memoryview(store.rows[-1])
         self.oldest = -1  # version that has acted since this was set to -1

@@ -117,7 +117,7 @@ class Normalizer:
             np.clip(reward, -CLIP, CLIP, out=reward)
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
-        """Moments of this rollout's observations and discounted returns; `discounted [B]` continues."""
+        """Compute the moments of a rollout's observations and returns; `discounted [B]` carries the returns over."""
         parts = []
         if self.obs and raw is not None:
             # every observation but the last row's, which opens the next rollout
@@ -128,7 +128,7 @@ class Normalizer:
         return np.concatenate(parts) if parts else np.zeros(0)
 
     def adjust_statistics(self, stats: Vector) -> Vector:
-        """Statistics of observations as they are to be used, in place."""
+        """Adjust the observation statistics in place before they are used."""
         rows, mean, squares = stats[0], *np.split(stats[1:], 2)
         if self.alike is not None:
             a, b = self.alike
@@ -142,7 +142,7 @@ class Normalizer:
 def compute_return_moments(
     reward: Array, valid: Array, ended: Array, discounted: Array, gamma: float, peak: bool = False
 ) -> Vector:
-    """Moments of the discounted returns so far in all valid rows `[T, B]`; `discounted [B]` continues.
+    """Compute the moments of the discounted returns in valid rows `[T, B]`; `discounted [B]` carries them over.
 
     `peak`: also those of their fourth powers.
     """
@@ -205,7 +205,7 @@ class Normalizers:
         return [np.concatenate(pair) for pair in zip(obs, reward, strict=True)]
 
     def _group_columns(self, columns: Array) -> list[Array]:
-        """Places among `columns` of those of each network."""
+        """Group the positions in `columns` by the network that they belong to."""
         of = self.network[columns % len(self.network)]
         return [np.flatnonzero(of == g) for g in range(len(self.each))]
 
@@ -228,7 +228,7 @@ class Normalizers:
             reward[:, mine] = part
 
     def gather(self, raw: Array | None, reward: Array, valid: Array, ended: Array, discounted: Array) -> Array:
-        """Moments of this rollout's observations and discounted returns; `discounted [B]` continues."""
+        """Compute the moments of a rollout's observations and returns; `discounted [B]` carries the returns over."""
         of_obs, of_reward = [], []
         for one, mine in zip(self.each, self._group_columns(np.arange(valid.shape[1])), strict=True):
             if self.obs and raw is not None:

@@ -78,11 +78,11 @@ class RolloutRing:
         return self.tally.in_flight > self.tally.depth - rollouts
 
     def get_free_rollout(self, ahead: int = 0) -> Rollout:
-        """Memory of the next rollout, or of the one `ahead` of that; the caller has waited while the ring was full."""
+        """Return the slot of the next rollout, or the one `ahead` of it. The caller has waited for room."""
         return self.slots[(self.tally.next + ahead) % self.tally.depth]
 
     def send(self, rollout: Rollout) -> int:
-        """Publish a rollout that has been collected into `free()`; returns its bytes."""
+        """Publish a rollout that has been collected into `get_free_rollout()`; returns its bytes."""
         number = self.tally.next
         i = number % self.tally.depth
         mine, mask = self.slots[i], self.masks[i]
@@ -114,7 +114,7 @@ class RolloutRing:
         return int(self.numbers[number % self.tally.depth][1])
 
     def receive(self, number: int) -> Rollout:
-        """A rollout that has arrived: views of the ring, which hold until it is acknowledged."""
+        """Return a rollout that has arrived, as views of the ring that stay valid until it is acknowledged."""
         i = number % self.tally.depth
         n = self.numbers[i]
         if n[0] != number:
@@ -165,7 +165,7 @@ class RolloutQueue:
         return Rollout(**cast(Any, made), stack=stack)
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
-        """The next batch; None if `stopped()`, or if all is learned from and no process will send more for now.
+        """Return the next batch, or None if `stopped()` or if the queue is empty and no actor will send more for now.
 
         It is overwritten by the next call.
         """

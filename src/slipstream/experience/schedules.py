@@ -52,7 +52,7 @@ class Independent(RolloutQueue):
         return np.zeros(len(self.rings))
 
     def count_ready(self, version: int) -> int:
-        """A whole batch; less only when every actor has left."""
+        """Count a whole batch once it has arrived, or fewer rollouts after every actor has left."""
         self.poll()
         size = self.run.split.batch
         return 0 if len(self.queue) < size and find_active_senders(self.store).any() else min(size, len(self.queue))
@@ -63,7 +63,7 @@ class Independent(RolloutQueue):
         return bool(control[Word.RESUME] < control[Word.PAUSE])
 
     def take(self, version: int, count: int) -> Rollout:
-        """The batch, with its `weight`."""
+        """Take a batch, and set the `weight` of each actor's steps."""
         batch, recent = super().take(version, count), self.recent
         actors = [actor for actor, _ in self.taken]
         recent *= SPEED_WINDOW * len(recent) / (SPEED_WINDOW * len(recent) + count)

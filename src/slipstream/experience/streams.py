@@ -88,7 +88,7 @@ class Stream:
     # -- as the collector's environment ------------------------------------------------------------
 
     def reset(self) -> tuple[Array, Array | None]:
-        """The first message."""
+        """Return the observation of the episode's first message."""
         return self.latest.obs, self.latest.mask
 
     def send(self, action: Array) -> None:
@@ -96,7 +96,7 @@ class Stream:
         self.action = action
 
     def recv(self) -> Step:
-        """The program's latest message."""
+        """Return the program's latest message as a step."""
         return self.latest
 
 

@@ -59,7 +59,7 @@ class Counts(Exploration):
         return _Selector(sample, self, steps, envs, deferred)
 
     def reward_bonus(self, batch: Drawn) -> Array | None:
-        """The bonus by the present counts."""
+        """Compute a batch's bonus from the current counts."""
         if self.actions.size:
             batch.bonus = self.compute_optimism(self.hash_pairs(batch.flat_next_obs))
             return None

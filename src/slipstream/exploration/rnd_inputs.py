@@ -28,7 +28,7 @@ class InputStatistics:
         self.pulled: Vector = np.zeros(self.size)
 
     def standardize(self, obs: Array) -> tuple[Array, Vector]:
-        """`obs [N, ...]` standardized as float32, and the statistics of this batch, which count already."""
+        """Standardize `obs [N, ...]` to float32 by statistics that include them, and return the batch's moments too."""
         x = self._copy_as_floats(obs)
         batch = compute_moments(x[:: len(x) // MAX_ROWS + 1])
         total = self.pulled.copy()
@@ -42,7 +42,7 @@ class InputStatistics:
         return x if self.parts else x.reshape(obs.shape), batch
 
     def _copy_as_floats(self, obs: Array) -> Array:
-        """A copy, `[N, features]`."""
+        """Copy observations as floats `[N, features]`."""
         if self.parts is None:
             return obs.reshape(len(obs), self.features).astype(np.float32)
         at = 4 * self.parts.numbers

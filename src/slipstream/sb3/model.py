@@ -65,7 +65,7 @@ def _choose_device(name: str) -> Device:
 
 
 class Model:
-    """A subclass is a dataclass of Stable-Baselines3's arguments, which `_options` translates.
+    """A subclass is a dataclass of Stable-Baselines3's arguments, which it translates.
 
     Attributes:
         result: of the last `learn`; its `directory` is a normal run.

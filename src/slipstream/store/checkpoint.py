@@ -133,7 +133,7 @@ def list_checkpoints(directory: Path) -> list[Path]:
 
 
 def index_by_record_length(directory: Path) -> dict[int, Path]:
-    """Checkpoints by the number of entries in the record when they were made."""
+    """Index the checkpoints by the length that the recording had when each was saved."""
     made = {}
     for path in list_checkpoints(directory):
         with suppress(OSError, ValueError, KeyError):  # a damaged one
@@ -142,7 +142,7 @@ def index_by_record_length(directory: Path) -> dict[int, Path]:
 
 
 def get_sort_key(checkpoint: Path) -> tuple[int, int]:
-    """(steps, how often that step had been saved before)."""
+    """Return a checkpoint's steps, and the number of earlier saves at that step."""
     steps, _, again = checkpoint.name.partition(".")
     return int(steps), int(again or 0)
 
@@ -275,7 +275,7 @@ class SavedPolicy:
 
 
 def read_policy(path: Path) -> SavedPolicy:
-    """A policy that is kept alone; a version in a pool has its run's configuration.
+    """Read a policy that is stored without a checkpoint; one from an opponent pool gets its run's configuration.
 
     Raises:
         ConfigError: it is damaged, or of a newer format.
@@ -332,14 +332,14 @@ def read_verdict(loaded: Loaded | SavedPolicy) -> Json:
 
 
 def find_run_directory(path: Path) -> Path:
-    """The run directory of a checkpoint or of a policy that is kept in it; any other path is one itself."""
+    """Find the run directory that contains a checkpoint or a policy; return any other path unchanged."""
     if is_policy(path) or ((path / "state.json").exists() and path.resolve().parent.name == "checkpoints"):
         return path.parents[1] if len(path.parts) > 2 else path.resolve().parents[1]
     return path
 
 
 def load_newest(directory: Path) -> Loaded:
-    """The newest checkpoint that is whole; damaged ones are passed over.
+    """Load the newest intact checkpoint, skipping damaged ones.
 
     Raises:
         ConfigError: there is none.

@@ -28,20 +28,20 @@ class Contribution:
         finite: False where NaN or Inf was met; then it counts steps but changes no weight.
         samples: valid rows of the rollout = environment steps; the weight of the gradient in a mean.
         tick: transaction whose weights it was computed from.
-        version: their version.
+        version: the version of those weights.
         worker: index of the worker.
-        incarnation: how often that worker had been started before.
+        incarnation: the number of that worker's earlier starts.
         rollout: number of the rollout in its incarnation.
         moments: normalizer statistics of the rollout; none where it was counted before, or there are no such.
-        loss: of the rollout; with `norm` it tells a replay at once where it differs.
-        norm: of the gradient before clipping.
+        loss: the loss, by which, with `norm`, a replay detects a difference at once.
+        norm: the gradient's norm before clipping.
         weight: rows the gradient is the mean of, if those are not `samples`.
         read: the weights it was computed from, where the rule asks for them.
         payload: the gradient as it is sent, where it is compressed.
-        taken: where a learner made it: the actors and numbers of the rollouts that it consumes.
-        fingerprint: of the rollout, if it was collected for this gradient; for the record.
-        sources: of a learner: the rollouts used for this gradient, in their order; for the record.
-        stage: what follows for its worker, where workers learn from a joint batch.
+        taken: the actors and numbers of the rollouts that a learner consumes with it.
+        fingerprint: the checksum of a rollout that was collected for this gradient, for the recording.
+        sources: the rollouts that a learner used for this gradient, in their order, for the recording.
+        stage: the worker's next stage, if workers learn from a joint batch.
         sums: statistics that are added to those of the round's other workers, with `Stage.EXCHANGE`; at the end
             of a batch, those of `StepSize`.
     """

@@ -17,7 +17,7 @@ OVERWRITTEN = json.dumps({"omitted": "later infos have overwritten this one befo
 
 
 def encode(info: Json | None) -> bytes:
-    """An info as `write` takes it."""
+    """Encode an episode's `info` for `write`."""
     text = json.dumps(info).encode() if info else b""
     return text if len(text) <= LARGEST else TOO_LARGE
 

@@ -81,18 +81,18 @@ class Layout:
         checksums: True to keep a checksum of the weights with each version (`--check-reads`).
         uplink: rule `server`: messages in the ring of each worker, bytes of a compressed gradient, elements of the
             weights it was computed from (0: not sent). The last row of counters is then the server's.
-        rollouts: where a learner learns, whose the last row then is: rollouts in each actor's ring, bytes of one.
+        rollouts: the slots in each actor's ring and the bytes of one, in a run with a learner (the last row).
         replay: the replay buffer's rows per actor, and its total bytes.
         apart: the replay buffer's file, if not this one.
         questions: bytes of what an actor asks of an inference server, which has a row after that; 0: there is none.
-        pieces: where each parameter begins in the weights, for checksums of each in the record.
+        pieces: the offset of each parameter in the weights, for the recording's checksums.
         replicas: workers that have weights of their own (rule `gossip`), whose mean the slot's weights are.
         resting: the bounds of spans whose weights and optimizer state an update skips if their whole gradient is zero:
             a delayed actor, or agents that are not in the batch.
         decaying: likewise those that weight decay shrinks.
         sums: float64 elements of the statistics that synchronous workers add up in a round.
         kept: slots with the weights after the learner's last batches, for `split.schedule` rounds.
-        networks: where each network begins in the weights, if there are several, which are clipped separately.
+        networks: the offset of each network in the weights, if there are several; they are clipped separately.
         unit_columns: offset and shape `[critics, inputs, outputs]` of the weights whose columns have length 1.
     """
 
@@ -200,7 +200,7 @@ def layout_from_dict(fields: Json) -> Layout:
 
 
 def pad_to_cache_line(n: int) -> int:
-    """`n` bytes, up to whole cache lines."""
+    """Round `n` bytes up to whole cache lines."""
     return -(-n // CACHE_LINE) * CACHE_LINE
 
 
@@ -241,7 +241,7 @@ class Slot:
             self.trained[:], self.source = self.source.trained, None
 
     def replica(self, worker: int) -> NDArray[np.float32]:
-        """The weights of a worker that has its own."""
+        """Return one worker's replica of the weights."""
         size = len(self.weights)
         return self.optimizer["replicas"][worker * size : (worker + 1) * size]
 
@@ -293,7 +293,7 @@ class Snapshot:
 
 
 def as_memoryview(array: Any) -> Any:
-    """An array whose scalars cost less than NumPy's."""
+    """View an array as a memoryview, whose scalar access is faster than NumPy's."""
     return memoryview(array)
 
 

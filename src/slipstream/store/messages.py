@@ -1,6 +1,6 @@
 """The transport of gradients from workers to the parameter server.
 
-A worker's end has `send`, `applied` and `in_flight`; the server's has `arrived`, `receive` and `acknowledge`. Both are
+A worker's end has `send`, `applied` and `in_flight`; the server's has `has_arrived`, `receive`, `acknowledge`. Both are
 a ring buffer in the store's shared memory, and nothing is pickled.
 
 A worker's messages are numbered from 1. The last applied number is stored with the weights (`Slot.applied`), so a
@@ -53,7 +53,7 @@ class ServerEnd(Protocol):
         """Return a message. Its arrays are views that stay valid until it is acknowledged."""
 
     def acknowledge(self, worker: int, number: int) -> None:
-        """Messages of a worker up to this number are in the published weights, or have been dropped."""
+        """Acknowledge a worker's messages up to this number, which have been applied or dropped."""
 
     def wait(self) -> None:
         """Return when something has arrived, and after a few milliseconds anyway."""
@@ -144,7 +144,7 @@ class Ring:
         base = store.uplinks + worker * (2 * CACHE_LINE + self.depth * layout.entry_bytes)
         memory = store.memory
         self.tally = Tally(store, worker, base, self.depth)
-        self.arrived, self.acknowledge = self.tally.has_arrived, self.tally.acknowledge
+        self.has_arrived, self.acknowledge = self.tally.has_arrived, self.tally.acknowledge
         self.heads: list[int] = []  # where each message begins
         self.to_sums = MESSAGE_HEAD + 8 * layout.moments  # bytes from there
         self.moments: list[NDArray[np.float64]] = []
@@ -216,14 +216,14 @@ class Rings:
 
     def has_arrived(self, worker: int, after: int) -> bool:
         """Tell whether message `after + 1` of a worker has arrived."""
-        return self.rings[worker].arrived(after)
+        return self.rings[worker].has_arrived(after)
 
     def receive(self, worker: int, number: int) -> Message:
         """Return a message. Its arrays are views that stay valid until it is acknowledged."""
         return self.rings[worker].receive(number)
 
     def acknowledge(self, worker: int, number: int) -> None:
-        """Messages of a worker up to this number are in the published weights, or have been dropped."""
+        """Acknowledge a worker's messages up to this number, which have been applied or dropped."""
         self.rings[worker].acknowledge(number)
 
     def wait(self) -> None:

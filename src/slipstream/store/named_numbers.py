@@ -70,7 +70,7 @@ class NamedNumbers:
 
 
 def list_names(store: Store) -> list[str]:
-    """The names so far, in the order of their places."""
+    """List the registered metric names in the order of their indices."""
     count = int(store.control[Word.NAMES])
     store.fence()
     raw = store.memory[store.names : store.names + count * NAME_BYTES]

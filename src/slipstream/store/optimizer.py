@@ -91,7 +91,7 @@ class SharedOptimizer:
         max_norm: float | None = None,
         by_kl: step_size.StepSize | None = None,
     ) -> None:
-        """Views of every slot; `moment_sizes` are the parts of a slot's moments, each merged by itself.
+        """Make views of every slot. `moment_sizes` are the parts of a slot's moments, which are merged separately.
 
         `target_update` returns the Polyak coefficient, given the updates since the target's last one; 1 is a hard
         update. `arithmetic` is torch's by default. `max_norm`: the mean gradient is clipped to it (0: only measured);
@@ -124,7 +124,7 @@ class SharedOptimizer:
         return State(arrays, as_memoryview(slot.optimizer["step"][replica : replica + 1]))
 
     def _list_active_spans(self, idle: list[tuple[int, int]]) -> list[slice]:
-        """The weights between the spans that rest."""
+        """List the spans of weights that an update changes, which lie between the resting spans."""
         ends = [0, *(at for span in idle for at in span), self.everything[0].stop]
         return [slice(a, b) for a, b in zip(ends[::2], ends[1::2], strict=True) if a < b]
 
@@ -149,7 +149,7 @@ class SharedOptimizer:
             matrices /= np.sqrt(np.einsum("cio,cio->co", matrices, matrices))[:, None]
 
     def _shrink(self, weights: NDArray[np.float32], awake: list[slice], learning_rate: float) -> None:
-        """Weight decay apart from the gradient, as AdamW's (Loshchilov & Hutter 2019, arXiv 1711.05101)."""
+        """Apply decoupled weight decay, as AdamW does (Loshchilov & Hutter 2019, arXiv 1711.05101)."""
         kept = np.float32(1 - learning_rate * self.weight_decay)
         for first, end in self.decaying:
             if any(part.start <= first < part.stop for part in awake):

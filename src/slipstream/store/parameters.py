@@ -241,7 +241,7 @@ class Store:
             slot.body = as_memoryview(slot.replica(worker))
 
     def progress(self) -> tuple[int, int]:
-        """(version, global environment steps) now."""
+        """Return the current version and the total environment steps."""
         if not self.layout.in_place:
             header = self.current.header
             return int(header[Header.VERSION]), int(header[Header.STEPS])
@@ -284,7 +284,7 @@ class Store:
         self._publish(slot)
 
     def _copy_to_next_slot(self, lazy: bool) -> Slot:
-        """The next slot, with all that the current one holds. Many moments are copied only if it has others."""
+        """Copy the current slot to the next one. Large moments are copied only if they differ."""
         tick, slots = self.tick, self.slots
         slot, now = slots[(tick + 1) % len(slots)], slots[tick % len(slots)]
         if self.layout.moments < LAZY_COPY_MIN_SIZE:
@@ -318,7 +318,7 @@ class Store:
 
         Args:
             slot: the slot about to be published, its header complete.
-            contributions: those that made the tick, in the order they were applied.
+            contributions: the contributions that made the tick, in the order in which they were applied.
             every: versions between checksums of the weights.
         """
         if self.recorder is None:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from slipstream.config.registry import names
+from slipstream.config.registry import list_built_in_names
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
@@ -74,10 +74,10 @@ class PolicyFile:
     """The contents of a policy file.
 
     Attributes:
-        options: those of `OPTIONS`.
+        options: the values of `OPTIONS`.
         weights: by name, in the order of the flat vector.
         moments: the normalization statistics.
-        description: of the environment's spaces; None where the source did not have it.
+        description: the environment's spaces; None if the source did not have them.
         env: the name of the environment that it was trained on.
         env_kwargs: its arguments; None if they cannot be stored.
         custom_torso: the name of the user's torso, if it has one.
@@ -138,7 +138,7 @@ def is_policy_file(path: Path) -> bool:
 
 
 def read(path: Path) -> PolicyFile:
-    """The contents of a file.
+    """Read and validate a policy file.
 
     Raises:
         ConfigError: it is no policy file, is damaged or cut off, or is of a newer format.
@@ -154,7 +154,7 @@ def read(path: Path) -> PolicyFile:
 
 
 def _read_detached(path: Path) -> PolicyFile:
-    """A run's best policy away from its run. It is trusted no more than a policy file."""
+    """Read a run's best policy outside its run, with the same distrust as a policy file."""
     try:
         state, arrays = checkpoint.read_part(path)
         config, weights = state["config"], {FLAT: arrays["weights"]}
@@ -193,7 +193,7 @@ def _find_unsafe_option(options: Json) -> str:
     """Name an option that could refer to code or files; the text is empty if there is none."""
     if others := sorted(set(options) - set(OPTIONS)):
         return f"it sets {others[0]!r}"
-    if options["algorithm"] not in names("algorithm"):
+    if options["algorithm"] not in list_built_in_names("algorithm"):
         return f"the algorithm {options['algorithm']!r} is not built in"
     for group in ("net", "algo", "hierarchy"):  # other spellings are accepted for a name
         if not all(key.islower() and key.isidentifier() for key in options.get(group, {})):

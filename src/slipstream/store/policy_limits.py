@@ -54,7 +54,7 @@ def _sum_counts(counts: Any) -> int:
 
 
 def _count_features(space: Json, byte: float = 1.0) -> int:
-    """The numbers of an encoded element of a space; each of dtype uint8 counts as `byte`."""
+    """Count the features of an encoded element of a space; each of dtype uint8 counts as `byte`."""
     total = 0
     for leaf in _list_leaves(space):
         dtype = leaf.get("dtype", "int64")
@@ -103,7 +103,7 @@ def _count_outputs(head: Json) -> int:
 
 
 def _estimate_weight_count(options: Json, features: int, images: list[list[int]], outputs: int) -> int:
-    """About the number of a network's weights; `images` are the shapes of the inputs that may go through a CNN."""
+    """Estimate a network's number of weights; `images` are the shapes of the inputs that may pass a CNN."""
     net, algo = options.get("net", {}), options.get("algo", {})
     torso, total = net.get("torso", "auto"), 0
     if torso is None:  # the user's own decides what the input costs

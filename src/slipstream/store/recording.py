@@ -56,7 +56,7 @@ class Kind(IntEnum):
 
 
 def read_source(e: np.void) -> Source:
-    """The rollout that an entry of kind TAKEN tells of."""
+    """Read the identity of the rollout from an entry of kind TAKEN."""
     return Source(*(int(e[n]) for n in ("worker", "incarnation", "rollout", "pulled", "fingerprint", "checksum")))
 
 
@@ -141,7 +141,7 @@ def read(path: str | Path, count: int | None = None) -> NDArray[np.void]:
 
 
 def to_strict_json(value: object) -> Any:
-    """Values as strict JSON has them: numbers that are not finite are texts."""
+    """Convert values to strict JSON, in which non-finite numbers become strings."""
     if isinstance(value, dict):
         return {k: to_strict_json(v) for k, v in value.items()}
     if isinstance(value, list | tuple):

@@ -21,7 +21,7 @@ class StepSize:
     desired: float
 
     def factor(self, slot: Slot) -> float:
-        """The factor of a slot's next update."""
+        """Return the learning-rate factor for a slot's next update."""
         return float((slot.source or slot).optimizer[STATE][0]) or 1.0
 
     def after(self, factor: float, contributions: Sequence[Contribution]) -> float:

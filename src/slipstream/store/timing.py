@@ -77,7 +77,7 @@ class Spans:
     """Books the time of one worker."""
 
     def __init__(self, row: memoryview[float] | NDArray[np.float64]) -> None:
-        """`row`: its counters, seconds among them."""
+        """`row` has the worker's counters, to which the spans add their seconds."""
         self.row = row
         self.ring: Ring | None = None
 
@@ -103,7 +103,7 @@ class Spans:
 
 
 def read(file: Path) -> tuple[NDArray[np.void], int]:
-    """The spans in a file, oldest first by their ends, and how many are lost; its writer may be at work, or dead."""
+    """Read a file's spans in the order of their ends, and the number lost. Its writer may be running or dead."""
     with file.open("rb") as f:
         head = f.read(HEADER)
         whole = int.from_bytes(head[8:16], "little") if head[:8] == MAGIC else 0

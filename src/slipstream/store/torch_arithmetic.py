@@ -24,7 +24,7 @@ class TorchArithmetic:
     fused = False
 
     def __init__(self, kind: str, epsilon: float, decay: float, flush: bool) -> None:
-        """`flush`: denormal numbers to zero; the moments of dead units decay to them, and they are very slow."""
+        """`flush` sets denormal numbers to zero: the moments of dead units decay to them, and they are very slow."""
         self.kind, self.epsilon, self.decay, self.flush = kind, epsilon, decay, flush
         self.scratch, self.count = np.empty(BLOCK, np.float32), np.zeros((), np.float32)
         self.counter = torch.from_numpy(self.count)
@@ -38,7 +38,7 @@ class TorchArithmetic:
         return math.sqrt(np.dot(gradient, gradient))
 
     def step(self, gradient: Array, before: list[Array], after: list[Array], count: float, rate: float) -> None:
-        """The optimizer's step number `count`; `after` are the weights, then the moments."""
+        """Take optimizer step number `count`, writing the weights and then the moments to `after`."""
         self.count[()] = count
         self.step_tensors(torch.from_numpy(gradient), [torch.from_numpy(array) for array in after], self.counter, rate)
 

@@ -27,11 +27,11 @@ class Episode:
 
     Attributes:
         total_reward: its undiscounted return, in the environment's units.
-        length: its steps.
+        length: the number of steps.
         steps: environment steps of the whole run when it ended.
         worker: the worker that played it.
-        success: what the environment's `info` reports; None if it reports nothing.
-        info: of its last step, as JSON holds it; multi-agent: by agent.
+        success: the success that the environment's `info` reports, or None.
+        info: the last step's `info` as JSON values; by agent in a multi-agent environment.
     """
 
     total_reward: float

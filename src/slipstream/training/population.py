@@ -90,11 +90,11 @@ class Population:
     # -- members ---------------------------------------------------------------------------------
 
     def _make_rng(self, *what: int) -> np.random.Generator:
-        """Decisions depend on the seed and the scores alone: a resumed population takes the same."""
+        """Make a generator from the seed, so that a resumed population takes the same decisions."""
         return np.random.default_rng([self.base.seed, *what])
 
     def _make_first_member(self, member: int) -> Life:
-        """The first member has the options as given, the others any that may be searched."""
+        """Make a member's first generation: the given options for the first member, and sampled ones for the others."""
         rng, now = self._make_rng(0, member), flatten_options(run_to_dict(self.base))
         options = {n: now[n] if member == 0 else r.draw(rng) for n, r in self.ranges.items()}
         return {"member": member, "life": 0, "parent": None, "from": 0, "steps": 0, "options": options, "scores": []}
@@ -276,7 +276,7 @@ class Population:
 
 
 def _read_slice_result(place: Path, objects: UserObjects) -> tuple[Result, list[Any]]:
-    """The result of a slice that is over: its result, its steps and score."""
+    """Read the result, steps and score of a member's finished training interval."""
     s = json.loads((place / "summary.json").read_text(encoding="utf-8"))
     result = from_summary(s | {"run": str(place)}, objects)
     file = place / SLICE

@@ -107,7 +107,7 @@ class Segments:
 
 
 def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:
-    """A run's options with `settings` over them, checked."""
+    """Apply `settings` to a run's options, and check the result."""
     new = override_env_kwargs(
         separate_large_arguments(run_from_dict(nest_options(settings), old), objects), objects, directory
     )
@@ -134,7 +134,7 @@ def join_cluster(run: Run) -> int:
 
 
 def choose_fastest_workers(with_workers: Callable[[int], Run], objects: UserObjects) -> Run:
-    """The run with as many workers as are fastest here; each count is tried for a moment."""
+    """Try each number of workers briefly, and return the run with the fastest."""
 
     def train(run: Run, directory: Path) -> Result:
         directory.mkdir()

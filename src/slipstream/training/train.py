@@ -159,7 +159,7 @@ def begin(
     callbacks: Callbacks,
     preset: bool = True,
 ) -> Pending:
-    """The session of a new run, as `train` is asked for it; nothing is trained yet."""
+    """Set up the session of a new run from the arguments of `train`, without training yet."""
     segments = Segments(show, launcher, callbacks)  # a limit of time counts from here
     request, objects = make_request(env, torso, settings, options, preset)
     return open_run(make_plan(request, objects, launcher), objects, run, segments)
@@ -242,7 +242,7 @@ def reopen(
     settings: Json,
     segments: Segments,
 ) -> Pending:
-    """The next segment of a stored run, as `resume` is asked for it; nothing is trained yet."""
+    """Set up the next segment of a stored run from the arguments of `resume`, without training yet."""
     directory = Path(run)
     if directory.is_file() or (directory / "state.json").exists():
         home = checkpoint.find_run_directory(directory)

@@ -60,12 +60,12 @@ def _compute_magnet_log_ratio(magnet: CompiledPolicy | None, rollout: Rollout, l
 
 
 def minibatch(data: Data, part: int) -> Minibatch:
-    """The data, the columns of one minibatch and its `standard`, if any; the kernels read its samples in place."""
+    """Return the data, a minibatch's columns and its `standard`, if any. The kernels read the samples in place."""
     return data, data["order"][part], data["standard"][part, 0] if "standard" in data else None
 
 
 def cast_to_kernel_types(data: Data) -> Data:
-    """The data with actions and vector observations as the kernels take them."""
+    """Cast actions and vector observations to the dtypes that the kernels take."""
     columns = data["valid"].shape
     floats = {"action": data["action"].astype(F32, copy=False).reshape(*columns, -1)}
     return data | floats | {"obs": as_inputs(data["obs"], data["valid"].size).reshape(*columns, -1)}
@@ -85,7 +85,7 @@ def differentiate(
 
 
 def _gather_columns(net: CompiledPolicy, array: Array, columns: Array) -> Array:
-    """`array[:, columns]`, where -1 is padding; by a kernel for rows of floats or flags of a feed-forward policy."""
+    """Gather `array[:, columns]`, where -1 is padding. A kernel gathers floats and flags of a feed-forward policy."""
     if array.ndim != 3 or len(array) > 1 or array.dtype not in (F32, bool):
         return array.take(columns, 1, mode="clip")
     out = np.empty((len(columns), array.shape[2]), array.dtype)

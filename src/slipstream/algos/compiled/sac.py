@@ -36,7 +36,7 @@ def differentiate(
 
 
 def gather_transitions(net: CompiledActorCritic, drawn: Batch, rows: Array, like: Batch) -> Batch:
-    """The transitions `rows` of `drawn`, taken by kernels so that this can be recorded; the rest is as in `like`."""
+    """Gather the transitions `rows` of `drawn` by kernel calls, which a burst can repeat. `like` has the rest."""
     gathered = {}
     for name in ("obs", "following", "action", "reward", "discount", "weight"):
         array = vars(drawn)[name]

@@ -19,7 +19,7 @@ from slipstream.envs.multi_agent.rows import strip_mask_space
 from slipstream.envs.random_play import sample_random_actions
 from slipstream.envs.turn_based.game import TurnGame
 from slipstream.errors import ConfigError
-from slipstream.training.assembly.environment import request
+from slipstream.training.assembly.environment import build_request
 from slipstream.training.trained.policy import Policy
 
 
@@ -40,7 +40,7 @@ def make_game(policy: Policy | None, env: str | None) -> TurnGame:
     run, objects = (Run(), UserObjects()) if policy is None else (policy.run, policy.objects)
     if env is not None:
         objects = replace(objects, env=registry.find(env))
-    return registry.make_turn_game(request(run, objects, 1, np.random.SeedSequence(0)))
+    return registry.make_turn_game(build_request(run, objects, 1, np.random.SeedSequence(0)))
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ from slipstream.commands.compare.target import choose_common_target
 from slipstream.commands.parsing import parse_options
 from slipstream.config.checks import check_run
 from slipstream.config.presets import find_preset
-from slipstream.config.registry import find_algorithm, find_rule, names, parse_compression
+from slipstream.config.registry import find_algorithm, find_rule, list_built_in_names, parse_compression
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.envs import registry
@@ -156,8 +156,8 @@ def split_entries(option: str, text: str) -> list[str]:
 def _update(entry: str) -> tuple[str, tuple[tuple[str, str], ...]]:
     """`server:quorum=2` as a name and options in a fixed order."""
     name, _, rest = entry.partition(":")
-    if name not in names("update"):
-        raise unknown("updates", name, names("update"))
+    if name not in list_built_in_names("update"):
+        raise unknown("updates", name, list_built_in_names("update"))
     options = {}
     for piece in rest.split(",") if rest else []:
         key, _, value = piece.partition("=")
@@ -179,8 +179,8 @@ def build_grid(algos: str, updates: str, compressions: str, explore: str = "", b
     ways = split_entries("compress", compressions)
     exploring = split_entries("explore", explore) if explore else [""]
     for name in chosen:
-        if name not in ("a2c", *names("algorithm")):
-            raise unknown("algos", name, ["a2c", *names("algorithm")])
+        if name not in ("a2c", *list_built_in_names("algorithm")):
+            raise unknown("algos", name, ["a2c", *list_built_in_names("algorithm")])
     for way in exploring:
         if way and way not in WAYS:
             raise unknown("explore", way, list(WAYS))

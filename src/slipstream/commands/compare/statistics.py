@@ -86,7 +86,7 @@ class Comparison:
 
     Attributes:
         target: mean return to reach; None if no run has learned anything that could be one.
-        target_given: it was asked for, or the preset's; else it was found by `common_target`.
+        target_given: it was asked for, or the preset's; else it was found by `choose_common_target`.
     """
 
     env: str

@@ -168,7 +168,7 @@ def _read_onnx(path: Path, standalone: Standalone) -> Callable[[Arrays], Arrays]
     import onnxruntime
 
     options: Any = onnxruntime.SessionOptions()
-    options.intra_op_num_threads = 1  # see `one_thread`
+    options.intra_op_num_threads = 1  # see `use_one_thread`
     with explain_read_errors(f"opset: onnxruntime {onnxruntime.__version__} cannot run the file to verify it"):
         session = onnxruntime.InferenceSession(str(path), options, providers=["CPUExecutionProvider"])
     names = [i.name for i in session.get_inputs()]

@@ -77,7 +77,7 @@ def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor
     return x.float() / 255.0 if is_image(space) else x
 
 
-def apart(encoder: Observations, encoded: Array) -> Iterator[Array]:
+def split_encoded_rows(encoder: Observations, encoded: Array) -> Iterator[Array]:
     """Split rows of bytes `[N, size]` into the arrays that `encode` takes."""
     assert encoder.parts is not None
     numbers, first, at = encoder.view_floats(encoded), 0, 4 * encoder.parts.numbers

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.commands.export.standalone import Standalone, apart, list_input_affines
+from slipstream.commands.export.standalone import Standalone, list_input_affines, split_encoded_rows
 from slipstream.commands.export.subjects import Subject
 from slipstream.config.run import UserObjects
 from slipstream.envs.core.spaces import decode_observations, nest_values
@@ -133,7 +133,7 @@ def decode_to_raw_inputs(standalone: Standalone, encoded: Array) -> list[Array]:
     """
     space, types = standalone.space, [i.dtype for i in standalone.inputs]
     encoder = standalone.encoder
-    arrays = decode_observations(space, encoded) if encoder.parts is None else apart(encoder, encoded)
+    arrays = decode_observations(space, encoded) if encoder.parts is None else split_encoded_rows(encoder, encoded)
     if isinstance(space, spaces.Box):
         arrays = iter([encoded.reshape(-1, *space.shape)])
     restored = (p if a is None else p / a[1] + a[0] for p, a in zip(arrays, list_input_affines(encoder), strict=True))

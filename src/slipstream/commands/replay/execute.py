@@ -31,7 +31,7 @@ from slipstream.config.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.envs import description, registry
 from slipstream.errors import ConfigError, RunFailed, quote_shell_word
-from slipstream.experience.replay_buffer.buffer import apart, refill
+from slipstream.experience.replay_buffer.buffer import make_separate_buffer, refill
 from slipstream.nets.kernels import library
 from slipstream.rollout import Source
 from slipstream.store import checkpoint, recording
@@ -351,7 +351,7 @@ class _Replayer:
         self.store = Store(self.segment.path)
         self.store.slots[0].header[Header.STEPS] = run.cloning_steps
         others = run.replay.learners - 1 if run.has_replay else 0
-        self.stores = [self.store, *(apart(self.store, described["memory"]) for _ in range(others))]
+        self.stores = [self.store, *(make_separate_buffer(self.store, described["memory"]) for _ in range(others))]
         states: dict[int, Path] = {}
         if loaded is not None:
             loaded.publish(self.store)

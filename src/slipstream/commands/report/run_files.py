@@ -123,7 +123,7 @@ def _list_callables(directory: Path) -> list[str]:
 
 def is_built_in(option: str, name: object) -> bool:
     """Whether an algorithm or update rule is Slipstream's own. Reports import no other: that would run a run's code."""
-    return name in registry.names(option)
+    return name in registry.list_built_in_names(option)
 
 
 def read_options_without_imports(left: RunFiles) -> Run:

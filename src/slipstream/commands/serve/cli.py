@@ -18,7 +18,7 @@ from slipstream.training.external.options import read_external_request
 from slipstream.training.session import requeue
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import make_directory
-from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trained.loading import load
 
 ABOUT = """Train on simulators that connect over TCP and ask for actions, with the options of `slipstream train`,
@@ -45,7 +45,7 @@ def main(arguments: list[str]) -> Result | None:
         if rest[1:] or a.wait:
             raise ConfigError(f"{[*rest, '--wait'][1]}: is for training, and the policy {rest[0]} does not learn")
         server = Server(Acting(load(rest[0]), a.sample), token)
-        with listen(a.host, a.port, token) as listener, stop_signals() as signals:
+        with listen(a.host, a.port, token) as listener, catch_stop_signals() as signals:
             asyncio.run(server.serve(listener, lambda: False, lambda: bool(signals)))
         return None
     if a.sample:
@@ -65,7 +65,7 @@ def main(arguments: list[str]) -> Result | None:
 
 
 def _train(service: Learning, listener: socket.socket, token: str) -> Result | None:
-    with stop_signals(save=service.save) as signals:
+    with catch_stop_signals(save=service.save) as signals:
         try:
             asyncio.run(Server(service, token).serve(listener, lambda: not service.training, lambda: bool(signals)))
             stopped = service.training

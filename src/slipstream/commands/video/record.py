@@ -24,7 +24,7 @@ from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
 from slipstream.rollout import Array
 from slipstream.system.desktop import has_display
-from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy, get_artifact_path
 
@@ -110,11 +110,15 @@ def record_video(
     drawn = rows if isinstance(rows, Boards) else rows.envs[0]
     play = _Play(policy, rows, deterministic, max_steps)
     if file is None:
-        with closing(rows), stop_signals(_exit_on_second_signal) as stopped:
+        with closing(rows), catch_stop_signals(_exit_on_second_signal) as stopped:
             play.episodes(episodes, _check_shown, stopped)
     else:
         fps = min(fps, encoder.FASTEST_GIF) if file.suffix.lower() == ".gif" else fps
-        with closing(rows), stop_signals(_exit_on_second_signal) as stopped, encoder.open_video(file, fps) as strip:
+        with (
+            closing(rows),
+            catch_stop_signals(_exit_on_second_signal) as stopped,
+            encoder.open_video(file, fps) as strip,
+        ):
             play.episodes(episodes, lambda: strip.add(render.to_rgb_frame(drawn, policy.run.env)), stopped)
     if stopped:
         kept = f"; {file} has the {play.frames:,} frames until then" if file and play.frames else ""

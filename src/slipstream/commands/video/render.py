@@ -11,7 +11,7 @@ from slipstream.envs import gym, registry
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
-from slipstream.training.assembly.environment import fit, request
+from slipstream.training.assembly.environment import adapt_spaces, build_request
 from slipstream.training.trained.policy import Policy, check_spaces
 
 
@@ -21,8 +21,8 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     Raises:
         ConfigError: it does not render so, or what renders is another environment than the policy's.
     """
-    rows, fps = registry.render(request(policy.run, policy.objects, 1, seeds), mode)
-    fit(policy.run, rows)
+    rows, fps = registry.render(build_request(policy.run, policy.objects, 1, seeds), mode)
+    adapt_spaces(policy.run, rows)
     if not policy.description.fits(describe(rows)):
         rows.close()
         raise ConfigError(f"env: {policy.run.env} as it renders has other observations or actions than in training")

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from slipstream.config.registry import find_algorithm, get_defaults_name, names
+from slipstream.config.registry import find_algorithm, get_defaults_name, list_built_in_names
 from slipstream.config.run import Run
 from slipstream.config.values import Json, flatten_options
 from slipstream.config.yaml_files import read_yaml
@@ -51,7 +51,7 @@ def find_derived_preset(env: str) -> Json:
 
 
 def find_preset_for_options(env: str, algorithm: str | None, options: Mapping[str, Any]) -> Json:
-    """The preset that goes with `options` of a run, which are to be laid over it; nested or by dotted names."""
+    """Find the preset that suits a run's `options`, which are nested or have dotted names."""
     provided = flatten_options(dict(options))
     every = provided.get("hierarchy.every")
     name = find_variant(env, provided.get("env_kwargs"))
@@ -80,7 +80,7 @@ def _build_preset(env: str, algorithm: str | None) -> Json:
     if options is None or (options.pop("derived", False) and algorithm not in options):
         return {} if algorithm is None else {**_find_algorithm_preset(algorithm, env), "algorithm": algorithm}
     options.pop("instead", None)
-    others = {name: options.pop(name) for name in names("algorithm") if name in options}
+    others = {name: options.pop(name) for name in list_built_in_names("algorithm") if name in options}
     own = options.get("algorithm", Run.algorithm)
     if algorithm in (None, own):
         return {**options, **merge_options(_find_algorithm_preset(own, env), others.get(own, {}))}
@@ -105,7 +105,7 @@ def _find_algorithm_preset(algorithm: str, env: str) -> Json:
 
 
 def _match_env_id(presets: dict[str, Json], env: str) -> Json | None:
-    """The options of an id, else those of the first pattern it is of."""
+    """Return the preset of an id, or else that of the first pattern that it matches."""
     name = env.split(":")[-1]
     patterns = (preset for pattern, preset in presets.items() if "*" in pattern and fnmatch.fnmatchcase(name, pattern))
     return copy.deepcopy(presets.get(env) or presets.get(name) or next(patterns, None))

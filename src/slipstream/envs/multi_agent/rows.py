@@ -344,7 +344,7 @@ class Agents:
         return self._copy_rows()
 
     def forget(self) -> None:
-        """Begin a new episode for `shown`."""
+        """Begin a new episode for `encode_observations`."""
         for i in range(self.agents):
             self._leave(0, i)
 

@@ -14,7 +14,7 @@ USUAL: Ranges = {"demand": (0.85, 1.1), "speed": (0.85, 1.15), "headway": (1.0, 
 LIMITS: Ranges = {"demand": (0.01, 10), "speed": (0.1, 3), "headway": (0.1, 10), "imperfection": (0, 1)}
 
 
-def ranges(value: object) -> Ranges:
+def parse_ranges(value: object) -> Ranges:
     """The ranges of `true`, `false`, or a mapping from names to a number or to `[low, high]`.
 
     Raises:

@@ -111,7 +111,7 @@ def _check_value(name: str, value: object) -> Any:
     if name == "reward":
         return _parse_reward_weights(value)
     if name == "diversity":
-        return diversities.ranges(value)
+        return diversities.parse_ranges(value)
     if name in RANGES:
         return (int if name == "vehicles" else float)(check_number(name, value, *RANGES[name]))
     if isinstance(getattr(Options, name), bool) and not isinstance(value, bool):

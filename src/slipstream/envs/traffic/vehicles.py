@@ -19,7 +19,7 @@ from slipstream.errors import ConfigError
 from slipstream.rollout import Array
 
 SIGHT_METRES = 100.0  # metres that a driver looks ahead and back
-HORIZON_SECONDS = 30.0  # seconds
+HORIZON_SECONDS = 30.0
 FEATURES = (  # each with what it is divided by; with `lanes` one follows: the lane changes that the route needs
     "speed, of what is allowed",
     "speed allowed (30 m/s)",

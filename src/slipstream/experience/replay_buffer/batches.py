@@ -131,7 +131,7 @@ class Inserter:
         return self.is_blocked or self.memory.is_backlog_full(self.actor)
 
     def get_free_rollout(self, ahead: int = 0) -> Rollout:
-        """Memory of the next rollout."""
+        """Return the memory into which the actor collects its next rollout."""
         return self.rollout
 
     def send(self, rollout: Rollout) -> int:
@@ -206,7 +206,7 @@ class ReplayBatches:
         )
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Drawn | None:
-        """The next batch, which may be empty where there are only steps to count; None if stopped, or all pause."""
+        """Sample the next batch, which is empty if it only counts steps. Return None on a stop or a pause."""
         row = self.row
         while True:
             row[Counter.BEAT] += 1
@@ -343,7 +343,7 @@ class ReplayBatches:
         return self.are_actors_paused() and not self.count_remaining()
 
     def count_remaining(self) -> int:
-        """Environment steps made and not counted, or rollouts without any that are not in the record."""
+        """Count the environment steps that no batch has counted yet, or else the rollouts not yet recorded."""
         if not self.counts:
             return 0
         return int((self.memory.steps - self.counted).sum()) or len(self.new)

@@ -44,13 +44,13 @@ def describe_row(arrays: Shapes, stack: int, mask: int) -> Shapes:
 
 
 def count_buffer_bytes(row: Shapes, actors: int, rows: int, moments: int = 0) -> int:
-    """Bytes of the whole memory; `moments`: elements of the statistics that come with each rollout."""
+    """Count the replay buffer's bytes; `moments` is the size of the statistics that come with each rollout."""
     each = 2 * CACHE_LINE + 8 * (MOMENTS + moments) * count_max_backlog(moments)
     return each * actors + sum(pad_to_cache_line(actors * rows * _count_bytes(*v)) for v in row.values())
 
 
 def count_max_backlog(moments: int) -> int:
-    """Rollouts of an actor that the learner may be behind."""
+    """Count the rollouts of one actor by which the learner may lag."""
     return min(MAX_JOURNAL_ROLLOUTS, max(64, MAX_JOURNAL_BYTES // (8 * (MOMENTS + moments))))
 
 
@@ -160,7 +160,7 @@ class ReplayBuffer:
         self.numbers[actor, 2] = n
 
     def read_journal(self, actor: int, after: int, head: int) -> Array:
-        """The journal `[n, numbers]` of an actor's rollouts after the first `after` that end by row `head`."""
+        """Read the journal `[n, numbers]` of an actor's rollouts, from number `after` up to row `head`."""
         last = int(self.numbers[actor, 2])
         entries = self.journal[actor, np.arange(max(after, last - self.behind) + 1, last + 1) % self.behind]
         return np.asarray(entries[entries[:, HEAD] <= head])
@@ -177,7 +177,7 @@ class ReplayBuffer:
         return np.array_equal((f["flags"][at] & STARTS) > 0, r.starts[0])
 
     def count_expiring_rows(self, steps: int) -> int:
-        """Rows, the oldest first, some frame of which may go while an actor writes `steps` more."""
+        """Count the oldest rows that may lose a frame while an actor writes `steps` more."""
         return steps + 2 * self.stack  # the row after the newest, frames written before others, frames needed
 
     def find_oldest_row(self, head: Any, steps: int) -> Any:
@@ -185,14 +185,14 @@ class ReplayBuffer:
         return np.maximum(head - self.rows + self.count_expiring_rows(steps), 0)
 
     def locate_cells(self, cells: NDArray[np.int64], heads: NDArray[np.int64]) -> tuple[Array, Array, Array]:
-        """(actor, row counted from its first, column) of each cell, when the actors had written `heads` rows."""
+        """Return (actor, absolute row, column) of each cell, at the time when the actors had written `heads` rows."""
         rows, column = np.divmod(cells, self.columns)
         actor, place = np.divmod(rows, self.rows)
         newest = heads[actor] - 1
         return actor, newest - (newest - place) % self.rows, column
 
     def get_cell_index(self, actor: Array | int, row: Array | int, column: Array | int) -> Any:
-        """Number of a cell."""
+        """Return the flat index of a transition's cell."""
         return (actor * self.rows + row % self.rows) * self.columns + column
 
     def gather(
@@ -290,7 +290,7 @@ class ReplayBuffer:
         return True
 
 
-def apart(store: Store, described: Json) -> Store:
+def make_separate_buffer(store: Store, described: Json) -> Store:
     """Return a view of the store with a separate, empty replay buffer of the form `described`."""
     other = copy(store)
     row, _ = read_row_format(described)
@@ -306,7 +306,7 @@ def refill(store: Store, described: Json, saved: dict[str, Array]) -> bool:
 
 
 def open_replay(store: Store, described: Json) -> ReplayBuffer:
-    """The memory of a store, of the form that `describe` gave."""
+    """Open a store's replay buffer, whose format `describe` gave."""
     return ReplayBuffer(store, *read_row_format(described))
 
 
@@ -317,5 +317,5 @@ def read_row_format(described: Json) -> tuple[Shapes, int]:
 
 
 def describe(row: Shapes, stack: int) -> Json:
-    """The form of the memory as JSON holds it."""
+    """Describe the replay buffer's format as JSON values."""
     return {"stack": stack, "row": {name: [list(shape), str(dtype)] for name, (shape, dtype) in row.items()}}

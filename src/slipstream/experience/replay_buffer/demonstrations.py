@@ -42,7 +42,7 @@ class Episodes:
         self.done: dict[str, list[Any]] = {name: [] for name in FIELDS}
 
     def end(self, obs: Array, action: Array, reward: Array, terminated: bool) -> None:
-        """A whole episode."""
+        """Append a whole episode."""
         for name, value in zip(FIELDS, (obs, action, reward, [terminated], [len(reward)]), strict=True):
             self.done[name].append(value)
 
@@ -116,7 +116,7 @@ def _has_same_axes(a: tuple[int, ...], b: tuple[int, ...]) -> bool:
 
 
 def _encode_observations(obs: Array, encoder: Observations, source: str) -> Array:
-    """Logged observations of any dtype, encoded already or as a discrete space has them, as the network's."""
+    """Encode logged observations for the network. They may have any dtype, and be encoded already or discrete."""
     space = encoder.space
     try:
         if _has_same_axes(obs.shape[1:], encoder.shape):
@@ -191,7 +191,7 @@ def read(file: Path) -> dict[str, Array]:
 
 
 def from_minari(name: str, encoder: Observations) -> dict[str, Array]:
-    """A data set that Minari has on this machine.
+    """Load a local Minari dataset.
 
     Raises:
         ConfigError: it has none of this name, or Minari is not installed.
@@ -225,7 +225,7 @@ class Demonstrations(Transform):
     def __init__(
         self, file: Path, decoder: Actions, share: float, steps: int, gamma: float, scale: float, clip: bool = False
     ) -> None:
-        """`share` of a batch are demonstrations; returns are of `steps` steps.
+        """Demonstrations fill the fraction `share` of a batch, with n-step returns of `steps` steps.
 
         Rewards are treated as the collector treats them: with `clip` clipped to [-1, 1], then multiplied by `scale`.
         """

@@ -57,7 +57,7 @@ class Hindsight:
         """Replace some sampled cells, where one kind of transition would be too rare."""
 
     def _find_episode_bounds(self, actor: Array, row: Array, column: Array, cells: Array) -> tuple[Array, Array]:
-        """First and last row of the episode of each cell; the step's own where no more is known."""
+        """Find the first and last row of each cell's episode; an unknown bound is the cell's own row."""
         first = self.first[cells]
         last = self.last[self.memory.get_cell_index(actor, first, column)]
         # the place of an episode's first row may hold another's by now

@@ -28,7 +28,7 @@ class LevelsHindsight(Hindsight):
     def __init__(
         self, memory: ReplayBuffer, goals: Goals, kind: str, share: float, scale: float, gamma: float, level: TwoLevels
     ) -> None:
-        """`goals`: those of the high level's rows."""
+        """`goals` locates the goals in the high level's rows."""
         super().__init__(memory, goals, kind, share, scale, gamma)
         self.every, self.reach = level.every, level.reach
         self.places = memory.flat["obs"][:, goals.parts[REACHED]]  # of the high level's rows: a view, no copy
@@ -69,7 +69,7 @@ class LevelsHindsight(Hindsight):
                 relabel(batch, mine, (actor, row, column - LOWER), first, last, heads, rng)
 
     def _get_achieved(self, actor: Array, row: Array, column: Array) -> Array:
-        """Places `[N, width]`, by the high level's rows."""
+        """Return the achieved goals `[N, width]` from the high level's rows."""
         return np.asarray(self.places[self.memory.get_cell_index(actor, row, column)])
 
     def _relabel_high_level(

@@ -25,7 +25,7 @@ def gather(
     gamma: float,
     weight: Array,
 ) -> Sequences:
-    """The sequences that begin at cells, which hold the first rows of rollouts; returns are up to `steps` steps long.
+    """Gather the sequences that begin at `cells`, the first rows of rollouts, with returns of up to `steps` steps.
 
     A sequence ends where rows are missing between what an actor did before and what it did after: when it was killed,
     or had its environment replaced. (An episode's end is no such place.)

@@ -22,7 +22,7 @@ def places(n: int) -> Positions:
 
 
 def greatest(magnitude: Floats, k: int) -> Positions:
-    """Positions, ascending, of exactly the k greatest of `magnitude` `[n]`; of equals, those that come first.
+    """Find the ascending positions of the k greatest of `magnitude [n]`; ties go to the first.
 
     The threshold guessed from a sample (Lin et al. 2018, section 5) lets about k and three standard deviations of
     the guess pass; among those the exact one is found. A guess too high, about one in a thousand, is replaced by
@@ -70,14 +70,14 @@ def length(n: int, k: int) -> int:
 
 
 def layout(n: int, k: int) -> type[np.uint8] | type[np.uint16] | None:
-    """The cheapest in the worst case: gaps in one byte, gaps in two, or None, a bit for each element."""
+    """Choose the encoding with the smallest worst case: gaps of one or two bytes, or None for a bitmap."""
     if -(-n // 8) == length(n, k):
         return None
     return np.uint8 if k + n // 255 == length(n, k) else np.uint16
 
 
 def write(positions: Positions, n: int) -> Bytes:
-    """Ascending positions below n as bytes.
+    """Encode ascending positions below n as bytes.
 
     A gap is the number of elements passed over. One unit holds up to its greatest value less one; the greatest says
     "as many, and no element yet". At 1 % one byte is enough for 12 gaps of 13.

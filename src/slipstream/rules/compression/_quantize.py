@@ -35,7 +35,7 @@ Norm = Literal["l2", "max"]
 
 
 @contextmanager
-def rows_of(bucket: int) -> Iterator[None]:
+def use_row_buffer(bucket: int) -> Iterator[None]:
     """Tune NumPy for rows of one bucket, so that a block's product with its steps takes 7 us instead of 18.
 
     NumPy copies factors that a row shares into a buffer, element by element, where a row is shorter than that.
@@ -51,7 +51,7 @@ class Quantizer:
     """Sends `bits` bits an element (sign included) and 4 bytes a bucket."""
 
     def __init__(self, bits: int, norm: Norm, bucket: int, size: int, seed: np.random.SeedSequence) -> None:
-        """`bucket`: its elements; a power of 2, so that a block holds whole buckets."""
+        """`bucket` is the number of elements with one scale; it is a power of 2, so a block holds whole buckets."""
         self.bits, self.norm, self.bucket, self.levels = bits, norm, bucket, 2 ** (bits - 1) - 1
         self.capacity = self.length(size)
         self.generator = np.random.PCG64(seed)
@@ -64,7 +64,7 @@ class Quantizer:
 
     def encode(self, gradient: Floats, steps: int) -> Bytes:
         """`length(n)` bytes: the steps of all buckets, then the packed levels."""
-        with rows_of(self.bucket):
+        with use_row_buffer(self.bucket):
             return self._encode(gradient)
 
     def _encode(self, gradient: Floats) -> Bytes:
@@ -87,14 +87,14 @@ class Quantizer:
         return np.concatenate((out[: 4 * buckets], pack(levels[:whole], self.bits)))
 
     def pool(self, n: int) -> Floats:
-        """`[n]` of 2^(bits-1) + r, r uniform on [0, 1)."""
+        """Return `n` offsets 2^(bits-1) + r for stochastic rounding, with r uniform on [0, 1)."""
         out: Floats = self.generator.random_raw(-(-n // 4)).view(np.uint16)[:n].astype(np.float32)
         out *= np.float32(2.0**-16)
         out += np.float32(2 ** (self.bits - 1))
         return out
 
     def step(self, x: Floats) -> NDArray[np.float64]:
-        """The step of each bucket of `x`."""
+        """Compute the quantization step of each bucket of `x`."""
         if self.norm == "max":  # two reads cost less than writing magnitudes, which drives `x` out of the cache
             begins = self.begins[: len(x) // self.bucket]
             norm = np.maximum(np.maximum.reduceat(x, begins), -np.minimum.reduceat(x, begins), dtype=np.float64)
@@ -112,7 +112,7 @@ class Quantizer:
         return np.minimum(norm, MAX, out=norm)
 
     def round(self, x: Floats, step: Floats, noise: Floats, levels: Bytes) -> None:
-        """Levels of `x`, 2^(bits-1) standing for 0, in units of `step` of each bucket."""
+        """Round `x` to levels in units of each bucket's `step`; the level 2^(bits-1) stands for 0."""
         y = self.scaled[: len(x)]
         scale = 1 / step if step.all() else np.divide(1, step, out=np.zeros_like(step), where=step > 0)
         np.multiply(x.reshape(-1, self.bucket), scale[:, None], out=y.reshape(-1, self.bucket))
@@ -120,12 +120,12 @@ class Quantizer:
         np.copyto(levels, y, casting="unsafe")  # never negative: truncation is floor
 
     def decode(self, payload: Bytes, out: Floats) -> None:
-        """Levels times steps."""
+        """Decode a gradient by multiplying its levels by their buckets' steps."""
         n, buckets = len(out), -(-len(out) // self.bucket)
         step = payload[: 4 * buckets].view(np.float32)
         levels, zero = unpack(payload[4 * buckets :], self.bits), np.uint8(2 ** (self.bits - 1))
         full, signed = n // self.bucket * self.bucket, np.empty(min(n, BLOCK), np.uint8)
-        with np.errstate(over="ignore"), rows_of(self.bucket):
+        with np.errstate(over="ignore"), use_row_buffer(self.bucket):
             for start in range(0, full, BLOCK):
                 rows = out[start : min(full, start + BLOCK)].reshape(-1, self.bucket)
                 part = np.subtract(levels[start : start + rows.size], zero, out=signed[: rows.size]).view(np.int8)

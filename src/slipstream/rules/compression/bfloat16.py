@@ -13,7 +13,7 @@ from slipstream.rules.compression.float16 import Cast
 
 
 def parse(argument: str, options: list[str]) -> partial[Cast]:
-    """`bfloat16`.
+    """Parse the spec `bfloat16`, which has no options.
 
     Raises:
         ConfigError: it takes no argument.

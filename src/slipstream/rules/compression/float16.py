@@ -25,7 +25,7 @@ class Cast(Stateless):
         self.greatest = torch.finfo(self.kind).max
 
     def encode(self, gradient: Floats, steps: int) -> Bytes:
-        """2 bytes an element."""
+        """Encode a gradient with 2 bytes per element."""
         sent = np.empty(len(gradient), np.int16)
         values = self.torch.from_numpy(gradient)
         with np.errstate(over="ignore"):
@@ -36,12 +36,12 @@ class Cast(Stateless):
         return sent.view(np.uint8)
 
     def decode(self, payload: Bytes, out: Floats) -> None:
-        """Exact."""
+        """Widen the sent values to float32, which is exact."""
         self.torch.from_numpy(out).copy_(self.torch.from_numpy(payload.view(np.int16)).view(self.kind))
 
 
 def parse(argument: str, options: list[str]) -> partial[Cast]:
-    """`float16`.
+    """Parse the spec `float16`, which has no options.
 
     Raises:
         ConfigError: it takes no argument.

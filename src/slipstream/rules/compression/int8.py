@@ -13,7 +13,7 @@ from slipstream.rules.compression._quantize import Quantizer
 
 
 def parse(argument: str, options: list[str]) -> partial[Quantizer]:
-    """`int8`.
+    """Parse the spec `int8`, which has no options.
 
     Raises:
         ConfigError: it takes no argument.

@@ -14,7 +14,7 @@ class NoCompression(Stateless):
         self.capacity = 4 * size
 
     def encode(self, gradient: Floats, steps: int) -> Bytes:
-        """4 bytes an element."""
+        """Return the gradient's own 4 bytes per element."""
         return gradient.copy().view(np.uint8)
 
     def decode(self, payload: Bytes, out: Floats) -> None:
@@ -23,7 +23,7 @@ class NoCompression(Stateless):
 
 
 def parse(argument: str, options: list[str]) -> type[NoCompression]:
-    """`none`.
+    """Parse the spec `none`, which has no options.
 
     Raises:
         ConfigError: it takes no argument.

@@ -13,7 +13,7 @@ from slipstream.rules.compression._quantize import Quantizer
 
 
 def parse(argument: str, options: list[str]) -> partial[Quantizer]:
-    """`qsgd:BITS`.
+    """Parse the spec `qsgd:BITS`.
 
     Raises:
         ConfigError: not 2 to 8 bits, or options were given.

@@ -87,7 +87,7 @@ class TopK:
         return np.concatenate((head.view(np.uint8), code, sent))
 
     def add(self, gradient: Floats) -> Floats:
-        """The vector to choose from: the residual with the gradient, or the velocity, added."""
+        """Add the gradient, or with momentum the velocity, to the residual, and return the sum."""
         if not self.settings.feedback:
             return gradient
         with np.errstate(over="ignore"):  # sent as the greatest float32
@@ -100,7 +100,7 @@ class TopK:
         return self.residual
 
     def decode(self, payload: Bytes, out: Floats) -> None:
-        """Zeros but for the elements sent."""
+        """Write the sent elements to `out`, and zeros elsewhere."""
         k, size = (int(x) for x in payload[:HEADER_BYTES].view(np.uint32))
         where = positions.read(payload[HEADER_BYTES : HEADER_BYTES + size], len(out), k)
         value = np.empty(k, np.float32)
@@ -113,18 +113,18 @@ class TopK:
         return self.values.save()[0], {"residual": self.residual.copy(), "velocity": self.velocity.copy()}
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Continue."""
+        """Restore the state that `save` returned."""
         self.residual[:], self.velocity[:] = arrays["residual"], arrays["velocity"]
         self.values.restore(values, {})
 
 
 def parse(argument: str, options: list[str]) -> partial[TopK]:
-    """`topk:RATIO`, options in any order.
+    """Parse the spec `topk:RATIO`, with its options in any order.
 
     Raises:
         ConfigError: names what is wrong and what is allowed.
     """
-    parsed: Json = {"ratio": number("topk ratio", argument, 0, 1, "above 0 and at most 1")}
+    parsed: Json = {"ratio": parse_number("topk ratio", argument, 0, 1, "above 0 and at most 1")}
     if parsed["ratio"] == 0:
         raise ConfigError("compress: topk ratio '0' is not above 0 and at most 1, as 'topk:0.01'")
     for option in options:
@@ -141,8 +141,8 @@ def parse(argument: str, options: list[str]) -> partial[TopK]:
     return partial(TopK, settings)
 
 
-def number(what: str, text: str, low: float, high: float, allowed: str) -> float:
-    """A number from a spec."""
+def parse_number(what: str, text: str, low: float, high: float, allowed: str) -> float:
+    """Parse a number of a spec, and check its range."""
     try:
         value = float(text)
     except ValueError:
@@ -152,27 +152,27 @@ def number(what: str, text: str, low: float, high: float, allowed: str) -> float
     return value
 
 
-def feedback(text: str) -> bool:
-    """`yes` or `no`."""
+def parse_feedback(text: str) -> bool:
+    """Parse `yes` or `no` for error feedback."""
     if text not in ("yes", "no"):
         raise unknown("compress: feedback", text, ("yes", "no"))
     return text == "yes"
 
 
-def momentum(text: str) -> float:
+def parse_momentum(text: str) -> float:
     """Parse a momentum in [0, 1)."""
-    return number("momentum", text, 0, 1 - 1e-9, "from 0 to below 1")
+    return parse_number("momentum", text, 0, 1 - 1e-9, "from 0 to below 1")
 
 
-def warmup(text: str) -> int:
-    """Environment steps."""
+def parse_warmup(text: str) -> int:
+    """Parse the length of the warm-up in environment steps."""
     if not text.isdecimal():
         raise ConfigError(f"compress: warmup {text!r} is not a whole number of environment steps, as 'warmup=20000'")
     return int(text)
 
 
-def values(text: str) -> str:
-    """A compressor that is not `topk` again."""
+def parse_value_compressor(text: str) -> str:
+    """Parse the compressor of the sent values, which must not be `topk`."""
     if text.partition(":")[0] in OPTIONS:
         raise ConfigError(f"compress: option {text!r} of topk needs a value, as 'momentum=0.9'")
     if text.partition(":")[0] == "topk":
@@ -181,4 +181,9 @@ def values(text: str) -> str:
     return text
 
 
-READ = {"feedback": feedback, "momentum": momentum, "warmup": warmup, "values": values}
+READ = {
+    "feedback": parse_feedback,
+    "momentum": parse_momentum,
+    "warmup": parse_warmup,
+    "values": parse_value_compressor,
+}

@@ -9,7 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from slipstream.algos.compiled import GRADIENTS
-from slipstream.config.registry import find_algorithm, get_defaults_name, names
+from slipstream.config.registry import find_algorithm, get_defaults_name, list_built_in_names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
 from slipstream.nets.images import CONVOLUTIONS, is_large_image
@@ -24,7 +24,7 @@ def get_kernels(run: Run) -> Library | None:
 
 
 def choose(run: Run, objects: UserObjects, env: Description | None = None) -> Library | str:
-    """The kernels if they compute this run's network, or why torch does. Without `env`, by the options alone."""
+    """Return the kernels if they cover the run, or else the reason for torch. Without `env`, only options count."""
     if file := find_edited_file(run.algorithm):
         return f"{file} has been edited"
     if not run.kernels:
@@ -48,7 +48,7 @@ def covers_original(run: Run) -> bool:
 
 def is_modified(run: Run) -> bool:
     """Whether the run's loss or network is not one that Slipstream ships."""
-    return run.algorithm not in names("algorithm") or bool(find_edited_file(run.algorithm))
+    return run.algorithm not in list_built_in_names("algorithm") or bool(find_edited_file(run.algorithm))
 
 
 def list_patched_functions(run: Run) -> list[str]:
@@ -81,7 +81,8 @@ def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
     net, algorithm = run.net, find_algorithm(run.algorithm)
     by_values = algorithm.explore is not None
     uncovered = {
-        run.algorithm if run.algorithm in names("algorithm") else "a custom algorithm": run.algorithm not in GRADIENTS,
+        run.algorithm if run.algorithm in list_built_in_names("algorithm") else "a custom algorithm": run.algorithm
+        not in GRADIENTS,
         "a custom torso": objects.torso is not None,
         f"net.torso {net.torso}": net.torso not in ("auto", "mlp", *CONVOLUTIONS),
         f"net.core {net.core} with {run.algorithm}": net.core == "attention" or (net.core != "none" and by_values),

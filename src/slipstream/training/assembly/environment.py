@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 Described = Environment | Description
 
 
-def request(
+def build_request(
     run: Run, objects: UserObjects, copies: int, sequence: np.random.SeedSequence, first: int = 0
 ) -> registry.Request:
     """Build the registry's request; `first` is the `env_index` of its first environment."""
@@ -78,14 +78,14 @@ def make_environment(
     first: int = 0,
     outputs: Path | None = None,
 ) -> Environment:
-    """`copies` of the run's environment; `training`: with the run's `time_limit`; `first`: see `request`.
+    """Make `copies` of the run's environment. `training` applies its `time_limit`; for `first`, see `build_request`.
 
     `outputs`: see `registry.Request`.
 
     Raises:
         ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
     """
-    asked = request(run, objects, copies, sequence, first)
+    asked = build_request(run, objects, copies, sequence, first)
     asked = replace(
         asked,
         time_limit=run.time_limit if training else 0,
@@ -109,7 +109,7 @@ def make_environment(
             name = "policies" if run.policies != "shared" else "agent_id" if run.agent_id else "net.critic"
             value = {"policies": run.policies, "agent_id": run.agent_id}.get(name, run.net.critic)
             raise ConfigError(f"{name}: {value} is for multi-agent environments (pettingzoo:...), not for {run.env}")
-        fit(run, made)
+        adapt_spaces(run, made)
     except ConfigError:
         made.close()
         raise
@@ -119,7 +119,7 @@ def make_environment(
 
 
 def list_single_environments(env: Environment) -> list[object]:
-    """The user's objects in a batch, where it is made of single ones."""
+    """List the user's environment objects in a batch, unless it is natively vectorized."""
     return list(env.envs) if isinstance(env, Copies | Agents) else []
 
 
@@ -132,7 +132,7 @@ def seed_worker(
 
 
 def get_description(run: Run, objects: UserObjects) -> Description:
-    """The description that the run was given; without one, an environment is made for a moment."""
+    """Return the run's stored description, or else open an environment briefly to describe it."""
     if objects.description is not None:
         return describe(objects.description)
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))) as env:
@@ -149,7 +149,7 @@ def assign_env_indices(run: Run) -> dict[str, int]:
     return {"learners": learners, "evaluation": evaluation, "video": video, "end": video + bool(run.watch.video_every)}
 
 
-def fit(run: Run, env: Any) -> None:
+def adapt_spaces(run: Run, env: Any) -> None:
     """Adapt an environment's observations and actions to the run's options; raises as `check_bounds`."""
     if run.observation_offset:
         if isinstance(env, Agents) or len(run.observation_offset) != env.encoder.floats:
@@ -172,7 +172,7 @@ def fit(run: Run, env: Any) -> None:
 
 
 def describe_critics(run: Run) -> Critics | None:
-    """The Q-networks of continuous actions, where the algorithm has them."""
+    """Describe the Q-networks for continuous actions, if the algorithm has them."""
     made = find_algorithm(run.algorithm).critics
     return None if made is None else made(run.algo)
 

@@ -12,7 +12,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.envs.description import Description, describe
 from slipstream.errors import ConfigError
-from slipstream.experience.collector import stack_of
+from slipstream.experience.collector import count_stacked_frames
 from slipstream.experience.replay_buffer.hindsight_levels import LOWER
 from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
 from slipstream.exploration.counts import Counts
@@ -41,7 +41,7 @@ def make_exploration(run: Run, source: Described) -> Exploration:
         raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {what}")
     if run.explore == "ucb":
         return UCB(env.head.outputs, run.bonus)
-    width = int(np.prod(env.shape)) // stack_of(env, run.normalize_observations)
+    width = int(np.prod(env.shape)) // count_stacked_frames(env, run.normalize_observations)
     if run.explore == "counts":
         pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS
         actions = env.head.outputs if pairs else 0
@@ -75,7 +75,7 @@ def marks_revisits(run: Run, env: Description) -> bool:
 
 
 def compute_epsilons(run: Run, steps: int, rows: NDArray[np.int64], total: int) -> NDArray[np.float32]:
-    """Epsilon of each of `rows`, out of `total` in the run.
+    """Compute epsilon for the environments `rows`, out of `total` in the run.
 
     A low-level policy acts at random only during the initial random steps. Otherwise noise would free it from walls,
     and the high level would learn to set subgoals behind them.

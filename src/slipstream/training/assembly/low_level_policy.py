@@ -59,7 +59,7 @@ def read(run: Run, directory: Path | None) -> Arrays:
     return by_name | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
 
 
-def put(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source: str) -> None:
+def copy_into_weights(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source: str) -> None:
     """Copy a low-level policy into the flat weights.
 
     Raises:
@@ -78,14 +78,14 @@ def put(level: Arrays, pieces: list[Piece], weights: NDArray[np.float32], source
         piece.view_in(weights)[...] = level[piece.name]
 
 
-def keep(level: Arrays, directory: Path) -> None:
+def save_in_run(level: Arrays, directory: Path) -> None:
     """Save a low-level policy in a run's directory."""
     if not (directory / FILE).exists():
         checkpoint.write_part(directory / FILE, {}, level)
 
 
 def load_moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
-    """The statistics that a run begins with, whose parts have these sizes."""
+    """Build a run's initial statistics, in parts of these sizes, with those of the low level."""
     made, kept = np.zeros(sum(sizes)), level[MOMENTS]
     if len(kept):
         part = made[sizes[0] : sizes[0] + sizes[1]]
@@ -96,7 +96,7 @@ def load_moments(level: Arrays, sizes: tuple[int, ...]) -> NDArray[np.float64]:
     return made
 
 
-def begin(pieces: list[Piece]) -> int:
+def find_offset(pieces: list[Piece]) -> int:
     """Return the offset of the low level, which is the last network, in the flat weights."""
     return next(piece.offset for piece in pieces if _is_lower(piece))
 

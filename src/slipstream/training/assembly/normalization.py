@@ -40,11 +40,11 @@ def uses_hindsight(run: Run) -> bool:
 
 
 def get_moment_sizes(run: Run, env: Described) -> tuple[int, ...]:
-    """Sizes of the parts of a slot's moments: observations, rewards, each of every network."""
+    """Return the sizes of a slot's moments: the observations of every network, then the rewards."""
     return (*get_normalizer_sizes(make_normalizer(run, env)), *make_exploration(run, env).sizes)
 
 
 def get_normalizer_sizes(n: Normalizer | Normalizers) -> tuple[int, ...]:
-    """The first of `get_moment_sizes`, which are the normalizer's."""
+    """Return the sizes of the normalizer's moments, which come first in `get_moment_sizes`."""
     count = len(n.each) if isinstance(n, Normalizers) else 1
     return tuple(s for s in (n.obs_size // count, (n.size - n.obs_size) // count) for _ in range(count) if s)

@@ -14,7 +14,7 @@ from slipstream.envs.description import describe
 from slipstream.envs.wrappers import hierarchy
 from slipstream.errors import ConfigError
 from slipstream.experience import inference_client
-from slipstream.experience.collector import Collector, stack_of
+from slipstream.experience.collector import Collector, count_stacked_frames
 from slipstream.experience.hindsight_rollouts import HindsightRollouts
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer import demonstrations
@@ -42,7 +42,7 @@ RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]
 def get_ring_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Shapes, int]:
     """The arrays of a rollout in an actor's ring, and the frames stacked in an observation."""
     env = describe(source)
-    stack = stack_of(env, run.normalize_observations)
+    stack = count_stacked_frames(env, run.normalize_observations)
     dtype = np.float32 if run.normalize_observations else env.dtype
     behaviour = not run.has_replay
     columns = run.columns * env.agents
@@ -72,7 +72,7 @@ def get_inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes
 
 
 def make_sink(run: Run, store: Store, env: Described, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
-    """An actor's end of its ring, or of the replay buffer."""
+    """Make an actor's end of its rollout ring or of the replay buffer."""
     arrays, stack = get_ring_shapes(run, env, policy)
     if not run.has_replay:
         return RolloutRing(store, actor, arrays, stack)
@@ -83,7 +83,7 @@ def make_sink(run: Run, store: Store, env: Described, policy: AnyNetwork, actor:
 def make_source(
     context: WorkerContext, store: Store, env: Described, policy: AnyNetwork
 ) -> RolloutQueue | ReplayBatches:
-    """The learner's end of all rings, or of the replay buffer."""
+    """Make the learner's end of the rollout rings or of the replay buffer."""
     run, index, incarnation = context.run, context.index, context.incarnation
     rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.ACTIONS, index, incarnation)))
     sizes = get_moment_sizes(run, env)
@@ -129,7 +129,7 @@ def make_rollout_transforms(run: Run, env: Described, normalizer: Normalizer | N
 
 
 def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None:
-    """The HER of the replay buffer, if the run uses it and the environment has goals."""
+    """Make the replay buffer's HER, if the run uses it and the environment has goals."""
     kind = run.replay.hindsight
     if kind == "none":
         return None
@@ -158,7 +158,7 @@ def make_her(run: Run, env: Described, memory: ReplayBuffer) -> Hindsight | None
 
 
 def make_rollout_her(run: Run, env: Described) -> HindsightRollouts | None:
-    """The HER of rollouts, if the algorithm uses it.
+    """Make the HER for on-policy rollouts, if the algorithm uses it.
 
     Raises:
         ConfigError: the environment has none, or an option is incompatible with it.
@@ -199,7 +199,7 @@ def normalizes_late(run: Run) -> bool:
 
 
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
-    """A collector of one worker; `number` tells it from the worker's other collector."""
+    """Make one of a worker's collectors; `number` distinguishes them."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
     act, value = policy.flat.make_acting_functions()
     if run.explore == "ucb" and not isinstance(network, Compiled):  # the ensemble's members, too

@@ -10,7 +10,7 @@ from typing import Any
 
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.registry import find_algorithm, names, shorten_name
+from slipstream.config.registry import find_algorithm, list_built_in_names, shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.config.values import Json
@@ -54,7 +54,7 @@ def collect_policy_contents(
 
 def _find_equivalent_algorithm(run: Run) -> Json:
     """Find the built-in algorithm with the same network and the same way of acting as a custom one."""
-    if run.algorithm in names("algorithm"):
+    if run.algorithm in list_built_in_names("algorithm"):
         return {}
     algo: Json = {"gamma": run.algo.gamma}
     if (critics := describe_critics(run)) is not None:
@@ -86,7 +86,7 @@ class NotIncluded:
         )
 
 
-def run_of(file: PolicyFile, path: Path, env: object, torso: Callable[..., Any] | None) -> tuple[Run, UserObjects]:
+def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., Any] | None) -> tuple[Run, UserObjects]:
     """The options and objects with which a file's policy acts; `env` and `torso` are the user's.
 
     Raises:

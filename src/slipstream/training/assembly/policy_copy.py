@@ -15,7 +15,7 @@ class PolicyCopy:
     """A process's copy of the policy. A pull fills `snapshot.weights`, on which `network` computes."""
 
     def __init__(self, run: Run, objects: UserObjects, env: Described, learns: bool) -> None:
-        """`learns`: gradients are made too, with a target network where the algorithm has one."""
+        """If it `learns`, the copy also has gradients, and the algorithm's target network."""
         self.flat = make_flat_network(run, objects, env, learns)
         self.network, weights, self.gradient = self.flat.network, self.flat.weights, self.flat.gradient
         target = make_flat_network(run, objects, env, learns) if learns and target_update(run) is not None else None
@@ -26,7 +26,7 @@ class PolicyCopy:
         self.normalizer = make_normalizer(run, env)
         self.exploration = make_exploration(run, env)
         self.snapshot = Snapshot(weights, self.normalizer.size + self.exploration.size, followed)
-        self.trainable = low_level_policy.begin(self.flat.pieces) if run.hierarchy.frozen else len(weights)
+        self.trainable = low_level_policy.find_offset(self.flat.pieces) if run.hierarchy.frozen else len(weights)
 
     def use_statistics(self) -> None:
         """Normalize and explore with the statistics that were pulled with the weights."""

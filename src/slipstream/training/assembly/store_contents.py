@@ -64,7 +64,12 @@ from slipstream.training.assembly.pipeline import (
     get_ring_shapes,
     make_rollout_her,
 )
-from slipstream.training.assembly.updates import count_exchanged_sums, get_weight_decay, make_compressor, step_size_of
+from slipstream.training.assembly.updates import (
+    count_exchanged_sums,
+    get_weight_decay,
+    make_compressor,
+    make_kl_control,
+)
 
 
 def plan_store(
@@ -105,9 +110,9 @@ def _build_layout(
             trained.write(directory / source.FILE)
     if run.hierarchy.lower:
         level = low_level_policy.read(run, directory)
-        low_level_policy.put(level, places, weights, run.hierarchy.lower)
+        low_level_policy.copy_into_weights(level, places, weights, run.hierarchy.lower)
         if directory is not None:
-            low_level_policy.keep(level, directory)
+            low_level_policy.save_in_run(level, directory)
     notes = keep_info(run, env)
     if run.stagger and not isinstance(env, Copies):
         warnings.append(f"stagger: {run.stagger} changes nothing, as the environment is vectorized or multi-agent")
@@ -181,7 +186,7 @@ def _build_layout(
             run.rule_options,
             target_update(run) is not None,
             replicas,
-            by_kl=step_size_of(run) is not None,
+            by_kl=make_kl_control(run) is not None,
         ),
         moments=sum(get_moment_sizes(run, env)),
         workers=run.worker_count + len(run.processes.hubs),
@@ -340,7 +345,7 @@ def check_demonstrations(run: Run, env: Environment) -> None:
 
 
 def _plan_uplink(run: Run, size: int) -> tuple[int, int, int]:
-    """Messages a worker may have on the way to the server, bytes of each gradient, weights sent with it."""
+    """Return a worker's limit of messages in flight, the bytes of a gradient, and the weights sent with it."""
     if not run.update_rule.served:
         return 0, 0, 0
     made = make_compressor(run, 0, 0, size)
@@ -350,7 +355,7 @@ def _plan_uplink(run: Run, size: int) -> tuple[int, int, int]:
 
 
 def _plan_ring(run: Run, env: Environment, policy: AnyNetwork) -> tuple[int, int]:
-    """Rollouts in an actor's ring, and bytes of one."""
+    """Return the number of slots in an actor's ring, and the bytes of one."""
     if not run.processes.has_learner or run.has_replay:
         return 0, 0
     shapes, _ = get_ring_shapes(run, env, policy)

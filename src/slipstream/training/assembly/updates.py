@@ -39,11 +39,11 @@ def make_optimizer(run: Run, store: Store, sizes: tuple[int, ...]) -> SharedOpti
         weight_decay=get_weight_decay(run),
         arithmetic=CompiledArithmetic(kernels, a.optimizer, a.epsilon, a.rmsprop_decay) if kernels else None,
         max_norm=a.max_gradient_norm if run.processes.joint_batch else None,
-        by_kl=step_size_of(run),
+        by_kl=make_kl_control(run),
     )
 
 
-def step_size_of(run: Run) -> StepSize | None:
+def make_kl_control(run: Run) -> StepSize | None:
     """The control of the learning rate by KL divergence, if any."""
     desired = vars(run.algo).get("desired_kl") if find_algorithm(run.algorithm).prepare else 0
     return StepSize(desired) if desired else None
@@ -51,7 +51,7 @@ def step_size_of(run: Run) -> StepSize | None:
 
 def get_rate_factor(run: Run, store: Store) -> float:
     """The present factor of the scheduled learning rate."""
-    by_kl = step_size_of(run)
+    by_kl = make_kl_control(run)
     return 1.0 if by_kl is None else by_kl.factor(store.current)
 
 
@@ -61,9 +61,9 @@ def get_weight_decay(run: Run) -> float:
 
 
 def count_exchanged_sums(run: Run, networks: int) -> int:
-    """`Layout.sums`: three for each network and minibatch, and for the whole batch; see `ppo.advantage_sums`."""
+    """Count `Layout.sums`: three per network for each minibatch and for the batch; see `ppo.advantage_sums`."""
     if not run.processes.joint_batch or find_algorithm(run.algorithm).prepare is None:
-        return 2 if step_size_of(run) else 0
+        return 2 if make_kl_control(run) else 0
     return 3 * networks * (run.updates_per_batch + 1)
 
 

@@ -28,7 +28,7 @@ FILE = "given.json"  # in a run's directory: where its callables are
 def resolve_environment(
     env: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False
 ) -> str | EnvFactory | None:
-    """An environment as the registry takes it: a name as it is, an object or `lambda: env` as an `Instance`.
+    """Prepare an environment for the registry: a name stays, and an object or `lambda: env` becomes an `Instance`.
 
     Raises:
         ConfigError: it is none of these, or an object together with arguments.
@@ -80,7 +80,7 @@ def capture_modules(run: Run, objects: UserObjects) -> None:
 
 def separate_large_arguments(run: Run, objects: UserObjects) -> Run:
     """The run with large and unstorable arguments of its environment moved to `objects`."""
-    moved: Json = {name: arguments.separate(getattr(run, name), objects.arguments, name) for name in KWARGS}
+    moved: Json = {name: arguments.separate_arguments(getattr(run, name), objects.arguments, name) for name in KWARGS}
     return replace(run, **moved)
 
 
@@ -105,7 +105,7 @@ def write_user_objects(directory: Path, made: UserObjects, run: Run | None = Non
     if told := locate_callables(made):
         checkpoint.write_file(directory / FILE, json.dumps(told).encode())
     for name in KWARGS if run is not None else ():
-        for path, data in arguments.files(getattr(run, name), made.arguments, directory).items():
+        for path, data in arguments.list_missing_files(getattr(run, name), made.arguments, directory).items():
             path.parent.mkdir(exist_ok=True)
             checkpoint.write_file(path, data)
 
@@ -118,7 +118,7 @@ class Remembered:
         self.__name__: str = place["defined"].partition(" of ")[0]
 
     def target(self) -> Any:
-        """The callable.
+        """Import and return the remembered callable.
 
         Raises:
             ConfigError: it cannot be imported; says where it was.

@@ -25,17 +25,17 @@ class WorkerContext:
     """The run, identity and resources of one incarnation of a worker.
 
     Attributes:
-        run: what to do.
+        run: the run's options.
         objects: Python objects that override names in `run`.
         index: which worker.
-        incarnation: how often it had been started before.
-        row: its counters.
+        incarnation: the number of the worker's earlier starts.
+        row: the worker's counters in the store.
         log: `log(level, message, **more)`.
-        directory: where rollouts with NaN are kept: the run directory.
-        pool: where past versions of the policy are, if not in it.
+        directory: the run directory, which keeps rollouts with NaN.
+        pool: the folder of past versions of the policy, if it is elsewhere.
         spans: books its time.
         numbers: sums of what has no counter.
-        rollouts: how many it has collected, or consumed to learn from.
+        rollouts: the number of rollouts that the worker has collected or consumed.
     """
 
     run: Run

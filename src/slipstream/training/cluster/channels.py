@@ -26,7 +26,7 @@ class Channel(Protocol):
         """Return the channel's position, from which `begin` continues on another node."""
 
     def begin(self, state: Any) -> None:
-        """A worker continues here."""
+        """Continue from the position of a worker that starts on this node."""
 
     def read_new(self) -> Any:
         """Return the output since the last call, with its size as `nbytes`, or None."""
@@ -112,7 +112,7 @@ class Ring:
         self.first, self.sent = base + 2 * CACHE_LINE, 0
 
     def state(self) -> int:
-        """Number of the last message so far."""
+        """Return the number of the latest message."""
         return int(self.head[0])
 
     def begin(self, state: int) -> None:
@@ -125,7 +125,7 @@ class Ring:
         return int(self.head[0]) > self.sent
 
     def read_new(self) -> Messages | None:
-        """Messages since the last time."""
+        """Return the messages since the last call."""
         head, before = int(self.head[0]), self.sent
         if head == before:
             return None
@@ -145,7 +145,7 @@ class Ring:
         return self.first + number % self.depth * self.size
 
     def done(self) -> int:
-        """The last message that is done with."""
+        """Return the number of the last consumed message."""
         return int(self.tail[0])
 
     @property

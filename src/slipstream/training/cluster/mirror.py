@@ -35,14 +35,14 @@ class Down:
     """A message from the run to a node.
 
     Attributes:
-        words: of the control block, those of `WORDS`.
-        tick: of the newest weights.
-        slot: that slot but for the optimizer's state, if the node has another one.
+        words: the values of `WORDS` in the control block.
+        tick: the tick of the newest weights.
+        slot: that tick's slot without the optimizer's state, if the node does not have it yet.
         rows: counters of all workers, of which others' matter to who keeps pace with them.
-        done: of each worker on the node, how far what it sent has been consumed.
+        done: the consumed position of each worker's channel.
         written: with a replay buffer, how much of it each actor has written: together they are held back.
         due: whether the node is to tell its changes, where workers have weights of their own.
-        changes: those of the other stores then.
+        changes: the changes of the other stores in that exchange.
     """
 
     words: list[int]
@@ -66,8 +66,8 @@ class Up:
     """A message from one worker of a node to the run.
 
     Attributes:
-        row: its counters.
-        new: what it has sent since the last time, see `Channel`.
+        row: the worker's counters.
+        new: the worker's output since the last message; see `Channel`.
         episodes: the numbers and the last info of those that ended since.
         named: numbers that have names: name, sum, count.
     """
@@ -99,7 +99,7 @@ class Source:
     """The run's end: the store that learns."""
 
     def __init__(self, store: Store, parts: Json) -> None:
-        """`parts` are those of the run: with the form of the replay buffer, where there is any."""
+        """`parts` describes the run, including the format of its replay buffer."""
         self.store, self.sent, self.memory = store, -1, parts.get("memory")
         self.channels: dict[int, Channel] = {}
         self.numbers: dict[int, NamedNumbers] = {}
@@ -114,7 +114,7 @@ class Source:
         return self.store.rows[worker].copy(), self.channels[worker].state(), own
 
     def collect_news(self) -> Down:
-        """News for the node."""
+        """Collect the next message for the node."""
         store, slot = self.store, None
         done = {w: c.done() for w, c in self.channels.items()}  # first: the weights then hold all that it acknowledges
         tick = store.tick
@@ -175,7 +175,7 @@ class Copy:
     """The node's end: a store of the same layout, from which its workers read and into which they write."""
 
     def __init__(self, store: Store, parts: Json, first: Array | None = None) -> None:
-        """`parts` are those of the run; `first` is the slot to begin with, where workers have weights of their own."""
+        """`parts` describes the run, and `first` is the initial slot if workers have replicas."""
         self.store, self.memory = store, parts.get("memory")
         self.channels: dict[int, Channel] = {}
         self.episodes: dict[int, int] = {}
@@ -185,7 +185,7 @@ class Copy:
             self.replicas = Replicas(store, parts["moment_sizes"], range(store.layout.replicas))
 
     def join(self, worker: int, row: Array, state: object, own: Changes | None) -> None:
-        """A worker begins here that may have been elsewhere before."""
+        """Install the state of a worker that starts on this node, possibly after running on another."""
         if self.replicas:
             self.replicas.adopt(worker, own)
         if worker not in self.channels:

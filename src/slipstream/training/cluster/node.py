@@ -34,11 +34,11 @@ class Reply:
     """A node's reply to an exchange.
 
     Attributes:
-        workers: what each has done.
+        workers: the results of each worker.
         files: new content of files in the run's directory there, by their place in it.
         lines: new lines of its log.
         ended: workers that ended; their files are complete.
-        changes: of the store here, where workers have weights of their own.
+        changes: the changes of the node's store, if workers have replicas.
     """
 
     workers: dict[int, Up]

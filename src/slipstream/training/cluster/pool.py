@@ -163,7 +163,7 @@ class ClusterPool(ProcessPool):
         return self.relays[node] if node else None
 
     def poll_ended(self) -> list[Ended]:
-        """Jobs that ended since the last poll; all of a node that is gone."""
+        """Return the jobs that ended since the last poll, including all jobs of a lost node."""
         jobs = super().poll_ended()
         for relay in self.relays.values():
             while relay.ended:

@@ -27,9 +27,9 @@ class Changes:
         versions: updates made since the last time.
         steps: environment steps in them.
         moments: statistics of these.
-        weights: of workers there.
+        weights: the replicas of the sender's workers.
         added: by averages, to the weights of workers at the other.
-        state: of the optimizers of workers there, where a checkpoint or another machine needs it.
+        state: their optimizer states, if a checkpoint or another machine needs them.
         target: version at which the target network last changed, and its weights, if it has.
     """
 
@@ -66,7 +66,7 @@ class Replicas:
 
     @contextmanager
     def _lock_current_slot(self) -> Iterator[Slot]:
-        """The current slot, under the lock."""
+        """Hold the store's lock, and yield the current slot."""
         self.store.lock.acquire()
         try:
             yield self.store.current
@@ -74,7 +74,7 @@ class Replicas:
             self.store.lock.release()
 
     def lend(self, worker: int) -> Changes | None:
-        """A worker begins at the other end: all that it continues from; None if it was there before."""
+        """Return the state of a worker that starts at the other end, or None if that end has it already."""
         if worker in self.away:
             return None
         self.away.add(worker)
@@ -95,7 +95,7 @@ class Replicas:
             self.away.discard(worker)
 
     def collect_news(self, whole: bool = False) -> Changes | None:
-        """News since the last time; `whole`: with the optimizers' state."""
+        """Collect the changes since the last call; `whole` includes the optimizers' state."""
         with self._lock_current_slot() as slot:
             if self.store.tick == self.tick and not whole:
                 return None
@@ -154,7 +154,7 @@ def put(store: Store, first: Array) -> None:
 
 
 def _view_worker_state(slot: Slot, name: str, worker: int) -> Array:
-    """A worker's part of a piece of the optimizers' state."""
+    """View one worker's part of an array of optimizer state."""
     count = len(slot.optimizer["replicas"]) // len(slot.weights)
     own: Array = slot.optimizer[name].reshape(count, -1)[worker]
     return own

@@ -86,7 +86,7 @@ def evaluate(
         episodes: 100 by default; 5 for traffic. An environment here is taken as `env`.
         deterministic: take the deterministic action, else a sample; default: `Policy.deterministic`.
         copies: parallel environments. Default: 16, but no more simulators than training had, and one for a controller.
-        seed: of the episodes; default: the run's.
+        seed: the seed of the episodes; default: the run's.
         max_episode_steps: truncates an episode.
         env: replaces the run's environment; anything that `train` takes.
         torso: the torso's factory, for a run trained with a callable.

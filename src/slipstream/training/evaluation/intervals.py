@@ -31,7 +31,7 @@ class Comparison:
     """A policy against another player, on the same episodes.
 
     Attributes:
-        name, mean: of the other player.
+        name, mean: the other player's name and mean return.
         difference: the policy's mean return minus the other's.
         low, high: the 95 % interval of the difference; None for too few episodes.
         outcome: `better`, `worse` or `not distinguishable`, said of the policy.

@@ -52,7 +52,7 @@ class Allowance:
     """The resources that a verdict may use.
 
     Attributes:
-        seconds: of wall time.
+        seconds: the limit of wall time.
         refusal: why no fresh episode is to be played at all.
         validation: only the policy is measured, on other seeds than those of a verdict.
         max_steps: truncates an episode; 0: by what the time allows.

@@ -26,11 +26,11 @@ class Verdict:
         margin: half the width of its 95 % interval; None for too few episodes.
         fresh: the episodes were played after training. Otherwise they are the last of training, for the `reason`.
         deterministic: whether the policy takes its deterministic action by default.
-        deterministic_mean, sampled_mean: of both kinds of action, as far as they were played.
+        deterministic_mean, sampled_mean: the mean return of each kind of action, if it was played.
         cut_at: the steps after which some episodes were truncated; 0 if all ended by themselves.
         comparisons: with random play, the best of a few constant actions, and the controller of `init`.
         unmeasured: the baselines that were not played.
-        trend: of the return in training: `improving`, `level`, `falling` or `unknown`.
+        trend: the trend of the training return: `improving`, `level`, `falling` or `unknown`.
         delivers_clone: RL has made the clone of `init` worse, so the clone is the run's policy.
         advice: what to do next.
     """

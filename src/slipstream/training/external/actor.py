@@ -29,7 +29,7 @@ from slipstream.training.workers.actor import report_episodes
 
 MAX_OPEN_EPISODES = 4096  # that are open at once
 MAX_BACKLOG_STEPS = 512  # steps that may wait for room in the replay buffer
-POLL_SECONDS = 0.01  # seconds
+POLL_SECONDS = 0.01
 BEHIND = (
     "the program makes steps faster than the learner uses them, so some are dropped and not counted; with wait=True "
     "(--wait) the program waits for the learner instead"
@@ -46,7 +46,7 @@ class ExternalActor:
     """
 
     def __init__(self, context: WorkerContext, store: Store, wait: bool) -> None:
-        """`wait`: for room at the learner, rather than drop a rollout."""
+        """With `wait`, the actor waits for room at the learner instead of dropping a rollout."""
         run = context.run
         self.context, self.store, self.wait = context, store, wait
         self.description = get_description(run, context.objects)
@@ -126,7 +126,7 @@ class ExternalActor:
                 context.log("warning", BEHIND)
 
     def _send_backlog(self) -> bool:
-        """Returns whether there is room for another rollout."""
+        """Send the waiting rollouts, and return whether there is room for another."""
         run, sink = self.context.run, self.sink
         # where steps are cheap, a lower policy lag is worth more than a third batch in the queue
         spare = run.split.batch if isinstance(sink, RolloutRing) and run.step_cost != "expensive" else 0

@@ -61,7 +61,7 @@ class Agent:
         torso, show, options, notify, callbacks, **settings: as in `train`, with its `on_episode` and the like.
 
     Attributes:
-        result: of the run, once it has ended.
+        result: the run's result, once it has ended.
 
     Raises:
         ConfigError: the spaces or the options are not valid, or do not fit the run that is there.
@@ -159,7 +159,7 @@ class Agent:
         run_lifecycle(Life(make, ExternalActor.attend), job)
 
     def _await_actor(self) -> ExternalActor | None:
-        """The actor, once its learner has started; None if the run ends instead."""
+        """Wait for the learner's start and return the actor, or None if the run ends first."""
         while self.training:
             if (actor := self._actor) is not None and actor.ready and not actor.over:
                 return actor
@@ -205,7 +205,7 @@ class Agent:
         return self.result is None and (self._first is not None or self._live is not None)
 
     def episode(self) -> AgentEpisode:
-        """A new episode. Several may be open at once, in any threads."""
+        """Open a new episode. Several may be open at once, in any threads."""
         return AgentEpisode(self._get_controller, self._lock)
 
     def policy(self) -> Policy:

@@ -49,18 +49,18 @@ class AgentEpisode:
     """
 
     def __init__(self, controller: Callable[[Controller | None], Controller], lock: threading.RLock) -> None:
-        """`controller` returns the one for the next message, given the one so far."""
+        """`controller` maps the current controller to the one that handles the next message."""
         self._next, self._lock = controller, lock
         self._controller: Controller | None = None
         self._play: Play | None = None
         self.total_reward, self.length, self._ended = 0.0, 0, False
 
     def act(self, obs: object, reward: object = None, *, action_mask: object = None, info: Json | None = None) -> Any:
-        """The action for an observation.
+        """Return the action for an observation.
 
         Args:
             obs: an element of the observation space.
-            reward: for the previous action; left out, or 0, in the first call of an episode.
+            reward: the reward for the previous action; omitted, or 0, in the first call of an episode.
             action_mask: True for each action that is allowed now.
             info: its numbers become metrics, as those of a Gymnasium environment do.
 
@@ -94,7 +94,7 @@ class AgentEpisode:
 
         Args:
             obs: the final observation; it may be None if the episode has terminated.
-            reward: for the last action.
+            reward: the reward for the last action.
             terminated: nothing could follow, which is the default. False: a time limit has cut the episode off.
             truncated: another way to say `terminated=False`.
             info: as in `act`; callbacks get it as `Episode.info`.

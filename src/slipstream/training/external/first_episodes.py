@@ -64,7 +64,7 @@ class FirstEpisodes:
         return scarce and bool(self.cost.expensive)
 
     def get_example_observations(self) -> list[object]:
-        """Some of the observations."""
+        """Return a sample of the observations of random play."""
         seen = [m.raw for episode in self.episodes for m in episode.messages if not m.terminated]
         return seen[:: len(seen) // EXAMPLES + 1]
 

@@ -170,7 +170,7 @@ def acquire() -> Launcher:
 
 
 def reclaim(launcher: Launcher | None) -> Launcher | None:
-    """A launcher that a pool has had and kept, for its owner's next pool; None if it has ended."""
+    """Take back a launcher that a pool has kept, for its owner's next pool; return None if it has ended."""
     if launcher is None or _kept.get(threading.get_ident()) is not launcher:
         return None if launcher is None or launcher.closed else launcher
     return _kept.pop(threading.get_ident())
@@ -273,7 +273,7 @@ def announce_torch() -> None:
 
 
 def _serve(channel: socket.socket, broken: BaseException | None, served: list[int]) -> None:
-    """Fork workers until the command that is served ends; `served` tells of that where the kernel does not kill us."""
+    """Fork workers until the client ends. `served` reports that end if the kernel does not kill this process."""
     wake_read, wake_write = os.pipe()
     os.set_blocking(wake_write, False)
     signal.set_wakeup_fd(wake_write)

@@ -64,7 +64,7 @@ class ProcessPool:
         return self.room / f"{index}.error"
 
     def poll_ended(self) -> list[Ended]:
-        """Jobs that ended since the last poll."""
+        """Return the jobs that ended since the last poll."""
         jobs = []
         for launcher in list(self.launchers):
             for m in launcher.poll_messages():
@@ -83,7 +83,7 @@ class ProcessPool:
         return jobs
 
     def get_pid(self, index: int) -> int | None:
-        """Process of worker `index`, once it has one."""
+        """Return the process id of worker `index`, once it has one."""
         for job, (i, launcher) in self.jobs.items():
             if i == index:
                 return launcher.started.get(job)
@@ -114,7 +114,7 @@ class ProcessPool:
                 signals.send_signal(pid, signals.DUMP)
 
     def is_in_debugger(self, index: int) -> bool:
-        """A worker process has no terminal for one."""
+        """Return False, as a worker process has no terminal for a debugger."""
         return False
 
     def interrupt(self, index: int) -> None:
@@ -166,14 +166,14 @@ class ThreadPool:
         return self.room / f"{index}.error"
 
     def poll_ended(self) -> list[Ended]:
-        """Jobs that ended since the last poll."""
+        """Return the jobs that ended since the last poll."""
         done = [i for i, t in self.jobs.items() if not t.is_alive()]
         for i in done:
             del self.jobs[i]
         return [Ended(i, self.codes.pop(i, 1)) for i in done]
 
     def has_begun(self, index: int) -> bool:
-        """A thread starts at once."""
+        """Tell whether a thread has started, which it does at once."""
         return True
 
     def list_pids(self) -> dict[int, int | None]:
@@ -181,7 +181,7 @@ class ThreadPool:
         return {}
 
     def is_suspended(self, index: int) -> bool:
-        """A signal stops all threads or none."""
+        """Return False, as a signal suspends all threads or none."""
         return False
 
     def dump(self, index: int) -> None:
@@ -221,7 +221,7 @@ class MixedPool(ProcessPool):
         (self.threads.start if function is self.local else super().start)(index, function, *args)
 
     def poll_ended(self) -> list[Ended]:
-        """Jobs that ended since the last poll."""
+        """Return the jobs that ended since the last poll."""
         return super().poll_ended() + self.threads.poll_ended()
 
     def close(self, keep: bool = False) -> None:

@@ -102,7 +102,7 @@ class Supervisor:
         """Check every worker once; with `replace=False` dead ones are restarted at a later tick.
 
         Raises:
-            ConfigError, RunFailed: what a worker ended with, if it is no use to start it again.
+            ConfigError, RunFailed: a worker has failed in a way that a restart cannot fix.
         """
         for ended in self.pool.poll_ended():
             if ended.index >= len(self.seats):
@@ -166,7 +166,7 @@ class Supervisor:
         return self._classify_exit(ended)[1]
 
     def _classify_exit(self, ended: Ended) -> tuple[str, str, str]:
-        """(kind, sentence, traceback) of an end."""
+        """Classify a job's exit as (kind, sentence, traceback)."""
         with suppress(OSError, ValueError, KeyError):
             error = json.loads(self.pool.get_error_path(ended.index).read_text(encoding="utf-8"))
             return error["kind"], error["message"] or error["traceback"].splitlines()[-1], error["traceback"]

@@ -29,7 +29,7 @@ from slipstream.store import checkpoint
 from slipstream.training.assembly.architecture import is_value_based
 from slipstream.training.assembly.network import make_flat_network
 from slipstream.training.assembly.normalization import make_normalizer
-from slipstream.training.self_play.pool import DECAY_GAMES, get_snapshot_interval, list_files, score_of
+from slipstream.training.self_play.pool import DECAY_GAMES, get_snapshot_interval, list_files, result_to_score
 
 OPPONENTS_PER_ROLLOUT = 4  # opponents that new games of a rollout are played against
 MIN_WEIGHT_FRACTION = 0.02  # least fraction of an opponent's even weight under pfsp: ratings need a game now and then
@@ -62,7 +62,7 @@ class Opponents:
     def __init__(
         self, run: Run, objects: UserObjects, env: Boards | Turns, room: Path, worker: int, incarnation: int
     ) -> None:
-        """`room`: where the members are."""
+        """`room` is the folder of the opponent pool."""
         self.run, self.objects, self.env, self.room = run, objects, env, room
         self.rng = np.random.Generator(np.random.PCG64(derive_seeds(run, Role.OPPONENTS, worker, incarnation)))
         self.seat = np.full(env.copies, -1, np.int8)
@@ -143,7 +143,7 @@ class Opponents:
         return min(at, count - 1)
 
     def reply(self, rows: list[int], positions: Sequence[Position], obs: Array, mask: Array) -> list[int]:
-        """The opponents' moves in these rows, all of one member at once."""
+        """Choose the opponents' moves in these rows, in one batch for each member of the pool."""
         numbers, out = self.number[rows], np.zeros(len(rows), np.int64)
         for number in np.unique(numbers):
             mine = np.flatnonzero(numbers == number)
@@ -152,15 +152,15 @@ class Opponents:
         return out.tolist()  # type: ignore[no-any-return]
 
     def record_result(self, row: int, result: float) -> None:
-        """The game against a member has ended, for the policy with `result`."""
+        """Record the policy's `result` in a finished game against a member of the pool."""
         member = self.members[self.number[row] - 1]
         member.games += 1
-        member.score += (score_of(result) - member.score) / min(
+        member.score += (result_to_score(result) - member.score) / min(
             member.games + 1, DECAY_GAMES
         )  # + 1: the 1/2 it began with
 
     def save(self) -> Saved:
-        """Who plays where, the scores, and the random generator."""
+        """Return the opponent of each game, the scores, and the state of the random generator."""
         values = {
             "rng": get_generator_state(self.rng),
             "known": self.known,

@@ -27,17 +27,17 @@ SUFFIX = ".safetensors"
 
 
 def get_snapshot_interval(run: Run) -> int:
-    """Environment steps between versions that join."""
+    """Return the environment steps between two snapshots for the opponent pool."""
     return run.pool.every or max(1, run.total_steps // 32)
 
 
 def list_files(room: Path) -> list[tuple[int, Path]]:
-    """The members in a room, (steps, file), oldest first."""
+    """List the snapshots in a pool's folder as (steps, file), oldest first."""
     members = [(int(f.stem), f) for f in room.glob(f"*{SUFFIX}") if f.stem.isdigit()]
     return sorted(members)
 
 
-def score_of(result: float) -> float:
+def result_to_score(result: float) -> float:
     """Convert a game's result to a score: 1 for a win, 1/2 for a draw."""
     return 0.5 + 0.5 * float(np.sign(result))
 
@@ -100,15 +100,15 @@ class Pool:
         self.tallies.append(Tally(rating))
 
     def take(self, results: list[tuple[int, float]]) -> None:
-        """Games that have ended: (the opponent's number from 1 on, the return)."""
+        """Record finished games, each as (the opponent's number from 1, the return)."""
         for number, result in results:
-            score = score_of(result)
+            score = result_to_score(result)
             self.tallies[number - 1].add(score)
             self.points, self.games = self.points + score, self.games + 1
         results.clear()
 
     def estimate_rating(self) -> float:
-        """The policy's Elo rating of highest likelihood, its opponents' taken as known.
+        """Estimate the policy's Elo rating by maximum likelihood, with its opponents' ratings fixed.
 
         `random` and the first weights have 0, a past version what it had when it joined. Other programs have no
         rating of their own, so games against them do not count here.

@@ -12,7 +12,7 @@ from slipstream.errors import Interrupted
 from slipstream.store.checkpoint import CLONE
 from slipstream.training.evaluation.judge import Allowance, Judge
 from slipstream.training.session.result import Result
-from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.session.stop_signals import catch_stop_signals
 
 TIME_FRACTION = 0.1
 SHORT_RUN_SECONDS, MIN_JUDGED_STEPS = 1.0, 10_000  # a tenth of a run of a few seconds would measure nothing
@@ -35,7 +35,7 @@ def add_verdict(result: Result, allowance: Allowance, show: str, random_returns:
     judge, shown = Judge(result.directory, result.given, result.summary, random_returns), show in ("auto", "plain")
     if shown and allowance.seconds > ANNOUNCED_SECONDS and not (allowance.refusal or judge.find_refusal()):
         print(f"evaluating the policy, for at most {allowance.seconds:.0f} s", flush=True)
-    with stop_signals() as signals:
+    with catch_stop_signals() as signals:
         verdict = judge.pass_verdict(replace(allowance, should_stop=lambda: bool(signals)))
     summary = result.summary | {"verdict": verdict.to_dict()}
     with suppress(OSError):

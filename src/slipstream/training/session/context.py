@@ -53,7 +53,7 @@ class Service:
         """An evaluation has finished."""
 
     def metrics(self) -> list[Json]:
-        """New metrics; each entry needs a line of its own."""
+        """Return the new metrics, one entry for each line of the metrics file."""
         return []
 
     def summary(self) -> Json:

@@ -144,7 +144,7 @@ def _prepare_options(options: Json, objects: UserObjects) -> Json:
         options["device"] = choose_device()
     for name in KWARGS:
         if isinstance(options.get(name), dict):
-            options[name] = arguments.separate(arguments.decode(options[name]), objects.arguments, name)
+            options[name] = arguments.separate_arguments(arguments.decode(options[name]), objects.arguments, name)
     return options
 
 

@@ -18,7 +18,7 @@ from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.cloning.teachers import clone_teacher
 from slipstream.training.processes.job_errors import read_job_error, read_job_output
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
-from slipstream.training.workers.entry_points import BEAT, beat_into, describe
+from slipstream.training.workers.entry_points import BEAT, describe, use_heartbeat_file
 
 POLL_SECONDS = 0.005  # seconds between polls
 PROMPT_SECONDS, MAX_PROMPT_LINES = 1.0, 10  # an environment that stalls may have asked the user to start a program
@@ -31,11 +31,11 @@ def prepare(
     """Run `describe` in a worker, and return its description and the initial weights.
 
     Args:
-        run: its options.
-        objects: what it is trained with in Python.
-        directory: the run's.
+        run: the run's options.
+        objects: the user's Python objects.
+        directory: the run directory.
         pool: starts the process.
-        asked: why to stop, if it is to.
+        asked: returns the stop signal's name, or None.
 
     Raises:
         ConfigError: options that do not fit the environment, or too little memory.
@@ -60,7 +60,7 @@ def prepare(
 
 
 def _write_clone(run: Run, objects: UserObjects, directory: Path) -> None:
-    beat_into(directory / "workers")
+    use_heartbeat_file(directory / "workers")
     for name, content in (objects.clone or next(clone_teacher(run, objects))).items():
         (directory / name).parent.mkdir(exist_ok=True)
         checkpoint.write_file(directory / name, content)

@@ -41,7 +41,7 @@ from slipstream.training.evaluation.players import ConstantPlayer, ControllerPla
 from slipstream.training.processes.launcher import Launcher, announce_torch
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
-from slipstream.training.workers.entry_points import beat_into
+from slipstream.training.workers.entry_points import use_heartbeat_file
 
 MAX_STEPS, MAX_EPISODES = 2_000, 300  # limits of random play; it also takes at most a twentieth of the budget
 MAX_GAME_SECONDS = 10.0  # seconds for which a game that has not ended is played further
@@ -271,7 +271,7 @@ def return_without_goal(played: RandomPlay) -> float | None:
 
 
 def _measure_ranges(played: RandomPlay) -> tuple[float, ...]:
-    """`Run.explore_ranges`; one-hot features have 0 and 1."""
+    """Measure `Run.explore_ranges` from random play; one-hot features range from 0 to 1."""
     if not played.features or not played.steps or played.description.images:
         return ()
     if (floats := played.description.encoder.floats) > MAX_STORED_RANGES:
@@ -300,7 +300,7 @@ def explain_unsaved_statistics(played: RandomPlay) -> str:
 
 
 def _choose_observation_affine(played: RandomPlay) -> tuple[tuple[float, ...], tuple[float, ...]]:
-    """`observation_offset` and `observation_scale`, where running statistics cannot do their work.
+    """Choose `observation_offset` and `observation_scale` for features that running statistics cannot normalize.
 
     They come too late for a feature that float32 rounds, and floats beside images have none.
     """
@@ -331,7 +331,7 @@ def examine(run: Run, objects: UserObjects, file: Path, algorithm: str | None = 
     def write(known: Facts) -> None:
         write_file(file, json.dumps(dataclasses.asdict(known)).encode())
 
-    beat_into(file.parent / "workers")
+    use_heartbeat_file(file.parent / "workers")
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
     run, env = open_environment(run, objects)
     with closing(env):

@@ -20,11 +20,11 @@ class Result:
     """The result of a run; `slipstream.load` and `slipstream.evaluate` accept it in the place of its directory.
 
     Attributes:
-        directory: of the run.
+        directory: the run directory.
         steps: environment steps so far, also those before a resume.
         updates: optimizer steps so far.
         episodes: finished training episodes.
-        mean_return: of the last `target_window` training episodes; NaN if none has ended.
+        mean_return: the mean over the last `target_window` training episodes; NaN if none has ended.
         solved_at: the step at which that mean reached `target_return`, or None.
         seconds: wall time of this call's training.
         steps_per_second: environment steps of this call, divided by `seconds`.

@@ -33,7 +33,7 @@ def discard(directory: Path, made: bool) -> None:
 
 
 def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
-    """A new run directory; two runs of one second never share one.
+    """Create a run directory. Two runs that start in the same second get different ones.
 
     Raises:
         ConfigError: the directory named is in use or cannot be made.

@@ -30,7 +30,7 @@ from slipstream.training.session.prepare import prepare
 from slipstream.training.session.reporting import Reporting
 from slipstream.training.session.result import Result, summarize
 from slipstream.training.session.services import make_pool, make_services
-from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.workers.entry_points import KINDS
 from slipstream.training.workers.job import Job
 from slipstream.watch import terminal
@@ -76,7 +76,9 @@ class Session:
             self.pool = make_pool(context.run, context.directory, self.launcher, context.local_actor)
             try:
                 with ExitStack() as active:
-                    context.signals = active.enter_context(stop_signals(self._handle_repeated_signal, self._save_soon))
+                    context.signals = active.enter_context(
+                        catch_stop_signals(self._handle_repeated_signal, self._save_soon)
+                    )
                     if context.run.backend == "thread":
                         active.enter_context(use_one_thread())
                     note_sigterm_handler(self.claim)
@@ -276,7 +278,7 @@ class Session:
     def _conclude(
         self, saved: Path | None, failure: RunFailed | ConfigError | None, raised: BaseException | None
     ) -> Result:
-        """The result, or the error with the place of the trained weights."""
+        """Return the result, or raise the error with the location of the trained weights."""
         context, directory = self.context, quote_shell_word(self.context.directory)
         resume = f"`slipstream resume {directory}` continues"
         if raised is not None:

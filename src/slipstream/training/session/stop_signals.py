@@ -12,10 +12,10 @@ from slipstream.system import signals
 
 
 @contextmanager
-def stop_signals(
+def catch_stop_signals(
     again: Callable[[list[str]], None] | None = None, save: Callable[[], None] = lambda: None
 ) -> Iterator[list[str]]:
-    """Names of the signals that have come. Outside the main thread none do.
+    """Catch stop signals, and yield the list of their names. Outside the main thread it stays empty.
 
     Args:
         again: called with them when one comes that is not the first.

@@ -64,7 +64,7 @@ class Trial:
 
 
 def read_trial(lines: list[Json], workers: int, copies: int, critical_batch: float) -> Trial | None:
-    """The trial that wrote these lines of metrics.jsonl; None if too little of it was spent at work.
+    """Read a trial from the lines of its metrics.jsonl; return None if its workers ran too briefly.
 
     What counts is from the first line after every worker had begun to the line before the last, which is written when
     the workers have been stopped.
@@ -117,7 +117,7 @@ def measure_trial(train: Train, run: Run, seconds: float, critical_batch: float)
 
 
 def list_worker_counts(most: int = 0, cores: int | None = None) -> list[int]:
-    """Numbers of workers to try: up to `most`; 0: half more than there are cores, which may help or not."""
+    """List the numbers of workers to try, up to `most`, or with 0 up to 1.5 times the cores."""
     cores = cores or count_usable_cores()
     most = most or cores + max(1, cores // 2)
     return sorted(n for n in {1, cores - 1, cores, most, *(2**i for i in range(10))} if 1 <= n <= most)
@@ -129,7 +129,7 @@ def estimate_critical_batch(run: Run) -> float:
 
 
 def recommend(trials: list[Trial]) -> Trial:
-    """The trial with the most progress; of those as good, the one with the fewest workers, then copies."""
+    """Choose the trial with the most progress. Near ties go to fewer workers, then to fewer copies."""
     best = max(t.progress for t in trials)
     return min((t for t in trials if t.progress >= NEAR_BEST_FRACTION * best), key=lambda t: (t.workers, t.copies))
 

@@ -51,7 +51,7 @@ class Ledger:
     """The state of a time budget.
 
     Attributes:
-        seconds, used: of wall time.
+        seconds, used: the budget of wall time, and the part that is spent.
         best: the number of the attempt whose policy the directory holds; 0 before any has been validated.
         slots: the attempts that run at the same time.
         speed: steps/s of the default configuration on all cores; 0 if no pilot run has measured it.

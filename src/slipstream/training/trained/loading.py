@@ -23,7 +23,7 @@ from slipstream.store import checkpoint, policy_file
 from slipstream.store.run_lock import find_trainer
 from slipstream.training.assembly import store_contents
 from slipstream.training.assembly.environment import assign_env_indices
-from slipstream.training.assembly.policy_contents import run_of
+from slipstream.training.assembly.policy_contents import restore_run
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.training.trained.policy import Policy
 
@@ -43,7 +43,7 @@ def load(
     Args:
         run: a file of `Policy.save`; a run directory, a checkpoint or `pool/` file in it; or the result of `train`.
         which: `best` for that of the best evaluation (`evaluate_every`), or the name of a checkpoint.
-        env: where the policy is to be evaluated, in the place of the run's environment; anything that `train` takes. It
+        env: an environment for evaluation, in the place of the run's environment; anything that `train` takes. It
             is not opened here, except for runs of formats 1 and 2.
         torso: the torso's factory, for a run trained with a callable.
         env_kwargs: arguments that override the run's, likewise.
@@ -77,7 +77,7 @@ def load(
 
 def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kwargs: dict[str, Any] | None) -> Policy:
     file = policy_file.read(path)
-    run, objects = run_of(file, path, env, torso)
+    run, objects = restore_run(file, path, env, torso)
     if any(isinstance(value, External) for value in run.env_kwargs.values()):
         raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
     run = override_env_kwargs(run, objects, path, env_kwargs)

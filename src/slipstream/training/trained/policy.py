@@ -137,7 +137,7 @@ class Policy:
         action_mask: object = None,
         batched: bool | None = None,
     ) -> Any:
-        """Actions for the environment.
+        """Return the policy's actions for one observation or a batch, in the environment's action space.
 
         Args:
             obs: one observation of the environment's space, or a batch `[B, ...]` of them. Multi-agent: a dictionary by
@@ -264,7 +264,7 @@ def _count_observations(obs: Any, space: Any) -> int:
 def open_environments(
     policy: Policy, options: Run, objects: UserObjects, copies: int, outputs: Path | None = None
 ) -> Environment:
-    """Environments for a policy to act in: `copies`, or as many as there are.
+    """Open `copies` environments for a policy, or as many as can exist.
 
     Raises:
         ConfigError: they have other spaces than the policy was trained with.

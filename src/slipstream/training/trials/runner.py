@@ -12,7 +12,7 @@ from typing import Self, TypeVar
 from slipstream.config.values import Json
 from slipstream.errors import Interrupted
 from slipstream.training.session.result import Result
-from slipstream.training.session.stop_signals import stop_signals
+from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trials import fresh_process, on_cluster
 from slipstream.training.trials.trial import Trial
 from slipstream.watch.warnings import Warnings
@@ -39,7 +39,7 @@ class TrialRunner:
     def __enter__(self) -> Self:
         self.stopping.clear()
         self.cleanup = ExitStack()
-        self.signals = self.cleanup.enter_context(stop_signals(save=self.save))
+        self.signals = self.cleanup.enter_context(catch_stop_signals(save=self.save))
         # The threads last, as each keeps a launcher that has imported the workers' code.
         self.threads = self.cleanup.enter_context(ThreadPoolExecutor(self.jobs))
         return self

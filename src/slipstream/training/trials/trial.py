@@ -24,9 +24,9 @@ class Trial:
     """A run to train. If its directory has a checkpoint, it continues from there up to `run.total_steps`.
 
     Attributes:
-        name: for messages.
+        name: the trial's name in messages.
         deadline: the `time.monotonic` at which it ends in any case.
-        plan: how it got its options, which it then announces.
+        plan: the sources and reasons of its options, which the run prints.
     """
 
     name: str

@@ -42,7 +42,7 @@ class Actor:
     """Steps environments with a policy: its collectors, opponents and exploration rates."""
 
     def __init__(self, context: WorkerContext, learns: bool = False) -> None:
-        """`learns`: its policy is learned with too, by the same worker."""
+        """With `learns`, the same worker also computes gradients with this policy."""
         run, objects, index, incarnation = context.run, context.objects, context.index, context.incarnation
         self.context = context
         seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation)
@@ -177,8 +177,8 @@ def report_episodes(rollout: Rollout, store: Store, worker: int, before: int) ->
         row[Counter.EPISODES] += 1
 
 
-def begin(context: WorkerContext, store: Store) -> Actor:
-    """An actor that lets the learner go first."""
+def make_actor(context: WorkerContext, store: Store) -> Actor:
+    """Make an actor, and lower its CPU priority below the learner's."""
     # not a thread that the learner shares the interpreter with, nor an actor whose simulator waits for its actions
     if current_thread() is main_thread() and not context.run.waits and context.run.replay.throttle:
         lower_priority(ACTOR_NICENESS)  # before the environment starts threads of its own, which take it over

@@ -127,7 +127,7 @@ class Backward:
                     policy.set_training_mode(False)
 
     def get_network(self) -> Network:
-        """The network that learns, with the weights as they are now."""
+        """Return the online network with the current weights."""
         if self.twins and not self.stays_on_device:
             for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
                 twin.upload_weights(version)
@@ -136,7 +136,7 @@ class Backward:
     def compute_gradient(
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
     ) -> dict[str, float]:
-        """`differentiate` in `training_mode(*key)`."""
+        """Call `differentiate` within `training_mode(*key)`."""
         with self.training_mode(*key):
             return self.differentiate(batch, steps, auxiliary)
 

@@ -60,7 +60,7 @@ class Bursts:
     """Makes the bursts of one worker or learner."""
 
     def __init__(self, gradients: Gradients, store: Store, rounds: sync.Rule | None = None) -> None:
-        """`rounds`: the rule, where several workers make each update together."""
+        """`rounds` is the synchronous rule, if several workers make each update together."""
         self.gradients, self.store, self.context, self.rounds = gradients, store, gradients.context, rounds
         self.net = cast(CompiledPolicy | CompiledActorCritic, gradients.policy.network)
         self.snapshot, self.run = gradients.policy.snapshot, gradients.context.run

@@ -26,7 +26,7 @@ class CompiledBackward:
         self.targets = () if target is None else (target,)
 
     def get_network(self) -> Compiled:
-        """The network that learns."""
+        """Return the online network."""
         return self.policy
 
     def compute_gradient(

@@ -17,7 +17,7 @@ from slipstream.training.workers.job import Job
 BEAT = "heartbeat"
 
 
-def beat_into(room: Path) -> None:
+def use_heartbeat_file(room: Path) -> None:
     """Before there is a store, a job's heartbeat is a file, which the parent removes."""
     due = 0.0
 
@@ -37,7 +37,7 @@ def describe(run: Run, objects: UserObjects, file: Path) -> None:
     from slipstream.training.assembly import store_contents
     from slipstream.training.assembly.normalization import uses_hindsight
 
-    beat_into(file.parent)
+    use_heartbeat_file(file.parent)
     layout, weights, parts = store_contents.plan_store(run, objects, file.parents[1])
     first: checkpoint.Arrays = {
         "weights": weights,
@@ -60,10 +60,10 @@ def run_worker(job: Job) -> None:
 
 def run_actor(job: Job) -> None:
     """Run an actor."""
-    from slipstream.training.workers.actor import act, begin
+    from slipstream.training.workers.actor import act, make_actor
     from slipstream.training.workers.lifecycle import Life, run_lifecycle
 
-    run_lifecycle(Life(begin, act), job)
+    run_lifecycle(Life(make_actor, act), job)
 
 
 def run_learner(job: Job) -> None:

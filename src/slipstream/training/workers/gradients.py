@@ -25,7 +25,7 @@ from slipstream.training.assembly.environment import Described
 from slipstream.training.assembly.network import Compiled
 from slipstream.training.assembly.pipeline import make_rollout_transforms
 from slipstream.training.assembly.policy_copy import PolicyCopy
-from slipstream.training.assembly.updates import make_compressor, step_size_of
+from slipstream.training.assembly.updates import make_compressor, make_kl_control
 from slipstream.training.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.training.workers.compiled_backward import CompiledBackward
 
@@ -95,7 +95,7 @@ class Gradients:
         self.shares_kl = self.joint and bool(vars(run.algo).get("target_kl"))
         self.sums: Array | None = None  # of its advantages, until those of all workers have been applied
         self.kl: Array | None = None  # likewise the samples of the last minibatch, and their summed KL divergence
-        self.reports_kl = step_size_of(run) is not None
+        self.reports_kl = make_kl_control(run) is not None
         self.last_kl = NO_SUMS  # the same, for the control of the learning rate at the end of the batch
 
     def begin(self, experience: Rollout | Drawn, finite: bool, rng: np.random.Generator) -> None:
@@ -124,7 +124,7 @@ class Gradients:
         self.valid = (np.count_nonzero(data["valid"], 0)[order] * (order >= 0)).sum(1).tolist()
 
     def make_empty_contribution(self, stage: Stage, moments: Array | None = None, mark: int = 0) -> Contribution:
-        """A contribution without a gradient, for the rollout collected last; `moments` and `mark` are of that."""
+        """Make a contribution without a gradient, with the `moments` and fingerprint `mark` of the last rollout."""
         context, snap = self.context, self.policy.snapshot
         return Contribution(
             gradient=self.policy.gradient,
@@ -142,7 +142,7 @@ class Gradients:
         )
 
     def compute_first_contribution(self, fresh: Rollout, finite: bool, mark: int) -> Contribution:
-        """The first contribution of a rollout: the sums of its advantages where those are exchanged, else `next`."""
+        """Compute a rollout's first contribution: its advantage sums if workers exchange them, else a gradient."""
         if self.sums is None:
             return self.compute_next_contribution(fresh, finite, mark)
         return replace(self.make_empty_contribution(Stage.EXCHANGE, fresh.moments, mark), sums=self.sums.reshape(-1))
@@ -163,12 +163,12 @@ class Gradients:
     def compute_next_contribution(
         self, fresh: Rollout | Drawn | None, finite: bool = True, mark: int = 0
     ) -> Contribution:
-        """The next gradient, with the weights pulled last.
+        """Compute the next gradient with the weights that were pulled last.
 
         Args:
-            fresh: what was collected or drawn for it, if anything was.
+            fresh: the rollout or batch that was newly collected or sampled for this gradient, if any.
             finite: whether that was numbers only.
-            mark: its fingerprint.
+            mark: the fingerprint of that data.
         """
         context, snap, begun = self.context, self.policy.snapshot, perf_counter()
         context.row[Counter.PHASE] = Phase.GRADIENT

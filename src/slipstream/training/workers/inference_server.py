@@ -28,7 +28,7 @@ Questions = list[tuple[Mailbox, int]]
 
 
 def _allocate_pinned(array: Array, device: str) -> Array:
-    """An array like this one in memory that the device copies from by itself, where it does."""
+    """Allocate a similar array in pinned memory, if the device supports that."""
     if device == "cpu":
         return array
     import torch
@@ -107,7 +107,7 @@ class Desk:
 
 
 def make_desk(run: Run, objects: UserObjects, store: Store) -> Desk:
-    """The server's parts."""
+    """Assemble the inference server's mailboxes and policy."""
     env = get_description(run, objects)
     policy = make_flat_network(run, objects, env, on_device=True)
     set_torch_threads(run.split.threads)
@@ -118,7 +118,7 @@ def make_desk(run: Run, objects: UserObjects, store: Store) -> Desk:
 
 
 def infer(job: Job) -> None:
-    """The inference server from its start to its end. It has no state to restore."""
+    """Run the inference server until the run ends. It has no state to restore."""
     run, index, incarnation, directory = job.run, job.index, job.incarnation, job.directory
     store, log = Store(job.store_path, index), Log(directory, worker=index)
     row, control = store.row, store.control

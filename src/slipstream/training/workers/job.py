@@ -13,8 +13,8 @@ class Job:
     """The description of one worker, actor, learner or server.
 
     Attributes:
-        index: its seat.
-        incarnation: how often that seat had been started before; part of its seeds.
+        index: the process's index, which is its row in the store.
+        incarnation: the number of earlier starts with that index, which is part of its seeds.
         state: a saved state to continue from.
         moment_sizes: the parts of the statistics in the store, for a server, which builds no environment.
     """

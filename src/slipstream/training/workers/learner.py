@@ -69,7 +69,7 @@ class Learner:
         return fresh
 
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> Contribution | None:
-        """The next gradient, with the rollouts that are done with and those to be recorded; None if stopped."""
+        """Compute the next gradient, with the rollouts that it consumes and records; return None if stopped."""
         context, snapshot, source, fresh, mark = self.context, self.policy.snapshot, self.source, None, 0
         context.row[Counter.PULLED] = snapshot.version
         begins = not self.gradients.left
@@ -108,7 +108,7 @@ class Learner:
 
 
 def _make_reward_environment(context: WorkerContext) -> Environment:
-    """An environment that is never stepped; where it exists once, a closed copy of it."""
+    """Make an environment that only computes rewards; an exclusive one is replaced by a closed copy."""
     run, objects, index = context.run, context.objects, context.index
     if objects.reward_model:
         objects = replace(objects, env=lambda **_: instances.copy_of(context.objects.reward_model))

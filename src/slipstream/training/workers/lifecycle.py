@@ -53,7 +53,7 @@ class Life(Generic[AnyMember]):
 
 
 def run_lifecycle(life: Life[AnyMember], job: Job) -> None:
-    """A process from its start to its end. A restored worker keeps its saved incarnation if its environment can."""
+    """Run a process from start to end. A restored worker keeps its incarnation if its environment can be restored."""
     run, index, directory = job.run, job.index, job.directory
     mine = run.recorded and (not run.processes.hubs or index >= run.worker_count)  # a server or learners keep it alone
     recorder = Recorder(directory / "schedule.bin") if mine else None
@@ -81,7 +81,7 @@ def run_lifecycle(life: Life[AnyMember], job: Job) -> None:
     try:
         if job.objects.opened is None:
             _watch_environments(store)
-        member = begin(make, job.incarnation, log, job.state)
+        member = make_or_restore(make, job.incarnation, log, job.state)
         store.row[Counter.INCARNATION] = member.context.incarnation
         log("info", "started", incarnation=member.context.incarnation)
         life.loop(member, store, directory)
@@ -120,8 +120,8 @@ def _watch_environments(store: Store) -> None:
         signals.accept_signal(signals.INTERRUPT)
 
 
-def begin(make: Callable[[int], AnyMember], incarnation: int, log: Log, resume: Path | None) -> AnyMember:
-    """A worker, where it was saved if it can continue from there."""
+def make_or_restore(make: Callable[[int], AnyMember], incarnation: int, log: Log, resume: Path | None) -> AnyMember:
+    """Make a worker, and restore its saved state if possible."""
     if resume is not None:
         values, arrays = checkpoint.read_part(resume)
         member = make(values["incarnation"])

@@ -59,7 +59,7 @@ class Server:
         return True
 
     def compute_quorum(self) -> int:
-        """Gradients to wait for: those that can still come are no more than the workers free to send one.
+        """Count the gradients to wait for, limited by the workers that can still send one.
 
         A worker is not free while it is paused, or waits for slower ones (`max_staleness`): waiting for it would
         be for ever.
@@ -125,7 +125,7 @@ class Server:
 
 
 def serve(job: Job) -> None:
-    """The parameter server from its start to its end."""
+    """Run the parameter server until the run ends."""
     run, index, incarnation, directory = job.run, job.index, job.incarnation, job.directory
     recorder = Recorder(directory / "schedule.bin") if run.record else None
     store = Store(job.store_path, index, recorder)

@@ -49,7 +49,7 @@ class Worker:
         self.before = np.zeros(0)  # the normalizer's moments with which it was collected
 
     def compute(self, stopped: Callable[[], bool] = lambda: False) -> tuple[Contribution, Rollout | None] | None:
-        """The next contribution, of the snapshot's weights; with the rollout if that was collected for it.
+        """Compute the next contribution from the snapshot's weights, with its rollout if that is new.
 
         None if stopped.
         """

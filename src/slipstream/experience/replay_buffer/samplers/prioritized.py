@@ -48,7 +48,7 @@ class Sampler:
         return cells, weights.reshape(-1).astype(np.float32)
 
     def update(self, cells: Cells, errors: NDArray[np.float32]) -> None:
-        """New priorities from temporal-difference errors; those that are not finite change nothing."""
+        """Set priorities from TD errors, ignoring errors that are not finite."""
         good = np.isfinite(errors)
         weights = np.clip(np.abs(errors[good].astype(np.float64)), MIN_PRIORITY, MAX_PRIORITY) ** self.alpha
         self.tree.set(cells[good], weights)

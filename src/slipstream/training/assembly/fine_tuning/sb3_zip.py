@@ -78,7 +78,7 @@ def _list_layers(theirs: Arrays, prefix: str) -> Layers:
 
 
 def _name_parameters(layers: Layers, *names: str) -> Arrays:
-    """The parameters of layers with these names; a single name that ends with a dot numbers them."""
+    """Name the parameters of layers; a single name that ends with a dot is followed by each layer's number."""
     each = [f"{names[0]}{i}" for i in range(len(layers))] if names[0].endswith(".") else names
     pairs = zip(each, layers, strict=False)
     return {
@@ -180,7 +180,7 @@ def _convert_model(data: Json, theirs: Arrays, variables: Arrays, notes: Json) -
 
 
 def scale_bytes_in_dict(weights: Arrays, env: Description) -> Arrays:
-    """The weights of an MLP for the entries of a Dict that are bytes, which we divide by 255 and it does not."""
+    """Rescale an MLP's weights for the byte entries of a Dict, which only Slipstream divides by 255."""
     parts = list_leaves(env.observation_space)
     factor = np.repeat([255 if is_image(part) else 1 for part in parts], [count_features(part) for part in parts])
     scaled = dict(weights)
@@ -204,7 +204,7 @@ def get_action_units(env: Description) -> tuple[np.ndarray, np.ndarray]:
 
 
 def fit(weights: Arrays, env: Description, extractor: bool = False) -> Arrays:
-    """The weights for our units of observations and actions.
+    """Convert the weights to Slipstream's units of observations and actions.
 
     Stable-Baselines3 scales only images by 255, and its Gaussian policies act in the environment's units. With an
     `extractor`, the torso scales observations as it does.

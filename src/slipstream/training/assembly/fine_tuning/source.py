@@ -48,7 +48,7 @@ OF_ALGORITHM = (
 
 
 def read(name: str, directory: Path | None = None) -> PolicyFile:
-    """The policy of a run, checkpoint, policy file or Stable-Baselines3 zip; the copy in `directory`, if it has one.
+    """Read the policy of a run, checkpoint, policy file or Stable-Baselines3 zip, preferring a copy in `directory`.
 
     Raises:
         ConfigError: there is none.
