@@ -62,7 +62,7 @@ docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows
 	$(BIN)/python docs/build.py
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
-evidence: $(VENV)/.dev  # learning and compiling, which take longer
+evidence: $(VENV)/.dev  # learning, compiling and exhaustive cases, which take longer
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
 	$(PYTEST) -m slow
 

@@ -31,8 +31,22 @@ settings.register_profile(
 settings.load_profile("suite")
 
 
+def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
+    """Mark all but `keep` evenly spread cases of each `exhaustive` test as slow."""
+    tests: dict[tuple[str, int], list[pytest.Item]] = {}
+    for item in items:
+        if (marker := item.get_closest_marker("exhaustive")) and not item.get_closest_marker("slow"):
+            tests.setdefault((item.nodeid.partition("[")[0], marker.kwargs["keep"]), []).append(item)
+    for (_, keep), cases in tests.items():
+        kept = {round(k * (len(cases) - 1) / max(1, keep - 1)) for k in range(keep)}
+        for index in set(range(len(cases))) - kept:
+            cases[index].add_marker("slow")
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m deselects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
+    mark_exhaustive_cases(items)
     items.sort(key=lambda item: item.path.name not in ("test_cluster.py", "test_federated.py"))
 
 

@@ -85,6 +85,8 @@ class Table:
         )
         algo = SimpleNamespace(rollout_steps=T, n_step=STEPS, gamma=GAMMA)
         run: Any = SimpleNamespace(
+            stays_on_device=False,
+            has_slow_steps=False,
             replay=replay,
             algo=algo,
             total_steps=10**9,

@@ -132,6 +132,7 @@ def test_quantile_loss_is_the_papers(huber: bool, n: int, m: int) -> None:
         assert quantile_loss(found, target, huber)[row].item() == pytest.approx(2 / n * total, rel=1e-5)
 
 
+@pytest.mark.slow
 def test_quantiles_of_a_known_distribution_are_found() -> None:
     samples = torch.tensor([0.0, 0.0, 10.0, 20.0])
     found = torch.nn.Parameter(torch.zeros(4))

@@ -66,6 +66,7 @@ def test_an_edit_to_the_clipping_runs_in_every_update(tmp_path: Path) -> None:
     assert "gradients.py has been edited" in (tmp_path / "run/log.jsonl").read_text()
 
 
+@pytest.mark.slow
 def test_an_edit_in_the_package_runs_is_reported_and_needs_no_compat(tmp_path: Path) -> None:
     shutil.copytree(definitions.PACKAGE, tmp_path / "slipstream", ignore=shutil.ignore_patterns("compat"))
     (tmp_path / "slipstream/algos/ppo.py").write_text(SOURCE.replace(*TERM))

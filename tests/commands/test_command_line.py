@@ -294,6 +294,7 @@ def test_every_flag_is_tried_here() -> None:
     assert flags(run_from_dict({})) == {*FLAGS, *PARSED}
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("word", ["false", "False", "no", "0", "true", "True", "yes", "1"])
 def test_flags_with_a_word(word: str, here: Path) -> None:
     """`--flag False` means false."""
@@ -310,6 +311,7 @@ def test_flags_with_a_word(word: str, here: Path) -> None:
             assert value is (word.lower() in ("true", "yes", "1")), name
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("name", PARSED)
 def test_flags_that_are_only_parsed(name: str) -> None:
     for word, meant in [("false", False), ("no", False), ("0", False), ("true", True), ("yes", True)]:
@@ -371,6 +373,7 @@ def test_plain_lines_in_a_pipe(tmp_path: Path) -> None:
     assert {"config.yaml", "metrics.jsonl", "log.jsonl", "schedule.bin", "checkpoints"} <= set(os.listdir(run))
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("reader", "lines"), [("head -1", 1), ("true", 0)])
 def test_reader_that_goes_away(reader: str, lines: int, tmp_path: Path) -> None:
     """`slipstream envs | head -1` is no error, nor is a reader that has gone before anything is written."""

@@ -153,6 +153,7 @@ def test_invalid_requests_of_the_grid(arguments: tuple[str, ...], said: str) -> 
         labels(*arguments)
 
 
+@pytest.mark.exhaustive(keep=5)
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [

@@ -38,6 +38,7 @@ CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
 }
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("case", CASES)
 def test_exported_policies_do_what_the_original_does(case: str, tmp_path: Path) -> None:
     env, maker, settings, formats = CASES[case]
@@ -113,6 +114,7 @@ def test_unknown_formats_are_rejected(tmp_path: Path) -> None:
         ss.export(tmp_path, "onxx")
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("kind", "script"), [("numpy", "run_numpy.py"), ("onnx", "run_onnx.py")])
 def test_examples_run_a_policy_without_slipstream(kind: str, script: str, tmp_path: Path) -> None:
     if kind == "onnx":
@@ -137,6 +139,7 @@ def test_the_example_in_numpy_acts_as_the_policy_does(case: str, tmp_path: Path)
         np.testing.assert_allclose(act(dict(file), seen), [policy.act(one) for one in seen], atol=1e-4)
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("env", "settings", "kind", "files"),
     [
@@ -158,6 +161,7 @@ def test_a_team_gives_a_file_for_each_network(
     assert sorted(agent for agents in made.files.values() for agent in agents) == sorted(ss.load(run).env.names)
 
 
+@pytest.mark.slow
 def test_onnx_has_the_opset_that_is_asked_for(tmp_path: Path) -> None:
     onnx = pytest.importorskip("onnx")
     run = run_of(tmp_path / "run", "CartPole-v1", net={"core": "lstm"})

@@ -55,6 +55,7 @@ def test_headers_do_what_the_original_does(case: str, tmp_path: Path) -> None:
     assert "#include" not in Path(made.file).read_text()
 
 
+@pytest.mark.slow
 def test_a_header_balances_the_pole(tmp_path: Path) -> None:
     run = ss.train("CartPole-v1", workers=1, run=tmp_path / "run", show="none")
     ss.export(run, "c", out=tmp_path / "pole.h")

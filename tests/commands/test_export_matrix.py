@@ -43,6 +43,7 @@ class Noise(gym.Env):
         return self.observation_space.sample(), 0.0, False, False, {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(n, marks=[pytest.mark.slow] * (n not in ("codes", "CNN"))) for n in NETWORKS]
 )

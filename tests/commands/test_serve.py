@@ -144,11 +144,13 @@ def test_clients_in_c_and_node_train_one_policy(tmp_path: Path) -> None:
         assert all(3.5 < numbers(tmp_path, *client, port)[0] < 6.5 for client in clients)
 
 
+@pytest.mark.slow
 def test_the_simpy_model(tmp_path: Path) -> None:
     trained, random = numbers(tmp_path, sys.executable, EXAMPLES / "simpy_dispatcher.py")
     assert trained < 0.6 * random
 
 
+@pytest.mark.slow
 def test_the_fmu(tmp_path: Path) -> None:
     numbers(tmp_path, sys.executable, "-m", "pythonfmu", "build", "-f", EXAMPLES / "room_model.py")
     assert numbers(tmp_path, sys.executable, EXAMPLES / "fmu_env.py", "Room.fmu")[0] < 1.5  # random play: about 6

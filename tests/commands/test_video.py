@@ -380,6 +380,7 @@ def test_missing_extra(
     assert "pip install 'slipstream-rl[video]'" in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_missing_pygame_names_the_extra(cartpole: Path, tmp_path: Path) -> None:
     code = (
         "import sys; sys.modules['pygame'] = None\n"

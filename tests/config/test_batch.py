@@ -61,6 +61,7 @@ def all_presets() -> list[tuple[str, str]]:
     return found
 
 
+@pytest.mark.exhaustive(keep=6)
 @pytest.mark.parametrize("env", sorted({env for env, _ in all_presets()}))
 def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -> None:
     for algorithm in (algorithm for name, algorithm in all_presets() if name == env):
@@ -78,6 +79,7 @@ def test_every_preset_is_accepted_with_the_same_updates_on_any_cores(env: str) -
             assert check_run(resolve_again(made, {"workers": workers}).run).workers == workers
 
 
+@pytest.mark.exhaustive(keep=8)
 @pytest.mark.parametrize(
     "facts",
     [
@@ -146,7 +148,7 @@ def test_the_default_is_asynchronous_where_that_is_faster() -> None:
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "impala", "sac"])
 def test_each_waiting_environment_has_its_own_worker(algorithm: str, options: dict[str, int], opened: int) -> None:
     run = check_run(derived(replace(SMALL, waits=True), algorithm=algorithm, **options).run)
-    assert (run.workers, run.copies) == ((3, 4) if len(options) == 2 and algorithm != "ppo" else (opened, 1))
+    assert (run.workers, run.copies) == (opened, 1)
 
 
 def test_unused_cores_are_named() -> None:

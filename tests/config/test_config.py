@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import fnmatch
-import inspect
 import types
 import typing
 from pathlib import Path
@@ -24,6 +23,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.files import list_differences, load_config, run_from_dict, run_to_dict, save_config
 from slipstream.config.options import Limits, Net, Watch
 from slipstream.config.presets import find_preset, find_preset_for_options
+from slipstream.config.reference import read_field_docs
 from slipstream.config.registry import PACKAGE, find_rule, get_hyperparameter_class, list_built_in_names
 from slipstream.config.request import expand_aliases
 from slipstream.config.run import Run
@@ -118,10 +118,8 @@ def test_a_newer_format_is_rejected(tmp_path):
 
 def test_every_option_has_a_line_of_documentation():
     for kind in (Run, Net, Limits, Watch, get_hyperparameter_class("a3c")):
-        source = Path(inspect.getfile(kind)).read_text()
         for f in dataclasses.fields(kind):
-            after = source.split(f"    {f.name}:", 1)[1].splitlines()[1]
-            assert after.strip().startswith('"""'), f"{kind.__name__}.{f.name}"
+            assert read_field_docs(kind).get(f.name), f"{kind.__name__}.{f.name}"
 
 
 def test_a_part_of_a_file_is_laid_over_the_base():

@@ -60,6 +60,7 @@ def draw_options(rng: random.Random) -> dict[str, object]:
     return {name: rng.choice(CHOICES[name]) for name in rng.sample(sorted(CHOICES), rng.randrange(5))}
 
 
+@pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize("seed", range(3 * len(ENVIRONMENTS)))
 def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
     rng, (env, facts) = random.Random(seed), ENVIRONMENTS[seed // 3]
@@ -73,6 +74,7 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
         assert check_run(resolve_again(plan, {name: values[name] for name in stated}).run) == expected, stated
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("seed", range(6))
 def test_flag_file_keyword_and_alias_give_one_plan(seed: int, tmp_path: Path, capsys: pytest.CaptureFixture) -> None:
     env = ["CartPole-v1", "MountainCarContinuous-v0", "own_envs:Corridor"][seed % 3]
@@ -163,6 +165,7 @@ def test_every_boolean_flag_works_without_a_value(algorithm: str) -> None:
         assert settings == {name.replace("-", "_"): value for name in flags} | {"algorithm": algorithm}
 
 
+@pytest.mark.slow
 def test_mypy_knows_the_keywords_of_train(tmp_path: Path) -> None:
     pytest.importorskip("mypy")
     (tmp_path / "script.py").write_text(

@@ -99,6 +99,7 @@ def test_a_budget_is_kept_and_a_resumed_run_continues(algorithm: str, tmp_path: 
     assert ss.evaluate(more.directory, episodes=2).episodes == 2
 
 
+@pytest.mark.slow
 def test_checkpoints_in_the_middle_leave_nothing_in_flight(tmp_path: Path) -> None:
     """Actors pause, the learner learns from what they have sent, and then pauses too."""
 
@@ -185,6 +186,7 @@ def test_experience_that_is_not_finite_is_dropped_kept_and_counted(fault: str, t
     assert "not finite" in str(always.error)
 
 
+@pytest.mark.slow
 def test_slow_actors_are_waited_for(tmp_path: Path) -> None:
     """One actor a hundred times slower than the other: the bound on lag holds, at the price of waiting."""
 

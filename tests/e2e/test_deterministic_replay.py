@@ -95,6 +95,7 @@ def test_threads(env: str, settings: dict[str, Any], rule: str, workers: int, tm
     assert staleness(run) == 0 if rule == "sync" else staleness(run) > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [3])
 @pytest.mark.parametrize("rule", ["lock", pytest.param("sync", marks=pytest.mark.slow)])
 def test_processes_with_workers_killed(rule: str, workers: int, tmp_path: Path) -> None:
@@ -116,6 +117,7 @@ def test_processes_with_workers_killed(rule: str, workers: int, tmp_path: Path) 
         kill,
         env="bad_envs:Bad-v0",
         env_kwargs={"slow": str(slow)},
+        waits=False,
         **SMALL,
         algorithm="ppo",
         update=rule,
@@ -148,6 +150,7 @@ def test_actors_and_a_learner(algorithm: str, tmp_path: Path) -> None:
     assert part.final_checksum == whole.final_checksum
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     "algorithm", ["impala", "dqn-two", *(pytest.param(a, marks=pytest.mark.slow) for a in ("dqn", "dqn-lstm"))]
 )
@@ -170,6 +173,7 @@ def test_actors_and_learners_killed(algorithm: str, tmp_path: Path) -> None:
         kill,
         env="bad_envs:Bad-v0",
         env_kwargs={"slow": str(slow)},
+        waits=False,
         **{**SMALL, **LEARNERS[algorithm], "total_steps": 3_000},
         algorithm=algorithm.split("-")[0],
         workers=2,

@@ -86,6 +86,7 @@ def test_script_on_standard_input(tmp_path: Path) -> None:
     assert float(ended.split()[2]) == 2.0  # the environment was the one of the script
 
 
+@pytest.mark.slow
 def test_after_a_backward_pass_and_again(tmp_path: Path) -> None:
     """torch's threads run in this process; its settings, signal handlers and descriptors are as before."""
     torch.set_num_threads(2)

@@ -99,6 +99,7 @@ def test_her_options_without_her_are_a_warning(kind: str, why: str, tmp_path: Pa
     assert f"replay.filtered: True changes nothing, as {why}" in (tmp_path / "r" / "log.jsonl").read_text()
 
 
+@pytest.mark.slow
 def test_commands_for_a_path_with_a_space_can_be_pasted(tmp_path: Path) -> None:
     run = tmp_path / "my first run"
     process = start("train", "CartPole-v1", "--run", run, "--total-steps", 10**9, "--target-return", "none")

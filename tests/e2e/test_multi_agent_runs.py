@@ -63,6 +63,7 @@ SMALL: dict[str, Any] = {
 }
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("algorithm", ["a3c", "ppo", "nstep_q", "impala", "appo", "dqn"])
 def test_every_algorithm_with_networks_that_differ(algorithm: str, tmp_path: Path) -> None:
     more = {"replay": {"start": 100, "capacity": 4000}} if algorithm == "dqn" else {}

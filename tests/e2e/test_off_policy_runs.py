@@ -96,6 +96,7 @@ def test_a_budget_is_kept_and_a_resumed_run_keeps_its_replay_buffer(kind: str, t
     assert "replay.batch: 8 differs from the run's 16" in str(third.error)
 
 
+@pytest.mark.slow
 def test_a_run_resumed_with_other_workers_keeps_its_replay_buffer(tmp_path: Path) -> None:
     """And the learner what it goes on from, though its place is another one; all of it can be executed again."""
     first = train(tmp_path / "r", **SMALL, total_steps=1_000)
@@ -139,6 +140,7 @@ def test_several_learners_share_the_updates(tmp_path: Path) -> None:
         ss.replay(tmp_path / "r", begin=checkpoint.load_newest(tmp_path / "r").path)
 
 
+@pytest.mark.slow
 def test_a_replay_buffer_too_large_to_save_starts_empty_with_a_warning(tmp_path: Path) -> None:
     options = {**SMALL, "replay": {**SMALL["replay"], "save_mib": 0}}
     train(tmp_path / "r", **options, total_steps=500)

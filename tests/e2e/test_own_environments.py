@@ -44,6 +44,7 @@ def log_of(run: Any) -> str:
     return "\n".join(json.loads(line)["message"] for line in Path(run, "log.jsonl").read_text().splitlines())
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("name", NAMES, ids=["module:Id", "module:Class", "file:Class", "file:Id"])
 def test_every_command_takes_every_name(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     def said(*arguments: str) -> Any:
@@ -63,6 +64,7 @@ def test_every_command_takes_every_name(name: str, capsys: pytest.CaptureFixture
     assert "has changed" not in log_of("r")
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("way", OBJECTS)
 def test_every_function_takes_every_object(way: str) -> None:
     env = OBJECTS[way]()
@@ -93,6 +95,7 @@ def test_a_copy_keeps_what_was_changed_after_construction() -> None:
     assert instances.Instance(env)().unwrapped.model.opt.gravity[2] == -1.6
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{}, {"algorithm": "dqn"}, {"env_kwargs": {"goals": True}}], ids=str)
 def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, Any], tmp_path: Path) -> None:
     kwargs = {"folder": tmp_path, **options.get("env_kwargs", {})}
@@ -118,6 +121,7 @@ def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, 
     assert not (tmp_path / "twice").exists()
 
 
+@pytest.mark.slow
 def test_open_environments_have_different_indices(tmp_path: Path) -> None:
     (folder := tmp_path / "devices").mkdir()
     ss.train(
@@ -153,6 +157,7 @@ def test_large_arguments_are_stored_and_others_asked_for() -> None:
     assert ss.replay("r", env_kwargs=kwargs).identical
 
 
+@pytest.mark.slow
 def test_evaluations_have_their_own_arguments_and_start_again_in_a_changed_environment() -> None:
     run = ss.train(Corridor, evaluate_every=100, evaluate_target=45, evaluate_env_kwargs={"prize": 5}, **SHORT)
     assert (run.mean_return, run.summary["best_evaluation"]["mean"]) == (10, 50)
@@ -164,6 +169,7 @@ def test_evaluations_have_their_own_arguments_and_start_again_in_a_changed_envir
     assert ss.replay(run).identical
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("env", ["Own/Corridor-v0", "Own/Corridors-v0"])
 @pytest.mark.parametrize("algorithm", ["a3c", "impala"])
 def test_nothing_of_the_old_environment_continues_in_a_changed_one(env: str, algorithm: str) -> None:

@@ -57,6 +57,7 @@ def metrics(run: Path) -> dict[str, object]:
     return found
 
 
+@pytest.mark.slow
 def test_an_environment_registered_in_a_script(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(MINE + USE)
     done = subprocess.run(
@@ -109,6 +110,7 @@ except ss.SlipstreamError as e:
 """
 
 
+@pytest.mark.slow
 def test_what_cannot_reach_the_workers_costs_other_runs_nothing(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(LEFT_BEHIND)
     done = subprocess.run(
@@ -190,6 +192,7 @@ def test_an_algorithm_of_a_file_from_training_to_replay(tmp_path: Path, monkeypa
     assert ss.resume(run, total_steps=2_000, show="none").steps >= 2_000
 
 
+@pytest.mark.slow
 def test_custom_sampler_and_compression_from_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name, text in (("few", REPLAYED), ("even", SAMPLER), ("half", COMPRESSION)):

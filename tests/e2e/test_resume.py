@@ -189,6 +189,7 @@ def test_killed_outright(tmp_path: Path) -> None:
     assert replayed.steps == resumed.state["steps"]
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("damage", ["weights", "state", "worker", "cut"])
 def test_damaged_checkpoint_is_skipped(damage: str, tmp_path: Path, whole: Path) -> None:
     run = tmp_path / "r"

@@ -40,6 +40,7 @@ def test_rounds_give_the_same_run_whatever_the_timing_and_the_checkpoints(tmp_pa
     assert (again.begun, again.checkpoints > 1) == (0, True)
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("waits", [False, True], ids=["rounds", "independent"])
 def test_killed_actors_and_learners_are_replaced_and_the_run_is_resumed_and_replayed(
     waits: bool, tmp_path: Path
@@ -72,6 +73,7 @@ def test_waiting_is_measured_and_a_busy_machine_is_not_taken_for_it() -> None:
     assert ss.check_env(Busy, env_kwargs={"length": 3}, total_steps=2000).config["waits"] is False
 
 
+@pytest.mark.slow
 def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulator(tmp_path: Path) -> None:
     arguments = {"wait": 0.002, "first_waits": 1.0}  # a rollout of the first takes at least 15 s
     watch = {"checkpoint_every": 0.2, "keep_checkpoints": 99}

@@ -53,6 +53,7 @@ def test_a_run_against_a_pool_is_replayed_bit_for_bit(tmp_path: Path) -> None:
     assert match["score"] > 0.6  # the search takes every win and blocks every threat, whatever the weights
 
 
+@pytest.mark.slow
 def test_a_run_resumed_with_another_interval_has_each_member_once(tmp_path: Path) -> None:
     """By default the interval changes with `total_steps`."""
     options = {**SMALL, "workers": 1, "self_play": "latest"}
@@ -100,6 +101,7 @@ def test_killed_workers_find_the_pool_and_a_resumed_run_continues_with_it(tmp_pa
     assert ss.replay(tmp_path / "r").identical
 
 
+@pytest.mark.slow
 def test_actors_and_a_learner_against_a_pool(tmp_path: Path) -> None:
     options = {
         **SMALL,

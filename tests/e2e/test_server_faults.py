@@ -62,6 +62,7 @@ def test_a_killed_and_a_stopped_server_is_replaced_and_nothing_is_lost(slow: Pat
     assert_acknowledged(run)
 
 
+@pytest.mark.slow
 def test_a_server_that_always_dies_ends_the_run_and_keeps_it(tmp_path: Path) -> None:
     def script(live: Live) -> None:
         live.steps_reach(200)
@@ -120,6 +121,7 @@ WAYS: list[dict[str, Any]] = [  # each option once
 ]
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("way", WAYS, ids=lambda w: "-".join(f"{v}" for v in w.values())[:40])
 def test_replay_and_resume(way: dict[str, Any], tmp_path: Path) -> None:
     """Two workers, resumed once: the replay of both stretches is bit-identical."""
@@ -133,6 +135,7 @@ def test_replay_and_resume(way: dict[str, Any], tmp_path: Path) -> None:
     assert ss.replay(run.directory).identical
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way", [{"compress": "topk:0.05"}, pytest.param(PPO, marks=pytest.mark.slow)], ids=["topk", "ppo"]
 )
@@ -149,6 +152,7 @@ def test_with_one_worker_resuming_is_not_having_stopped(way: dict[str, Any], tmp
         assert np.array_equal(a[name], b[name]), name
 
 
+@pytest.mark.slow
 def test_a_run_resumes_with_another_compression(tmp_path: Path) -> None:
     run = ss.train("CartPole-v1", update="server", compress="qsgd:8", total_steps=500, run=tmp_path / "r", show="none")
     for method in ("topk:0.1", "topk:0.1,qsgd:8", "qsgd:4"):

@@ -64,6 +64,7 @@ def test_memory_is_flat(tmp_path: Path) -> None:
     assert done.steps >= 10_000
 
 
+@pytest.mark.slow
 def test_threads_and_descriptors(tmp_path: Path) -> None:
     """Four workers have one thread for computing each; a worker replaced costs nothing in the processes that stay."""
     slow = tmp_path / "slow"
@@ -100,6 +101,7 @@ def test_threads_and_descriptors(tmp_path: Path) -> None:
         workers=4,
         copies=2,
         total_steps=10**9,
+        waits=False,
         limits={"max_restarts": 10},
         **{"algo.rollout_steps": 5},
     )

@@ -19,6 +19,7 @@ import pytest
 import slipstream as ss
 from slipstream.commands.report.write import report
 from slipstream.config.files import FORMAT, load_config
+from slipstream.nets.kernels.library import get_library
 from slipstream.store import checkpoint
 
 ROOT = Path(__file__).parents[2]
@@ -60,6 +61,7 @@ def checkout(commit: str, place: Path) -> Path:
     return place / "src"
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("commit", RELEASED)
 def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: str, tmp_path: Path) -> None:
     source = checkout(commit, tmp_path / "checkout")
@@ -84,6 +86,7 @@ def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: st
         assert (again.identical, again.compared_with_checkpoint, again.checkpoints >= 2) == (True, True, True), name
 
 
+@pytest.mark.exhaustive(keep=6)
 @pytest.mark.parametrize("run", RUNS, ids=lambda run: f"{run.parent.name}-{run.name}")
 def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     stored = copied(run, tmp_path)
@@ -107,6 +110,12 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
 def test_a_stored_policy_file_acts_as_its_run(file: Path, tmp_path: Path) -> None:
     stored = copied(file.with_suffix(""), tmp_path)
     assert ss.evaluate(file, episodes=3).returns == ss.evaluate(stored, episodes=3).returns
+
+
+@pytest.mark.skipif(get_library() is None, reason="only the kernels give the same bits on every CPU")
+@pytest.mark.parametrize("name", ["car-counts", "pendulum-rounds"])
+def test_a_stored_run_of_the_kernels_replays(name: str, tmp_path: Path) -> None:
+    assert ss.replay(copied(RELEASED["08393bc"] / name, tmp_path)).identical
 
 
 def test_a_run_of_a_newer_format_is_rejected_in_one_line(tmp_path: Path) -> None:

@@ -141,6 +141,7 @@ def test_every_rule_and_topology_can_be_seen(tmp_path: Path, options: Any, worke
     assert_wellformed(json.loads(Path(made["file"]).read_text())["traceEvents"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", [pytest.param("a3c", marks=pytest.mark.slow), "dqn"])
 def test_a_healthy_run_raises_no_alarm(tmp_path: Path, algorithm: str) -> None:
     """The preset, with many looks; `benchmarks/system/watching.py --health` does it for all presets, and longer."""

@@ -144,6 +144,7 @@ def test_subprocesses_end_with_a_crashed_worker_and_a_stop_closes_within_a_step(
     assert [psutil.pid_exists(pid) for pid in unclosed] == [False, False]
 
 
+@pytest.mark.slow
 def test_only_a_single_step_can_hang(tmp_path: Path) -> None:
     env, limits = scripted(lambda _: time.sleep(0.15)), {"hang_seconds": 1.5, "max_restarts": 0}
     options = ONE | {"total_steps": 12, "copies": 12, "waits": False, "algo": {"rollout_steps": 1}}
@@ -161,6 +162,7 @@ def test_errors_name_the_way_to_a_debugger_and_to_the_right_thread(
         ss.train(tied(), run=tmp_path / "b", **ONE)
 
 
+@pytest.mark.slow
 def test_a_thread_may_rest_at_a_breakpoint(tmp_path: Path) -> None:
     script = """
 import gymnasium as gym, slipstream as ss
@@ -178,6 +180,7 @@ ss.train(make, total_steps=400, backend="thread", workers=1, limits={"hang_secon
     assert (done.returncode, "12345" in done.stdout) == (0, True), done.stderr
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("kind", ["factory", "sync", "async"])
 def test_a_vectorized_environment_trains(kind: str, tmp_path: Path) -> None:
     singles = [scripted(lambda _: None)] * 3

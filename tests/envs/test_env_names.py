@@ -49,7 +49,7 @@ def test_what_is_installed_is_listed() -> None:
 
 def test_what_is_not_installed_is_listed_with_its_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (catalogue, families, spiel):
-        monkeypatch.setattr(module, "installed", lambda _: False)
+        monkeypatch.setattr(module, "is_installed", lambda _: False)
     found = {e["id"]: e["needs"] for e in catalogue.list_environments()}
     assert found["Fetch*"] == "needs gymnasium_robotics: pip install 'slipstream-rl[robotics]'"
     assert found["openspiel:*"] == "needs OpenSpiel: pip install 'slipstream-rl[openspiel]'"

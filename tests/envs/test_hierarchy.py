@@ -150,6 +150,7 @@ def test_steps_of_a_waiting_agent_are_not_counted() -> None:
     assert [episode[:2] for episode in steps[4].over if episode[2] == 0] == [(0.0, 5)] * 2
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("algorithm", ["a3c", "appo", "td3"])
 def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
     replay = FEW if algorithm == "td3" else {}
@@ -171,6 +172,7 @@ def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
     assert env.action_space.contains(policy.act(env.reset(seed=0)[0]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "algorithm"),
     [
@@ -208,6 +210,7 @@ def _levels(loaded: checkpoint.Loaded) -> dict[str, tuple[np.ndarray[Any, Any], 
     return {UPPER: (loaded.arrays["weights"][:first], upper), LOWER: (loaded.arrays["weights"][first:], lower)}
 
 
+@pytest.mark.slow
 def test_the_low_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
     common: dict[str, Any] = {"algorithm": "a3c", "workers": 1, "show": "none", "total_steps": 500}
     ss.train(Plane, hierarchy={"every": 5}, run=tmp_path / "skill", evaluate_every=200, evaluate_episodes=1, **common)
@@ -220,6 +223,7 @@ def test_the_low_level_of_the_best_policy_learns_on(tmp_path: Path) -> None:
     assert not np.array_equal(before, after)
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("options", "words"),
     [

@@ -324,6 +324,7 @@ def test_a_run_is_replayed_resumed_and_evaluated(algorithm: str, tmp_path: Path)
     assert any("info_waiting_seconds" in line for line in lines)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_vehicles_learn_and_are_watched(tmp_path: Path) -> None:
     run = ss.train("sumo:grid", env_kwargs=SMALL, total_steps=10_000, run=str(tmp_path / "run"), workers=1)
@@ -419,6 +420,7 @@ def test_a_collision_counts_once_and_a_ramp_may_be_empty() -> None:
         env.close()
 
 
+@pytest.mark.slow
 def test_a_run_without_the_revision_keeps_its_spaces(tmp_path: Path) -> None:
     """Runs of formats 1 and 2 lack the option: their signals observe eight lanes, two phases and the age."""
     options = {"env_kwargs": {"seconds": 50}, "total_steps": 20, "workers": 1, "show": "none"}

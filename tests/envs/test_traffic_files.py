@@ -101,6 +101,7 @@ def steps(env: Any, action: Any, seed: int = 7) -> Iterator[Any]:
         yield env.step(action)
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("begin", ['<begin value="25200"/>', ""])
 def test_vehicles_that_leave_everything_to_sumo_make_its_trips(network: bytes, tmp_path: Path, begin: str) -> None:
     file = town(tmp_path, network, sigma=0, begin=begin)  # agents do not dawdle
@@ -208,6 +209,7 @@ def test_only_the_agent_changes_lanes_and_never_onto_the_sidewalk(network: bytes
             assert changed == expected
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("old", "new", "said"),
     [

@@ -161,6 +161,7 @@ def test_a_game_with_more_actions_than_it_declares_is_refused() -> None:
         rows("openspiel:chat_game").reset()
 
 
+@pytest.mark.slow
 def test_every_sequential_game_of_openspiel_is_played() -> None:
     pytest.importorskip("pyspiel")
     # The games in Python are registered if an earlier test has imported them.

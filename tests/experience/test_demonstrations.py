@@ -122,6 +122,7 @@ def test_what_is_rejected(tmp_path: Path) -> None:
             keep(str(source), tmp_path / "run", seen, taken)
 
 
+@pytest.mark.slow
 def test_rewards_of_atari_demonstrations_are_clipped_as_the_actors_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

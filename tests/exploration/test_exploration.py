@@ -302,6 +302,7 @@ def test_ucb_selects_optimistic_actions() -> None:
     assert (selector.bonus, selector.taken) == (pytest.approx(1.0), 3)
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("algorithm", "explore"),
     [
@@ -328,6 +329,7 @@ def test_every_kind_of_algorithm_uses_the_intrinsic_reward(algorithm: str, explo
     assert ss.replay(tmp_path / "r").identical
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("explore", [pytest.param("ucb", marks=pytest.mark.slow), "counts"])
 def test_q_value_bonuses_solve_deep_sea(explore: str, tmp_path: Path) -> None:
     """Of 2^8 ways one leads there; evaluated without a bonus."""

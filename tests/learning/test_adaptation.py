@@ -88,6 +88,7 @@ def configured(env: Any, **options: Any) -> Run:
     return plan_for("mine", options, found).run
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_an_lstm_is_chosen_where_history_predicts_more(seed: int) -> None:
     assert "reward" in facts(lambda: Recall(3), seed=seed).hidden
@@ -162,6 +163,7 @@ def test_mountain_car_is_solved() -> None:
     assert ss.evaluate(ss.train("MountainCar-v0", total_steps=120_000, show="none"), 20).mean > -140
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{"workers": 1}, {"workers": 2}, {"workers": 2, "update": "server"}], ids=str)
 def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: dict[str, Any]) -> None:
     run = ss.train(Recall, total_steps=4_000, algo={"desired_kl": 1e-4}, show="none", **options)
@@ -173,6 +175,7 @@ def test_the_learning_rate_follows_the_kl_divergence_and_is_replayed(options: di
         assert checkpoint.load_newest(run.directory).arrays["optimizer.rate_factor"][0] == 1
 
 
+@pytest.mark.slow
 def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_actions() -> None:
     source = ss.train(Valve, total_steps=15_000, workers=1, show="none")
     action = ss.load(source).act(np.float32([0.5]))
@@ -203,6 +206,7 @@ def test_a_grid_of_booleans_is_an_image_everywhere() -> None:
     assert (run.algo.epochs, run.net.hidden, run.normalize_observations) == (4, Run().net.hidden, False)
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("values", "torso"), [((0, 10), "codes"), ((0, 255), "codes"), (range(99), "auto"), ((0,), "auto")]
 )
@@ -266,6 +270,7 @@ def test_a_deterministic_policy_in_a_loop_is_reported(capsys: pytest.CaptureFixt
     assert not ss.evaluate(run, 10, deterministic=False).warning
 
 
+@pytest.mark.slow
 def test_long_episodes_of_equal_length_are_staggered(tmp_path: Path) -> None:
     ends: list[ss.Episode] = []
     options: Any = {"total_steps": 8_000, "workers": 2, "show": "none", "on_episode": lambda _, e: ends.append(e)}
@@ -356,6 +361,7 @@ def test_a_rare_success_of_random_play_leaves_the_reward_sparse(period: int, spa
     assert facts(lambda: Lottery(period)).sparse == sparse
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("repeats", [1, 6], ids=["binned", "hashed"])
 def test_counts_tell_states_apart_whatever_their_units_and_bounds(repeats: int) -> None:
     states = np.random.default_rng(0).uniform([-1.2, -0.07], [0.6, 0.07], (500, 2))

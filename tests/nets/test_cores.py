@@ -26,12 +26,17 @@ def compiled(core: LSTM) -> LSTM:
     return core
 
 
+def in_numpy(core: LSTM | Attention) -> LSTM | Attention:
+    (core if isinstance(core, LSTM) else core.lstm).accelerator = lstm_backprop.run_lstm
+    return core
+
+
 CORES = {
     "compiled lstm": lambda: compiled(LSTM(5, 8)),
     "lstm": lambda: LSTM(5, 8),
-    "lstm in numpy": lambda: LSTM(5, 8, True),
+    "lstm in numpy": lambda: in_numpy(LSTM(5, 8)),
     "attention": lambda: Attention(5, 8, 4, 2),
-    "attention in numpy": lambda: Attention(5, 8, 4, 2, True),
+    "attention in numpy": lambda: in_numpy(Attention(5, 8, 4, 2)),
     "window 1": lambda: Attention(5, 8, 1, 1),
 }
 

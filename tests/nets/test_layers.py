@@ -74,6 +74,7 @@ def learn(policy: Policy, obs: Tensor, starts: Tensor | None = None) -> tuple[Te
 # -- channels last in memory ---------------------------------------------------------------------------
 
 
+@pytest.mark.exhaustive(keep=12)
 @pytest.mark.parametrize("name", IMAGES)
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize(

@@ -226,7 +226,7 @@ def test_options_reach_the_command_line() -> None:
                 assert flag not in done.stdout, f"{flag} is for stored runs, and is not hidden"
             elif name != "env" and f"{name}." not in {g for g, _ in OPTIONS.values()}:
                 assert re.search(rf"{re.escape(flag)}\b", done.stdout), flag
-                assert " ".join(text.split()) in done.stdout, f"the help of {flag}"
+                assert " ".join(text.split()) in " ".join(done.stdout.split()), f"the help of {flag}"
 
 
 # -- the path of one transition ----------------------------------------------------------------------

@@ -164,6 +164,7 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 # -- what runs ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.exhaustive(keep=4)
 @pytest.mark.parametrize("page", [p for p in PAGES if commands(p) and not p.endswith(WORKED_EXAMPLES)])
 def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for command in commands(page):
@@ -171,6 +172,7 @@ def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str])
         assert capsys.readouterr().out.strip(), f"{command} said nothing"
 
 
+@pytest.mark.exhaustive(keep=8)
 @pytest.mark.parametrize("page", [p for p in PAGES if blocks(p, "python") and not p.endswith(WORKED_EXAMPLES)])
 def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = ss.train
@@ -226,6 +228,7 @@ def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: py
     assert any(b"loss/squared_logits" in events.read_bytes() for events in Path("runs/with").rglob("*tfevents*"))
 
 
+@pytest.mark.slow
 def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = "docs/guides/controllers.md"
     monkeypatch.chdir(tmp_path)

@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 SCRIPT = Path(__file__).parents[2] / ".ci" / "environment.sh"
 
 
+@pytest.mark.slow
 def test_a_failed_start_does_not_stay_failed(tmp_path: Path) -> None:
     def run(command: str, python: object) -> subprocess.CompletedProcess[str]:
         variables = {**os.environ, "VENV": ".venv", "PYTHON": str(python)}

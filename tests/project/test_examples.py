@@ -66,6 +66,7 @@ def test_train_and_use(tmp_path: Path) -> None:
     assert float(mean) > 30  # random play gets 22
 
 
+@pytest.mark.slow
 def test_own_environment(tmp_path: Path) -> None:
     said = script("own_environment.py", tmp_path, "--total-steps", "10000", "--run", "one")
     trained, random = (float(x) for x in re.search(r"mean return (\S+); random pushes (\S+)", said).groups())
@@ -219,6 +220,7 @@ def test_one_worker_matches_the_oracle_action_by_action(tmp_path: Path, oracle: 
     segment.close()
 
 
+@pytest.mark.slow
 def test_a_run_of_one_worker_matches_the_oracle(tmp_path: Path, oracle: Any) -> None:
     updates, model = oracle
     result = ss.train("CartPole-v1", run=tmp_path / "one", show="none", kernels=False, **same_run())  # as the oracle

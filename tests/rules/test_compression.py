@@ -87,6 +87,7 @@ def test_what_is_sent_fits_and_the_input_stays(spec, n):
     assert np.getbufsize() == buffer  # the caller's
 
 
+@pytest.mark.exhaustive(keep=7)
 @pytest.mark.parametrize("spec", ALL)
 @given(g=FINITE)
 def test_any_finite_gradient_arrives_finite_and_zeros_stay_zeros(spec, g):
@@ -218,6 +219,7 @@ def test_an_element_moves_by_less_than_a_step(spec, g):
         assert np.abs(y).max() <= np.linalg.norm(x, norm) * (1 + 1e-5)
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     "spec", ["int8", "qsgd:3", *(pytest.param(f"qsgd:{b}", marks=pytest.mark.slow) for b in (2, 8))]
 )
@@ -380,6 +382,7 @@ def test_at_least_one_element_is_sent():
         assert np.count_nonzero(there(made("topk:0.01", n), gaussian(n))) == 1
 
 
+@pytest.mark.slow
 def test_feedback_converges_where_dropping_does_not():
     """1 % of a quadratic whose noise is greatest where there is nothing to learn.
 

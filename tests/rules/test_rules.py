@@ -353,6 +353,7 @@ def test_the_learning_rate_is_that_of_the_global_steps(table):
 # -- many processes ------------------------------------------------------------------------------------
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("name", RULES)
 def test_workers_in_processes(name, shared, family):
     """Weights are exactly what the counted updates imply, pulls are what the rule declares, steps are exact."""
@@ -413,6 +414,7 @@ def test_workers_in_threads(name, shared):
         assert (store.current.weights == -RATE * version).all()
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("name", "kills", "alone"), [("lock", 30, True), ("lock", 6, False), ("sync", 6, False)])
 def test_workers_killed_in_their_push(name, kills, alone, shared, family):
     """FAULTS 4: weights and Adam's state stay of one version, nobody waits for the dead, the rest is bit-exact."""
@@ -694,6 +696,7 @@ def test_sync_a_round_of_resets_alone(table):
     assert a.store.tick == 2
 
 
+@pytest.mark.slow
 def test_sync_unequal_numbers_of_pushes(shared, family):
     """FAULTS 14, with processes: those with more to do go on when the others have left."""
     path = shared("sync", 500, 3)

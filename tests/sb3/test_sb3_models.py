@@ -50,6 +50,7 @@ def test_the_arguments_and_defaults_are_those_of_the_library(name: str) -> None:
     assert positional == list(theirs)[: len(positional)]
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("name", NAMES)
 def test_learn_save_load_and_learn_again(name: str) -> None:
     model = small(name, gamma=0.9)

@@ -74,6 +74,7 @@ def segment():
 # -- the pattern: FAULTS 1, 2, 3, 15b, 16; catalogue 5, 8, 16 ------------------------------------------
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("how", "size", "updates", "slots", "checksums"),
     [
@@ -284,6 +285,7 @@ def test_a_slot_whose_header_is_not_of_the_tick_is_read_again(segment):
 # -- kill -9: FAULTS 4 ---------------------------------------------------------------------------------
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("size", "kills"), [(2_000, 100), (200_000, 60)])
 def test_writers_killed_at_random_moments(segment, tmp_path, size, kills):
     """A writer killed in its update leaves no lock, no torn state, and the record agrees with the store."""
@@ -299,6 +301,7 @@ def test_writers_killed_at_random_moments(segment, tmp_path, size, kills):
     _agrees(store, log, kills)
 
 
+@pytest.mark.slow
 def test_writers_killed_beside_others(segment, tmp_path):
     """The same while other processes write and read."""
     shared = segment(20_000, 4, slots=3)

@@ -79,6 +79,7 @@ def test_commands_have_launchers_of_one_process(room: Path, tmp_path: Path) -> N
     assert waiting(room) == []
 
 
+@pytest.mark.slow
 def test_a_command_that_has_not_waited_for_its_launcher_hears_nothing_of_it(room: Path, tmp_path: Path) -> None:
     """It has handed over its output by then, which stays open until that launcher has ended."""
     assert short("1", tmp_path).returncode == 0
@@ -88,7 +89,7 @@ import os, signal
 from slipstream.training.processes import launcher
 from slipstream.system import standby
 standby.ANSWER_SECONDS = 0.2
-assert standby.adopt({place.name.partition("-")[0]!r}, launcher.inherited()) is None
+assert standby.adopt({place.name.partition("-")[0]!r}, launcher.get_inherited_state()) is None
 os.kill({kept}, signal.SIGCONT)
 """
     os.kill(kept, signal.SIGSTOP)
@@ -97,6 +98,7 @@ os.kill({kept}, signal.SIGCONT)
     assert waiting(room) == [kept]
 
 
+@pytest.mark.slow
 def test_it_ends_with_its_session(room: Path, tmp_path: Path) -> None:
     """One whose first process had gone before, as under a scheduler, leaves it its time."""
 

@@ -70,6 +70,7 @@ def test_a_stream_puts_each_message_in_its_place() -> None:
     assert ([e[1] for e in r.episodes], r.last_infos) == ([10, 30], {1: {"a": 1}})
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [{}, {"algorithm": "dqn"}, {"algorithm": "impala"}, {"net": {"core": "lstm"}}])
 def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> None:
     with agent_of(tmp_path, total_steps=4_000, **options) as agent, ThreadPoolExecutor(3) as pool:
@@ -82,6 +83,7 @@ def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> 
             command(agent.result)
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
 def test_the_same_program_continues_and_each_step_counts_once(algorithm: str, tmp_path: Path) -> None:
     def program(episodes: int) -> ss.Agent:

@@ -166,6 +166,7 @@ def test_the_best_policy_is_kept(tmp_path: Path) -> None:
         ss.load(result, "bset")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way", [{"evaluate_target": 5.0}, pytest.param({"evaluate_patience": 1}, marks=pytest.mark.slow)]
 )
@@ -276,6 +277,7 @@ def test_the_end_is_sent_to_a_url_or_a_command(tmp_path: Path) -> None:
     ss.train("CartPole-v1", run=tmp_path / "t", total_steps=500, notify="exit 3", **QUICK)
 
 
+@pytest.mark.slow
 def test_videos_on_the_way(tmp_path: Path) -> None:
     result = ss.train(cartpole, run=tmp_path / "r", total_steps=2000, watch={"video_every": 1500}, **QUICK)
     videos = sorted((tmp_path / "r" / "videos").glob("*.mp4"))

@@ -18,6 +18,7 @@ def train(env: type, place: Path, **options: Any) -> ss.Result:
     return ss.train(env, **{"run": place / "run", "show": "none", "workers": 1, "total_steps": 600, **options})
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("env", "controller", "options"),
     [
@@ -44,6 +45,7 @@ def test_a_cloned_run_is_resumed_replayed_and_exported_without_its_controller(tm
     assert ss.evaluate(run, 32).mean > 9
 
 
+@pytest.mark.slow
 def test_the_actor_waits_for_the_critic(tmp_path: Path) -> None:
     result = train(Valve, tmp_path, init=open_valve, normalize_observations=False, verdict=False)
     obs, last = np.random.default_rng(0).uniform(-1, 1, (20, 2)), max(result.directory.glob("checkpoints/0*"))
@@ -89,6 +91,7 @@ def test_an_agent_starts_with_the_controller_s_actions(tmp_path: Path) -> None:
     assert ss.evaluate(tmp_path / "run", 32, env=Match).mean > 9
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("kind", ["csv", "npz", "DataFrame"])
 def test_a_log_is_cloned(tmp_path: Path, kind: str) -> None:
     ss.evaluate(operate_panel, 40, env=Panel, save=(log := tmp_path / f"log.{'npz' if kind == 'npz' else 'csv'}"))

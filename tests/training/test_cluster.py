@@ -244,6 +244,7 @@ def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch
         search(replace(asked, trials=9, out="t"), wrong, said.append)
 
 
+@pytest.mark.slow
 def test_a_machine_that_is_no_node_is_rejected_at_once(nodes: Any) -> None:
     """Another machine differs from this one in that it has none of the nodes' sockets."""
     code = f"from slipstream.training.cluster.connection import connect; connect({nodes.address!r})"
@@ -258,6 +259,7 @@ def test_a_machine_that_is_no_node_is_rejected_at_once(nodes: Any) -> None:
     assert "--cluster ray://127.0.0.1:10001" in done.stderr
 
 
+@pytest.mark.slow
 def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_path: Path) -> None:
     import ray
 
@@ -288,6 +290,7 @@ class Calm(gym.Wrapper[Any, Any, Any, Any]):
         return self.env.step(action)
 
 
+@pytest.mark.slow
 def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
     """Its checkpoint has what workers on the other node have learned: the run goes on here alone."""
     episodes = [0, 0]
@@ -300,6 +303,7 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
     done = ss.train(
         lambda: Calm(gym.make("CartPole-v1")),
         update="gossip",
+        waits=False,
         workers=2,
         copies=2,
         algo={"rollout_steps": 16},
@@ -325,6 +329,7 @@ def test_gossip_between_nodes(nodes: Any, tmp_path: Path) -> None:
     assert ss.resume(done, cluster="", total_steps=more, show="none").steps >= more
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, pytest.param({"update": "sync"}, marks=pytest.mark.slow)], ids=str)
 def test_ppo_on_two_nodes_is_replayed(options: dict[str, Any], nodes: Any, tmp_path: Path) -> None:
     def make() -> gym.Env[Any, Any]:

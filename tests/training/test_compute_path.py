@@ -79,6 +79,7 @@ def test_train_eval_and_replay_import_no_torch(tmp_path: Path) -> None:
     assert "ImportError" not in log_of(tmp_path / "r")
 
 
+@pytest.mark.slow
 def test_the_launcher_imports_torch_once_a_worker_needs_it(tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text(
         "import sys, gymnasium\n"
@@ -96,6 +97,7 @@ for kernels in (False, None):
     assert (first, set(later)) == ("False", {"True"})
 
 
+@pytest.mark.exhaustive(keep=1)
 @needs_kernels
 @pytest.mark.parametrize(
     ("env", "options"),
@@ -115,6 +117,7 @@ def test_a_recording_replays_with_another_instruction_set(
     assert (done.code, done.out[:9]) == (0, "identical"), done.err
 
 
+@pytest.mark.slow
 @needs_kernels
 def test_runs_move_between_machines_with_and_without_kernels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     options = SMALL | {"workers": 1, "algorithm": "ppo"}

@@ -83,6 +83,7 @@ CASES = {
 }
 
 
+@pytest.mark.exhaustive(keep=5)
 @pytest.mark.parametrize("case", CASES)
 def test_the_first_updates_are_those_of_the_cpu(case, device):
     env, options = CASES[case]
@@ -92,6 +93,7 @@ def test_the_first_updates_are_those_of_the_cpu(case, device):
     assert max(errors.values()) < (1e-2 if REAL == "cpu" else 5e-2), errors  # a GPU's convolutions round to TF32
 
 
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize("simulated", ["mps"], indirect=True)
 @pytest.mark.parametrize("case", ["ppo, magnet", "impala", "dqn", "sac", "xqc"])
 def test_mps_gets_no_float64(case, simulated):
@@ -187,6 +189,7 @@ def test_an_inference_server_acts_on_the_device(device, tmp_path):
     assert result.summary["restarts"] == 0
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("options", [PPO, SMALL | {"algorithm": "dqn", "replay.samples_per_insert": 0.5}], ids=len)
 def test_a_killed_learner_is_replaced_and_checkpoints_change_sides(options, device, tmp_path):
     def kill_learner(live):

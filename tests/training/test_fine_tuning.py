@@ -87,6 +87,7 @@ class Entries(Parts):
     action_space = spaces.MultiDiscrete([3, 4])
 
 
+@pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize(
     ("name", "policy", "env", "kwargs"),
     [

@@ -63,6 +63,7 @@ def test_weak_members_copy_strong_ones(tmp_path: Path) -> None:
     assert "Lineage of the population" in page
 
 
+@pytest.mark.slow
 def test_a_population_is_resumed(tmp_path: Path) -> None:
     """Killed at any moment it goes on with the members as they were."""
     asked = ["train", "CartPole-v1", "--population", 3, "--total-steps", 10**7, "--population-every", 1500]

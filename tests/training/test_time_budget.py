@@ -85,6 +85,7 @@ def test_a_slow_simulator_keeps_its_steps_and_its_deadline(tmp_path: Path, limit
     assert result.steps >= 8 * min(made) > 0
 
 
+@pytest.mark.slow
 def test_all_attempts_start_from_one_clone(tmp_path: Path) -> None:
     options = {"total_steps": 600, "algo": {"gamma": 0.9}, "run": tmp_path / "run", "show": "none"}
     result = ss.train(Match, init=name_sign, time_budget="3m", **options)

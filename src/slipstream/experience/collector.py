@@ -164,7 +164,7 @@ class Collector:
             for name, (total, count) in step.info.items():
                 self.numbers.add(f"info/{name}", total, count)
         if step.final is not None:
-            self._evaluate_final_observations(t, step, state)
+            self._compute_final_values(t, step, state)
         if step.failures:
             r.failures += step.failures
         if step.late_reward is not None:
@@ -222,7 +222,7 @@ class Collector:
         if r.mask is not None:
             r.mask[t] = True if self.mask is None else self.mask
 
-    def _evaluate_final_observations(self, t: int, step: Step, state: Array) -> None:
+    def _compute_final_values(self, t: int, step: Step, state: Array) -> None:
         """Value of final observations that the environment has already replaced by reset ones."""
         assert step.final is not None
         rows, obs = step.final

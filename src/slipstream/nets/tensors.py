@@ -14,7 +14,6 @@ from slipstream.nets.transfers import CPU, download, upload
 from slipstream.rollout import Array, Batch, Rollout, Sequences
 
 Host = TypeVar("Host", bound=Rollout | Batch | Sequences)
-Sampled = TypeVar("Sampled", bound=Batch | Sequences)
 Terms = dict[str, Tensor | float]  # the scalars of a loss that become metrics
 
 
@@ -30,9 +29,17 @@ class Tensors(Generic[Host]):
     bonus: Tensor | None
     samples: int
     version: int
+    td_errors: Tensor | None = None  # on a device, until the learner downloads them
 
     def __init__(self, host: Host, device: torch.device) -> None:
         self.host, self.device = host, device
+
+    def set_errors(self: Tensors[Batch] | Tensors[Sequences], error: Tensor) -> None:
+        """Store the TD errors, from which prioritized replay makes its priorities."""
+        if error.is_cpu:
+            self.host.set_errors(error.detach().numpy())
+        else:
+            self.td_errors = error.detach()
 
     if not TYPE_CHECKING:  # so that mypy knows the declared attributes only
 
@@ -68,26 +75,13 @@ class RolloutTensors(Tensors[Rollout]):
         return [upload(output, self.device) for output in recursion(*download(inputs))]
 
 
-class SampledTensors(Tensors[Sampled]):
-    """A sample from the replay buffer, as tensors."""
-
-    discount: Tensor
-    mask: Tensor
-    weight: Tensor
-    td_errors: Tensor | None = None  # on a device, until the learner downloads them
-
-    def set_errors(self, error: Tensor) -> None:
-        """Store the TD errors, from which prioritized replay makes its priorities."""
-        if error.is_cpu:
-            self.host.set_errors(error.detach().numpy())
-        else:
-            self.td_errors = error.detach()
-
-
-class BatchTensors(SampledTensors[Batch]):
+class BatchTensors(Tensors[Batch]):
     """A `Batch` as tensors."""
 
     next_obs: Tensor
+    discount: Tensor
+    mask: Tensor
+    weight: Tensor
     rng: np.random.Generator
 
     def sample_normal(self, *shape: int) -> Tensor:
@@ -95,12 +89,15 @@ class BatchTensors(SampledTensors[Batch]):
         return upload(self.rng.standard_normal(shape, dtype=np.float32), self.device)
 
 
-class SequenceTensors(SampledTensors[Sequences]):
+class SequenceTensors(Tensors[Sequences]):
     """`Sequences` as tensors."""
 
     state: Tensor
     starts: Tensor
     then: Tensor
+    discount: Tensor
+    mask: Tensor
+    weight: Tensor
     valid: Tensor
     burn_in: int
 

@@ -1,4 +1,4 @@
-"""Properties of the user's system: its shell's quoting, its display, and the extras that exist for it."""
+"""Properties of the user's system: its shell's quoting, its display, and the user's id."""
 
 from __future__ import annotations
 
@@ -7,8 +7,6 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable
-
-NOT_ON_WINDOWS = ("cluster", "federated")  # both need Ray's clusters
 
 
 def join_command(words: Iterable[str]) -> str:
@@ -29,14 +27,6 @@ def join_command(words: Iterable[str]) -> str:
 def has_display() -> bool:
     """Tell whether a window can be opened."""
     return sys.platform != "linux" or bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
-
-
-def check_extra(extra: str) -> None:
-    """Raise ConfigError if an extra cannot work on this system."""
-    if sys.platform == "win32" and extra in NOT_ON_WINDOWS:
-        from slipstream.errors import ConfigError
-
-        raise ConfigError(f"the extra {extra} is not supported on Windows; use it in WSL2")
 
 
 def get_user_id() -> int:

@@ -46,6 +46,7 @@ def test_every_instruction_set_gives_the_same_bits(name: str) -> None:
     assert digests(Library(module, name)) == EXPECTED
 
 
+@pytest.mark.slow
 @needs_kernels
 def test_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
     """Of this CPU's instruction set, and of the portable code with AVX-512's vector width."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from slipstream.config import telemetry
 from slipstream.errors import ConfigError
-from slipstream.system.desktop import check_extra
+from slipstream.system.extras import check_extra
 
 telemetry.opt_out()
 check_extra("federated")

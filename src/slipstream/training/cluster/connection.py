@@ -13,7 +13,7 @@ from slipstream.config import telemetry
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
-from slipstream.system.desktop import check_extra
+from slipstream.system.extras import check_extra
 
 TIMEOUT = 5  # seconds for an address to answer
 

@@ -23,7 +23,7 @@ from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.novelty import Novelty
 from slipstream.nets.precision import configure
-from slipstream.nets.tensors import SampledTensors, Tensors, Terms, convert_to_tensors
+from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
 from slipstream.nets.transfers import CPU, download, read_terms
 from slipstream.rollout import Array, Batch
 from slipstream.training.assembly.torch_network import GENERATOR
@@ -183,7 +183,7 @@ class Backward:
             compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
         loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
         loss.backward()
-        if experience is not batch and isinstance(experience, SampledTensors) and experience.td_errors is not None:
+        if experience is not batch and isinstance(experience, Tensors) and experience.td_errors is not None:
             experience.host.set_errors(download([experience.td_errors])[0])
         return dict(terms)
 

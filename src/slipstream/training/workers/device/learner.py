@@ -23,7 +23,7 @@ from slipstream.config.machine import set_torch_threads
 from slipstream.config.process_layout import DEVICE_GROUP_UPDATES
 from slipstream.experience.replay_buffer.batches import ReplayBatches
 from slipstream.nets.multi_policy import MultiPolicy
-from slipstream.nets.tensors import SampledTensors, Terms, convert_to_tensors
+from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
 from slipstream.nets.transfers import download, read_terms, upload
 from slipstream.rollout import Array, Drawn, Rollout
 from slipstream.store.contribution import Contribution
@@ -150,7 +150,7 @@ class DeviceLearner(Learner):
         group.terms.append(terms)
         group.norms += optimizer.clip_gradient()
         optimizer.apply_gradient(learning_rate)
-        if isinstance(batch, SampledTensors) and batch.td_errors is not None:
+        if isinstance(batch, Tensors) and batch.td_errors is not None:
             group.td_errors.append((batch.host, batch.td_errors))
         return terms
 
