@@ -46,8 +46,10 @@ def trees() -> list[tuple[str, ast.Module]]:
 
 
 def modules() -> Iterator[Any]:
-    """Every module of the package (`__main__` and `launch` are safe to import)."""
+    """Every module of the package but that for Windows (`__main__` and `launch` are safe to import)."""
     for file in FILES:
+        if file == PACKAGE / "system" / "windows.py":
+            continue
         parts = file.relative_to(PACKAGE.parent).with_suffix("").parts
         yield importlib.import_module(".".join(parts[:-1] if parts[-1] == "__init__" else parts))
 
