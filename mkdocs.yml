@@ -35,7 +35,7 @@ markdown_extensions: [tables, pymdownx.highlight, pymdownx.superfences, {toc: {p
 nav:
   - index.md
   - getting-started.md
-  - tutorial.md
+  - Tutorial: tutorial.md
   - Your own problem:
       - guides/custom-environments.md
       - guides/time-budget.md
@@ -92,7 +92,7 @@ nav:
   - Reference:
       - reference/commands.md
       - reference/options.md
-      - reference/api.md
+      - Python API: reference/api.md
       - reference/platforms.md
       - reference/kernels.md
       - reference/architecture.md

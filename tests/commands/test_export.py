@@ -16,6 +16,8 @@ from random_runs import Arm, Choice, Parts, run_of
 
 import slipstream as ss
 from slipstream.commands import cli
+from slipstream.commands.export.export import KIND_BY_SUFFIX
+from slipstream.commands.export.formats import FORMATS
 from slipstream.commands.export.verify import measure_differences
 from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
@@ -107,6 +109,14 @@ def test_numpy_says_what_it_cannot_take(env: str, maker: Any, net: dict[str, str
     with pytest.raises(ConfigError, match=f"format: numpy takes .*{why}.*onnx, torch.export and torchscript do"):
         ss.export(run, "numpy", env=maker)
     assert not list((run / "exports").iterdir())
+
+
+def test_the_suffix_chooses_the_format_unless_one_is_named(tmp_path: Path) -> None:
+    assert all(KIND_BY_SUFFIX[kind.suffix] == name for name, kind in FORMATS.items())
+    run = run_of(tmp_path / "run", "CartPole-v1", None)
+    assert ss.load(ss.export(run, out=tmp_path / "a.safetensors").file).steps == ss.load(run).steps
+    assert ss.export(run, out=tmp_path / "b.npz").format == "numpy"
+    assert ss.export(run, "numpy", out=tmp_path / "c.pt").format == "numpy"
 
 
 def test_unknown_formats_are_rejected(tmp_path: Path) -> None:

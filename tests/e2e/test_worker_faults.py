@@ -19,7 +19,14 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Word
 
 ENDLESS = 10**9
-BAD: dict[str, Any] = {"waits": False, "env": "bad_envs:Bad-v0", "algorithm": "a3c", "workers": 1, "copies": 2, "algo.rollout_steps": 5}
+BAD: dict[str, Any] = {
+    "waits": False,
+    "env": "bad_envs:Bad-v0",
+    "algorithm": "a3c",
+    "workers": 1,
+    "copies": 2,
+    "algo.rollout_steps": 5,
+}
 WHOLE = {"options": ss.Run()}  # nothing is derived, so no random play meets a fault before a worker does
 
 

@@ -50,7 +50,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "slipstream"
 PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").rglob("*.md"))]
 # These pages have their own tests.
-WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md", "controllers.md")
+WORKED_EXAMPLES = ("custom-algorithms.md", "debugging.md", "modify-an-algorithm.md", "controllers.md", "tutorial.md")
 STEPS = 1200
 LATER = {
     "demonstrations.npz",
@@ -232,13 +232,30 @@ def test_the_modified_ppo_minimizes_its_new_term(tmp_path: Path, monkeypatch: py
 def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = "docs/guides/controllers.md"
     monkeypatch.chdir(tmp_path)
-    module, wrapper = blocks(page, "python")
+    module, (wrapper,) = blocks("docs/tutorial.md", "python")[0], blocks(page, "python")
     Path("tank.py").write_text(module)
     for command in commands(page):
         assert cli.run(short(command, "thread")) == 0, command
     exec(module + wrapper, space := {})
     hottest = ss.evaluate(lambda obs: [10.0], 3, env=lambda: space["Interlock"](space["Tank"]()))
     assert 60 < hottest.info_ranges["temperature"]["max"] < 65
+
+
+def test_the_tutorial_runs_and_prints_such_lines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    page = "docs/tutorial.md"
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    module, loop = blocks(page, "python")
+    Path("tank.py").write_text(module)
+    for command in commands(page):  # time budgets have their own tests
+        assert cli.run(short(command.replace(" --time-budget 1m", ""), "thread")) == 0, command
+    exec(loop, {})
+    printed, shown = "".join(capsys.readouterr()), (ROOT / page).read_text()
+    for text in (": no problems", "episode return ", "  wait ", "of thermostat", "paired episodes", "final temperature"):
+        assert text in printed
+        assert text in shown
 
 
 def test_the_figures_of_the_readme_are_the_headlines() -> None:

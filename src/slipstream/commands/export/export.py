@@ -26,7 +26,15 @@ if TYPE_CHECKING:
     from slipstream.commands.export.standalone import Standalone
     from slipstream.training.trained.policy import Policy
 
-KINDS = ("onnx", "torchscript", "torch.export", "numpy", "c", "policy")
+KIND_BY_SUFFIX = {
+    ".onnx": "onnx",
+    ".pt": "torchscript",
+    ".pt2": "torch.export",
+    ".npz": "numpy",
+    ".h": "c",
+    SUFFIX: "policy",
+}
+KINDS = tuple(KIND_BY_SUFFIX.values())
 OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
@@ -66,7 +74,7 @@ class Export:
 
 def export(
     run: str | os.PathLike[str],
-    format: str = "onnx",
+    format: str | None = None,
     *,
     out: str | os.PathLike[str] | None = None,
     tolerance: float = TOLERANCE,
@@ -83,6 +91,7 @@ def export(
     Args:
         run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
         format: `onnx`, `torchscript`, `torch.export`, `numpy` or `c`; `policy` is the file of `Policy.save`.
+            Default: the format that the suffix of `out` names, or else `onnx`.
         out: the file; default `exports/<env>-step<steps>` with the format's suffix in the run directory.
         tolerance: the largest difference from the original on 1,000 observations, relative to numbers above 1.
         env: the environment's factory, for a run trained with a callable.
@@ -94,6 +103,8 @@ def export(
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
         RunFailed: the file differs from the original; it is not kept.
     """
+    if format is None:
+        format = KIND_BY_SUFFIX.get(Path(out or "").suffix.lower(), "onnx")
     if format not in KINDS:
         raise unknown("format", format, KINDS)
     if not tolerance >= 0:
@@ -252,8 +263,9 @@ class Options:
 
     run: RunPath
     """A run directory, a checkpoint in it, or a policy file."""
-    format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy"] = "onnx"
-    """File format. numpy supports feed-forward MLPs, c also LSTMs; policy is the file that Slipstream itself loads."""
+    format: Literal["onnx", "torchscript", "torch.export", "numpy", "c", "policy"] | None = None
+    """File format; default: by the suffix of --out, or else onnx. numpy supports feed-forward MLPs, c also LSTMs;
+    policy is the file that Slipstream itself loads."""
     out: str | None = None
     """The file; default: exports/<env>-step<steps> with the format's suffix in the run directory."""
     tolerance: float = TOLERANCE

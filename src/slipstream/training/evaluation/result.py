@@ -25,6 +25,10 @@ class Evaluation:
     """The undiscounted returns of whole episodes.
 
     Attributes:
+        mean: the mean return; `std`, `minimum` and `maximum` describe its spread.
+        returns: the return of each episode; `episodes` is their number, and `length` their mean length.
+        run: the evaluated run; `checkpoint` and `steps` identify its policy.
+        deterministic: the actions were deterministic, not sampled.
         iqm: interquartile mean; `iqm_low`, `iqm_high` its 95 % bootstrap interval.
         agents: multi-agent: each agent's mean return; `returns` are their sums, in games the first player's.
         cut: episodes truncated at the step limit, which count with their return so far.
