@@ -86,9 +86,9 @@ def policy_of(torso: str, core: str, kind: str) -> tuple[Any, Any, float]:
 
 def acting(policy: Any, rows: int) -> Callable[[], Any]:
     """One step of `rows` rows."""
-    from slipstream.nets.acting import forward_for
+    from slipstream.nets.acting import choose_forward
 
-    act, _ = forward_for(policy)
+    act, _ = choose_forward(policy)
     obs = np.random.default_rng(0).integers(0, 256, (rows, *SHAPE), dtype=np.uint8)
     state, starts = np.zeros((rows, policy.state_size), np.float32), np.zeros(rows, bool)
     return lambda: act(obs, state, starts)

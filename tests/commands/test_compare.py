@@ -22,7 +22,7 @@ from slipstream.commands.compare.grid import (
     build_grid,
     choose_directory,
     parse,
-    plan,
+    plan_jobs,
     read_finished_run,
     read_stored_options,
     split_entries,
@@ -121,10 +121,10 @@ def test_exploration_methods_multiply_the_configurations() -> None:
 
 def test_exploration_methods_alone_are_compared_with_the_preset() -> None:
     env = "PongNoFrameskip-v4"
-    jobs = plan(Options(env, explore="none,rnd", seeds=1), Path("out"))
+    jobs = plan_jobs(Options(env, explore="none,rnd", seeds=1), Path("out"))
     assert [j.cell.label for j in jobs] == ["ppo explore=none", "ppo explore=rnd"]
     assert {j.cell.update for j in jobs} == {"lock"}
-    assert {j.cell.update for j in plan(Options(env, algos="ppo", explore="none,rnd"), Path("out"))} == {"sync"}
+    assert {j.cell.update for j in plan_jobs(Options(env, algos="ppo", explore="none,rnd"), Path("out"))} == {"sync"}
 
 
 def test_a_comparison_without_exploring_keeps_its_place() -> None:
@@ -222,7 +222,7 @@ def test_the_plan_goes_seed_by_seed(tmp_path: Path) -> None:
             "0.9",
         ]
     )
-    jobs = plan(options, tmp_path)
+    jobs = plan_jobs(options, tmp_path)
     assert [(j.cell.label, j.seed) for j in jobs] == [("ppo", 0), ("a3c lock", 0), ("ppo", 1), ("a3c lock", 1)]
     assert jobs[1].directory == tmp_path / "a3c-lock-seed0"
     run = compare.check(jobs[1], lambda a: train_options(a)[0])
@@ -443,7 +443,7 @@ def test_a_run_that_left_nothing(tmp_path: Path) -> None:
 
 
 def test_a_run_of_other_options_is_not_taken_for_ours(tmp_path: Path) -> None:
-    job = plan(Options(env="CartPole-v1"), tmp_path)[0]
+    job = plan_jobs(Options(env="CartPole-v1"), tmp_path)[0]
     assert read_finished_run(job) is None
     job.directory.mkdir()
     assert read_finished_run(job) is None  # half done

@@ -20,7 +20,7 @@ import numpy as np
 import pytest
 
 from slipstream.commands.report import charts, control, server
-from slipstream.commands.report.listing import find
+from slipstream.commands.report.listing import find_runs
 from slipstream.commands.report.metrics_file import Metrics, sample
 from slipstream.commands.report.page import format_duration, format_number, render_content, render_document
 from slipstream.commands.report.run_files import group_runs, list_commands, read_run
@@ -339,7 +339,7 @@ def test_the_list_leads_to_the_runs(dashboard: server.Dashboard) -> None:
         code, text, _ = ask(dashboard, link, token=None)
         assert code == 200
         assert "Learning" in Page(text).text
-    assert find(dashboard.root)[0].name == "a b'c"  # the newest
+    assert find_runs(dashboard.root)[0].name == "a b'c"  # the newest
 
 
 def test_only_what_has_changed_is_sent(dashboard: server.Dashboard) -> None:

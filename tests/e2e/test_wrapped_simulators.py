@@ -106,12 +106,12 @@ def test_failures_are_limited_as_a_rate_and_retries_wait(monkeypatch: pytest.Mon
     slept: list[float] = []
     monkeypatch.setattr(failures.time, "sleep", slept.append)
     bug, flaky = failures.Failures(), failures.Failures()
-    assert [bug.tolerates(KeyError(), 2) for _ in range(3)] == [True, True, False]
+    assert [bug.absorb_failure(KeyError(), 2) for _ in range(3)] == [True, True, False]
     for _ in range(100):
         flaky.steps += 1_000
-        assert flaky.tolerates(ConnectionError(), 2)
+        assert flaky.absorb_failure(ConnectionError(), 2)
     assert not slept
-    while flaky.tolerates(ConnectionError(), 20):
+    while flaky.absorb_failure(ConnectionError(), 20):
         pass
     assert 30 < sum(slept) < 60
 

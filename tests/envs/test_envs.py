@@ -181,11 +181,11 @@ def test_learning_replays_what_acting_saw_over_1000_steps(kind):
     """Same weights, LSTM, random ends, rollouts in mid-episode: the same outputs to 1e-5."""
     import torch
 
-    from slipstream.nets.acting import forward_for
+    from slipstream.nets.acting import choose_forward
 
     env = rows(kind, NoiseEnv, 3)
     policy, _, _ = helpers.network(env.head, env.shape, core="lstm")
-    act, value = forward_for(policy)
+    act, value = choose_forward(policy)
     acted = []
 
     def spy(obs, state, starts):

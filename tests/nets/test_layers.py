@@ -14,7 +14,7 @@ from torch.nn import functional as F
 from slipstream.config.machine import detect_native_bfloat16
 from slipstream.config.run import Net
 from slipstream.nets import precision
-from slipstream.nets.acting import forward_for
+from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.policy import Policy, flatten, initialize
 from slipstream.nets.torsos import IMAGES, Convolutions, Residual, keep_background, remember_background
@@ -196,7 +196,7 @@ def test_acting_stays_float32(core: str) -> None:
     rows = 3
     obs, starts = images(policy.shape, torch.uint8, rows).numpy(), np.zeros(rows, bool)
     state = np.zeros((rows, policy.state_size), np.float32)
-    act, _ = forward_for(policy)
+    act, _ = choose_forward(policy)
     before = act(obs, state, starts)
     precision.configure(policy, "bfloat16", compile=False)
     after = act(obs, state, starts)

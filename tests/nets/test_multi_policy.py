@@ -16,7 +16,7 @@ from slipstream.compat.numpy_backprop import make_derivative
 from slipstream.config.run import Net
 from slipstream.envs.multi_agent.policy_mapping import Part, assign, get_agent_kind, join_action_spaces
 from slipstream.experience.normalizer import Normalizer, Normalizers
-from slipstream.nets.acting import forward_for
+from slipstream.nets.acting import choose_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy import Policy, flatten, initialize
@@ -79,7 +79,7 @@ def test_a_column_is_computed_by_its_network_alone(form, core):
         torch.testing.assert_close(params[:, mine][..., policy.locate_outputs(one, own.shape[-1])], own)
         torch.testing.assert_close(value[:, mine], v)
         torch.testing.assert_close(after[mine, : one.state_size], state)
-    act, q_values = forward_for(policy, helpers.kernel_forward)
+    act, q_values = choose_forward(policy, helpers.kernel_forward)
     said, kept = act(r.obs[0], r.state, r.starts[0])
     np.testing.assert_allclose(said, params[0].detach(), atol=1e-5)
     np.testing.assert_allclose(q_values(r.obs[0], r.state, r.starts[0])[0], value[0].detach(), atol=1e-5)

@@ -20,7 +20,7 @@ from slipstream.config.run import Net, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.errors import ConfigError
 from slipstream.nets import blas
-from slipstream.nets.acting import forward_for, make_torch_forward
+from slipstream.nets.acting import choose_forward, make_torch_forward
 from slipstream.nets.distributions import Head
 from slipstream.nets.pieces import ALIGN
 from slipstream.nets.policy import Policy, flatten, initialize, locate_parameters
@@ -326,8 +326,8 @@ def test_acting_sees_weights_copied_in_later():
 def test_only_an_mlp_acts_without_torch():
     plain, _, _ = helpers.network(CATEGORICAL)
     own, _, _ = helpers.network(CATEGORICAL, torso=helpers.Normed)
-    assert "compiled_forward" in forward_for(plain, helpers.kernel_forward)[0].__qualname__
-    assert "torch_forward" in forward_for(own, helpers.kernel_forward)[0].__qualname__
+    assert "compiled_forward" in choose_forward(plain, helpers.kernel_forward)[0].__qualname__
+    assert "torch_forward" in choose_forward(own, helpers.kernel_forward)[0].__qualname__
 
 
 def test_numpy_paths_warm_up_blas_once(monkeypatch):
@@ -355,7 +355,7 @@ def test_a_torso_named_in_the_configuration_or_given_in_python(core):
         policy, _, gradient = helpers.network(CATEGORICAL, (1, 7, 7), torso=torso, core=core)
         assert isinstance(policy.torso, helpers.Convolution)
         assert policy.value_torso is None
-        assert_acting_is_learning(policy, forward_for, image)
+        assert_acting_is_learning(policy, choose_forward, image)
         params, value, _ = forward(policy, image)
         assert params.shape == (3, 2, 3)
         assert value.shape == (3, 2)

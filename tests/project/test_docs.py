@@ -253,7 +253,14 @@ def test_the_tutorial_runs_and_prints_such_lines(
         assert cli.run(short(command.replace(" --time-budget 1m", ""), "thread")) == 0, command
     exec(loop, {})
     printed, shown = "".join(capsys.readouterr()), (ROOT / page).read_text()
-    for text in (": no problems", "episode return ", "  wait ", "of thermostat", "paired episodes", "final temperature"):
+    for text in (
+        ": no problems",
+        "episode return ",
+        "  wait ",
+        "of thermostat",
+        "paired episodes",
+        "final temperature",
+    ):
         assert text in printed
         assert text in shown
 

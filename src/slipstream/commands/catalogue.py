@@ -111,7 +111,7 @@ class Envs:
 
 
 def run_envs_command(arguments: list[str]) -> int:
-    """`slipstream envs`."""
+    """Run `slipstream envs`."""
     a = parse_options(Envs, arguments, "slipstream envs")
     word = a.word.lower()  # "fetchreach" finds "Fetch*" where that family is not installed
     matches = [e for e in list_environments() if word in e["id"].lower() or fnmatchcase(word, e["id"].lower())]
@@ -138,7 +138,7 @@ class Algos:
 
 
 def run_algos_command(arguments: list[str]) -> int:
-    """`slipstream algos`."""
+    """Run `slipstream algos`."""
     a = parse_options(Algos, arguments, "slipstream algos")
     if a.name:
         return _print_component(a.name, a.json)

@@ -338,7 +338,7 @@ def _run_gymnasium_checker(run: Run, objects: UserObjects) -> Iterator[Problem]:
 
 
 def run_command(arguments: list[str]) -> int:
-    """`slipstream check ENV`; returns the exit code."""
+    """Run `slipstream check`, and return the exit code."""
     from slipstream.commands.train_options import parse_train_arguments
 
     if not arguments or {"-h", "--help"} & set(arguments):

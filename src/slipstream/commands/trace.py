@@ -61,7 +61,7 @@ class TraceOptions:
 
 
 def run_trace_command(arguments: list[str]) -> int:
-    """`slipstream trace RUN`; returns the exit code."""
+    """Run `slipstream trace`, and return the exit code."""
     a = parse_options(TraceOptions, arguments, "slipstream trace")
     spent = budget(a.run)
     made = write(Path(a.run), Path(a.out) if a.out else None, a.last)

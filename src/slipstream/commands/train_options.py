@@ -69,7 +69,7 @@ Mapping = Annotated[dict[str, Any], parse_yaml_option(dict, "a YAML mapping is n
 
 
 def parse(options: Run, arguments: list[str], prog: str) -> Any:
-    """`arguments` over `options`, by tyro: errors name the nearest options and exit with code 2."""
+    """Parse `arguments` with `options` as defaults. An error names the nearest options and exits with code 2."""
     if asks := [i for i, a in enumerate(arguments) if a in ("-h", "--help")]:
         group = next((a for a in arguments[asks[0] + 1 :][:1] if not a.startswith("-") and a != options.env), None)
         print(format_help(options, prog, group), end="")
@@ -160,7 +160,7 @@ def _list_boolean_flags() -> set[str]:
 
 
 def _normalize_none_values(arguments: list[str]) -> list[str]:
-    """`none` and `null`, as files have it, where a number may be None."""
+    """Accept `none` and `null`, as in YAML files, for a number that may be None."""
     kinds = {name: typing.get_args(hint) for name, hint in list_option_types(Run).items()}
     known = {f"--{name}" for name, union in kinds.items() if type(None) in union and str not in union}
     out = list(arguments)

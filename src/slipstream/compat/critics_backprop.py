@@ -93,7 +93,7 @@ class Layers:
                 THROUGH_TANH(found, seen[layer], grad_input=found)
             layer -= 1
 
-    def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
+    def backpropagate_split(self, grad: Array, learned: int, first: int) -> Array:
         """Backpropagate: weight gradients from the first rows, input gradients (from input `first` on) for the others.
 
         Rows with zero gradient are skipped: only the minimum critic passes a gradient to the policy.
@@ -203,7 +203,7 @@ class ActorCriticDerivative:
         """
         at = self.critics[0].widths[0] - self.policy.head.action_shape[0]
         each = reversed(list(zip(self.critics, grads, strict=True)))
-        found = [critic.by_inputs(grad, learned, at) for critic, grad in each]
+        found = [critic.backpropagate_split(grad, learned, at) for critic, grad in each]
         return np.asarray(sum(f for f in found if len(f)))
 
 

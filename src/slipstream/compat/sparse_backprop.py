@@ -92,8 +92,8 @@ class SparseLayers(Layers):
                 x = seen[layer]
                 grad, layer = multiply_sparse(grad, self.arrays[layer][0].T, np.empty_like(x), gate=x), layer - 1
 
-    def by_inputs(self, grad: Array, learned: int, first: int) -> Array:
-        """See `Layers.by_inputs`; rows without a gradient are zeros, and so cost little."""
+    def backpropagate_split(self, grad: Array, learned: int, first: int) -> Array:
+        """See `Layers.backpropagate_split`; rows without a gradient are zeros, and so cost little."""
         return np.asarray(self.backward(grad, 0, learned)[learned:] @ self.arrays[0][0][first:].T)
 
     def _from_one_output(self, grad: Array, before: Array, units: Array, ones: Array) -> Array:

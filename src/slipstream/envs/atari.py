@@ -112,7 +112,7 @@ def parse_options(env_id: str, kwargs: dict[str, Any], sticky: float) -> Options
 def make(
     env_id: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int
 ) -> Atari | Wrapped:
-    """`copies` rows of a game; raises ConfigError where ale-py, the game or an option does not exist."""
+    """Make `copies` of a game; raise ConfigError if ale-py, the game or an option does not exist."""
     spec = find(env_id)
     o = parse_options(env_id, kwargs, float(spec.kwargs["repeat_action_probability"]))
     try:
@@ -289,7 +289,7 @@ class Atari(Native):
         return Step(stacked, reward.astype(np.float32), terminated, truncated, valid, starts, lost=lost)
 
     def _reset_rows(self, frame: Array, lives: Array) -> tuple[Array, Array, Array, Array]:
-        """Frames, lives, starts and valid with the rows in `again` reset, whatever their step gave."""
+        """Reset the rows in `again`, and return the resulting frames, lives, starts and validity flags."""
         rows, self.again = self.again, np.zeros(self.copies, bool)
         restarted, info = self.env.reset(options={"reset_mask": rows})
         frame[rows], lives[rows] = restarted[rows], info["lives"][rows]
@@ -307,7 +307,7 @@ class Atari(Native):
         """Return None, as the emulators' state is inaccessible. A resumed run begins new games."""
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
-        """Impossible, see `save`."""
+        """Raise, as the emulators' state cannot be restored."""
         raise ValueError("the state of Atari's vectorized environment cannot be restored")
 
     def close(self) -> None:

@@ -156,7 +156,7 @@ class Description:
         )
 
     def make_stand_in(self) -> Agents:
-        """Rows of one copy of a `team` that has nothing but spaces: enough to encode observations and actions."""
+        """Make a stand-in for one copy of a team, which has only spaces and can encode observations and actions."""
         assert self.team is not None
         team, seeds = self.team, np.random.SeedSequence(0)
         if team.levels:
@@ -193,7 +193,7 @@ class Description:
 
     @staticmethod
     def from_dict(data: dict[str, Any]) -> Description:
-        """The reverse of `to_dict`."""
+        """Rebuild a description from the result of `to_dict`."""
         return Description(
             observation_space=space_from_dict(data["observation_space"]),
             action_space=space_from_dict(data["action_space"]),
@@ -311,7 +311,7 @@ def _collapse_equal_bounds(bound: Any) -> Any:
 
 
 def space_from_dict(data: dict[str, Any]) -> Space:
-    """The reverse of `space_to_dict`."""
+    """Rebuild a space from the result of `space_to_dict`."""
     if "dict" in data:
         return spaces.Dict([(arguments.decode(k), space_from_dict(part)) for k, part in data["dict"]])
     if "tuple" in data:

@@ -65,7 +65,7 @@ class Pool:
 
 
 def make(env_id: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int) -> Native:
-    """`copies` rows of an environment; `kwargs` are EnvPool's, such as `num_threads`, which is 1.
+    """Make `copies` of an environment; `kwargs` are EnvPool's, such as `num_threads`, which defaults to 1.
 
     Raises:
         ConfigError: as `load`, or EnvPool has no such option.

@@ -60,7 +60,7 @@ class StandIn(gym.Env[Any, Any]):
         return nest_values(self.observation_space, iter(values))
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> tuple[Any, dict[str, Any]]:
-        """The next observation."""
+        """Return the next example observation."""
         return next(self.examples), self.info
 
     def step(self, action: Any) -> tuple[Any, float, bool, bool, dict[str, Any]]:

@@ -119,7 +119,7 @@ def make(
     failures: int,
     parts: bool = False,
 ) -> Native | Copies:
-    """`copies` rows of an environment given by id or by a callable that makes one; `parts`: see `observations`.
+    """Make `copies` of an environment from its id or factory. With `parts`, images in a Dict stay images.
 
     Raises:
         ConfigError: unknown id, missing extra, or a space that is not supported.

@@ -132,7 +132,7 @@ def get_env_name(factory: object) -> str:
 
 
 def make(request: Request) -> Environment:
-    """The environments of a request.
+    """Make the environments that a request describes.
 
     Raises:
         ConfigError: as the family does, or the request has options that the family does not take.
@@ -200,7 +200,7 @@ def _make_gymnasium(r: Request) -> Environment:
 
 
 def _adapt_tuple_agents(r: Request, made: Any, factory: Factory) -> Environment:
-    """Environments as they are, or as multi-agent ones if each holds several agents as tuples."""
+    """Wrap environments that hold several agents as tuples; return any others unchanged."""
     if not (isinstance(made, Copies) and tuples.holds_agents(made.envs[0], may_step=not r.exclusive)):
         return cast(Environment, made)
     unused = made.envs[::-1]

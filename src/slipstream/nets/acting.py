@@ -29,7 +29,7 @@ Acting = Callable[[Policy], tuple[Forward, Forward]]
 
 
 def make_torch_forward(policy: Policy | MultiPolicy, whole: bool = False) -> tuple[Forward, Forward]:
-    """(parameters, values) of one step, computed by the training network in inference mode.
+    """Make the functions for one step's parameters and values, which run the training network in inference mode.
 
     `whole`: see `Policy.forward`.
     """
@@ -83,8 +83,8 @@ def make_compiled_forward(library: Library, weights: Array, policy: Policy) -> t
 
 
 def make_team_forward(team: MultiPolicy, of_mlp: Acting) -> tuple[Forward, Forward]:
-    """(parameters, values) of one step: each row by its own network."""
-    each = [forward_for(one, of_mlp) for one in team.each]
+    """Make the functions for one step's parameters and values, which send each row through its own network."""
+    each = [choose_forward(one, of_mlp) for one in team.each]
 
     def act(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
         params, after = np.zeros((len(obs), team.outputs), np.float32), np.zeros_like(state)
@@ -109,8 +109,8 @@ def make_team_forward(team: MultiPolicy, of_mlp: Acting) -> tuple[Forward, Forwa
     return act, compute_value
 
 
-def forward_for(policy: Policy | MultiPolicy, of_mlp: Acting = make_torch_forward) -> tuple[Forward, Forward]:
-    """(parameters, values) of one step: by `of_mlp` for an MLP whose code has not been edited, else by torch."""
+def choose_forward(policy: Policy | MultiPolicy, of_mlp: Acting = make_torch_forward) -> tuple[Forward, Forward]:
+    """Choose the functions for one step's parameters and values: `of_mlp` for an unedited MLP, else torch."""
     if isinstance(policy, MultiPolicy):
         return make_team_forward(policy, of_mlp)
     plain = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
@@ -121,7 +121,7 @@ def forward_for(policy: Policy | MultiPolicy, of_mlp: Acting = make_torch_forwar
 def make_device_forward(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:
     """A forward function on a device, and a function that copies new weights there."""
     if name == "cpu":
-        return forward_for(policy)[0], lambda: None
+        return choose_forward(policy)[0], lambda: None
     device.select_device(name)
     twin = device.DeviceCopy(policy, device.find_device(name))
     return make_torch_forward(twin.network)[0], twin.upload_weights

@@ -31,7 +31,7 @@ class Recurrence(torch.autograd.Function):
 
     @staticmethod
     def forward(ctx: Any, x: Tensor, state: Tensor, starts: Tensor, *weights: Tensor) -> Tensor:
-        """The outputs."""
+        """Compute the LSTM's outputs, and keep what the backward pass needs."""
         ctx.core, outputs, _ = _forward(list(weights), x, state, starts, keep=True)
         return outputs
 

@@ -78,7 +78,7 @@ class Head:
 
 
 def _split_mean_and_log_std(params: Array) -> tuple[Array, Array]:
-    """Means and log standard deviations; `np.split` takes twenty times as long."""
+    """Split parameters into means and log standard deviations; `np.split` takes twenty times as long."""
     n = params.shape[-1] // 2
     return params[..., :n], params[..., n:]
 

@@ -22,7 +22,7 @@ CONVOLUTIONS = {  # the plain CNNs: (channels, kernel size, stride) of each conv
 
 
 def find_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:
-    """(channels, height, width, whether channels come last) of images, channels first if both would do."""
+    """Return (channels, height, width, channels last) of an image shape; an ambiguous one has channels first."""
     if len(shape) == 3:
         for (channels, height, width), last in ((shape, False), ((shape[2], *shape[:2]), True)):
             if channels <= MAX_CHANNELS and min(height, width) >= MIN_CNN_SIDE:

@@ -36,7 +36,7 @@ class MultiPolicy(nn.Module):
         self.outputs = head.parameters
 
     def networks(self, obs: Any) -> list[Any]:
-        """Columns of `obs [T, B, ...]` by the network they are for."""
+        """Group the columns of `obs [T, B, ...]` by network."""
         number = obs[0, :, -1].cpu().numpy() if isinstance(obs, Tensor) else obs[0, :, -1]
         return [np.flatnonzero(number == g) for g in range(len(self.each))]
 

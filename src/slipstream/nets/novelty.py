@@ -69,7 +69,7 @@ class Members(nn.Module):
         nn.init.zeros_(self.learned.bias)
 
     def forward(self, features: Tensor, obs: Tensor) -> Tensor:
-        """`[N, A * MEMBERS]`, in the order of `quantile_values`, which takes their mean away."""
+        """Compute the ensemble's outputs `[N, A * MEMBERS]` in the order of `quantile_values`, which centres them."""
         with torch.no_grad():
             x = self.fixed_torso(obs)
             own = x / x.norm(dim=-1, keepdim=True).clamp_min(1e-8) @ self.fixed

@@ -154,7 +154,7 @@ class Policy(nn.Module):
         return torch.cat([torso(part) for part in torch.split(flat, IMAGES_PER_PASS)])
 
     def networks(self, obs: object) -> list[Any]:
-        """Columns of `obs [T, B, ...]` by the network they are for: there is one."""
+        """Group the columns of `obs [T, B, ...]` by network; this policy has only one."""
         return [slice(None)]
 
     beginnings = (0,)  # of each network in the flat vector; see `MultiPolicy`
@@ -182,7 +182,7 @@ class Policy(nn.Module):
 
 
 def _compile_module(module: nn.Module) -> Callable[[Tensor], Tensor]:
-    """`module` compiled once for every number of rows."""
+    """Compile a module once, for any batch size."""
     run = torch.compile(module.forward)
 
     def call(x: Tensor) -> Tensor:

@@ -36,8 +36,8 @@ class Rule(lock.Rule):
         """Apply a gradient to this worker's own weights, after an average with a neighbour's if that is due."""
         with self.store.update() as slot:
             self.optimizer.apply(slot, [contribution], self.learning_rate)
-            self.store.note(slot, [contribution])
-            self.store.show(contribution.gradient)
+            self.store.record_update(slot, [contribution])
+            self.store.save_gradient_sample(contribution.gradient)
             apart = None
             if self.pushes % DISAGREEMENT_INTERVAL == 0:
                 own = slot.replica(contribution.worker)

@@ -76,7 +76,7 @@ class Rule:
             store.spans.add(Counter.T_APPLY, begun, version + 1, staleness)
             row[Counter.BYTES] += 2 * slot.bytes.nbytes
             self._merge(contribution)
-        store.show(contribution.gradient)
+        store.save_gradient_sample(contribution.gradient)
         count(row, contribution, version - contribution.version)
 
     def _merge(self, contribution: Contribution) -> None:

@@ -36,9 +36,9 @@ class Rule:
         with self.store.update(lazy=True) as slot:
             staleness = slot.version - contribution.version
             self.optimizer.apply(slot, [contribution], self.learning_rate)
-            self.store.note(slot, [contribution])
+            self.store.record_update(slot, [contribution])
             if contribution.rows:
-                self.store.show(contribution.gradient)
+                self.store.save_gradient_sample(contribution.gradient)
         count(self.store.row, contribution, staleness)
 
     def leave(self) -> None:

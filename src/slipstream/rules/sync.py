@@ -97,9 +97,9 @@ class Rule:
             ]
             with store.transaction(lazy=True) as slot:
                 self.optimizer.apply(slot, offered, self.learning_rate)
-                store.note(slot, offered)
+                store.record_update(slot, offered)
                 if offered[0].rows:
-                    store.show(offered[0].gradient)
+                    store.save_gradient_sample(offered[0].gradient)
             done = store.spans.add(Counter.T_APPLY, begun, slot.version)
         finally:
             store.control[Word.HOLDER] = 0

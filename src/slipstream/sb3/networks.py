@@ -53,7 +53,7 @@ def translate_network(
     as_original, scaled = kwargs.pop(AS_ORIGINAL, False), kwargs.pop("normalize_images", True)
     actor, critic = _read_layer_widths(net_arch, [] if policy == "CnnPolicy" and extractor is None else hidden)
     layers: Json = {"hidden": actor, "activation": _translate_activation(activation)}
-    net: Json = {"log_std": _log_std(kwargs.pop("log_std_init", 0.0), env.action_space)} if on_policy else {}
+    net: Json = {"log_std": _translate_log_std(kwargs.pop("log_std_init", 0.0), env.action_space)} if on_policy else {}
     net["orthogonal"] = orthogonal = kwargs.pop("ortho_init", on_policy)
     shares = kwargs.pop("share_features_extractor", on_policy)
     for key, value in kwargs.items():
@@ -134,7 +134,7 @@ def _read_layer_widths(net_arch: Any, default: list[int]) -> tuple[list[int], li
     return list(map(int, actor)), list(map(int, critic))
 
 
-def _log_std(log_std_init: float, space: spaces.Space[Any]) -> float:
+def _translate_log_std(log_std_init: float, space: spaces.Space[Any]) -> float:
     """Stable-Baselines3 measures the noise in the environment's units, and Slipstream in half the actions' range."""
     if not isinstance(space, spaces.Box):
         return 0.0

@@ -313,7 +313,7 @@ class Store:
         self.fence()
         self._words[TICK] = slot.numbers[TICK]
 
-    def note(self, slot: Slot, contributions: list[Contribution], every: int = CHECKSUM_EVERY) -> None:
+    def record_update(self, slot: Slot, contributions: list[Contribution], every: int = CHECKSUM_EVERY) -> None:
         """Write the entries of a tick to the record, if this run is recorded.
 
         Args:
@@ -344,11 +344,13 @@ class Store:
         self.control[Word.DISK_FULL] = 0
         slot.numbers[Header.ENTRIES] = index + len(entries) // PACKED.size
 
-    def show(self, gradient: NDArray[np.float32]) -> None:
+    def save_gradient_sample(self, gradient: NDArray[np.float32]) -> None:
         """Leave a copy of a gradient for the histograms, if one is wanted."""
         if self.control[Word.SAMPLE_WANTED]:
             self.gradients[-1] = gradient
             self.control[Word.SAMPLE_WANTED] = 0
+
+    note, show = record_update, save_gradient_sample  # the released names, which users' update rules call
 
     def offer(self, worker: int) -> tuple[int, NDArray[np.float64]]:
         """Return a synchronous worker's mailbox: the byte offset of its metadata, and its moments."""

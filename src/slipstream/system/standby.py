@@ -61,7 +61,7 @@ def read_standby_seconds() -> float:
 
 
 def compute_launcher_key(inherited: dict[str, Any]) -> str:
-    """Names all that must be the same for a launcher to serve another command; empty where the system does not say."""
+    """Hash everything that must agree for a launcher to serve another command; empty if the system cannot tell."""
     if "directory" not in inherited:  # it is gone
         return ""
     environ = {k: v for k, v in inherited["environ"].items() if k not in SHELLS_OWN and not k.startswith(LATER)}
@@ -96,7 +96,7 @@ def _has_launcher_imports(place: str) -> bool:
 
 
 def _fingerprint_code(path: list[str]) -> list[tuple[str, int]]:
-    """Changes when a package is installed or removed, or a file of this one is edited."""
+    """Return a value that changes when a package is installed or removed, or a file of Slipstream is edited."""
     own = Path(__file__).parents[1]
     files = [Path(root, name) for root, _, names in os.walk(own) for name in names if name.endswith(".py")]
     stamps = []
@@ -145,7 +145,7 @@ def adopt(key: str, inherited: dict[str, Any]) -> tuple[socket.socket, Adopted] 
 
 
 def _identify_peer(channel: socket.socket) -> tuple[int, int]:
-    """Process and user at the other end."""
+    """Return the process and the user at the other end of a socket."""
     if sys.platform != "linux":
         raise OSError(LINUX_ONLY)
     process, user, _ = CREDENTIALS.unpack(channel.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size))

@@ -59,7 +59,7 @@ class Bottleneck:
 
 
 def sum_phase_seconds(row: Any, hub: bool) -> dict[str, float]:
-    """Seconds of each kind from sums by `Counter`; a `hub` is a learner or a server."""
+    """Convert a row of counters to the seconds in each phase; a `hub` is a learner or a server."""
     collected = row[Counter.T_COLLECT] - row[Counter.T_ENVIRONMENT] - (row[Counter.T_IDLE] if hub else 0.0)
     found = {
         "environment": row[Counter.T_ENVIRONMENT],
@@ -100,7 +100,7 @@ def read_traces(directory: Path) -> dict[int, dict[int, tuple[Any, int]]]:
 
 
 def _read_worker_seconds(directory: Path, run: Run) -> tuple[str, list[dict[str, float]]]:
-    """Seconds of each worker: of the spans kept if the run is traced (it may still continue), else of its summary."""
+    """Read each worker's seconds per phase: from its spans if the run is traced, and else from the summary."""
     by_worker, hub = read_traces(directory), run.worker_count
     if by_worker:
         sums = np.zeros((hub + len(run.processes.hubs), ROW))

@@ -55,7 +55,7 @@ def compute_median(lines: Lines, name: str) -> float | None:
 
 
 def check_memory(past: Lines, recent: Lines, run: Run) -> str | None:
-    """RAM that keeps growing after a run has settled, other than the replay buffer's.
+    """Warn if RAM outside the replay buffer keeps growing after the run has warmed up.
 
     Mapped files are left out: their pages are shared with other programs, and count for more when those end.
     """
@@ -86,7 +86,7 @@ def check_memory(past: Lines, recent: Lines, run: Run) -> str | None:
 
 
 def check_speed(past: Lines, recent: Lines, run: Run) -> str | None:
-    """Steps a second have fallen, and stay there."""
+    """Warn if the steps per second have fallen and stay low."""
     before = [m for m in past if 10 <= m["wall"] < recent[0]["wall"] and m["updates_per_second"] > 0]
     now, then = compute_median(recent, "steps_per_second"), compute_median(before, "steps_per_second")
     if now is None or then is None or before[-1]["wall"] - before[0]["wall"] < WARMUP_SECONDS:
@@ -133,7 +133,7 @@ def check_entropy(past: Lines, recent: Lines, run: Run, actions: Json) -> str | 
 
 
 def check_gradient(past: Lines, recent: Lines, run: Run) -> str | None:
-    """Gradients have grown out of all proportion."""
+    """Warn if the gradient norm has exploded."""
     now, before = compute_median(recent, "gradient_norm"), get_values(past[: len(past) // 2], "gradient_norm")
     if now is None or len(before) < MIN_LINES or now < MAX_GRADIENT_GROWTH * max(before) or now < 1:
         return None
@@ -144,7 +144,7 @@ def check_gradient(past: Lines, recent: Lines, run: Run) -> str | None:
 
 
 def check_staleness(past: Lines, recent: Lines, run: Run) -> str | None:
-    """Gradients are applied to weights much newer than those they were computed from."""
+    """Warn if gradients are applied to weights much newer than those they were computed from."""
     now = compute_median(recent, "staleness_mean")
     each = run.rule_options.under_way(run.worker_count) if run.update_rule.served else 1
     bound = run.watch.max_staleness or MAX_STALENESS_PER_GRADIENT * run.worker_count * each
@@ -178,7 +178,7 @@ def check_worker_outliers(past: Lines, recent: Lines, run: Run, name: str, what:
 
 
 def check_environment_time(past: Lines, recent: Lines, run: Run) -> str | None:
-    """Nearly all of the workers' time is spent in the environment."""
+    """Warn if the workers spend nearly all their time in the environment."""
     now, cores = compute_median(recent, "environment_share"), compute_median(recent, "cores_busy")
     if now is None or now <= MAX_ENVIRONMENT_FRACTION or (compute_median(recent, "learner_busy_share") or 0.0) > 0.5:
         return None  # actors do little else, which is as it should be while the learner is kept busy

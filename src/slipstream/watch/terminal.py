@@ -26,13 +26,13 @@ def draw_sparkline(values: list[float]) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """`75` -> `1:15`."""
+    """Format seconds as a clock time: 75 becomes `1:15`."""
     s = int(seconds)
     return f"{s // 3600}:{s % 3600 // 60:02d}:{s % 60:02d}" if s >= 3600 else f"{s // 60}:{s % 60:02d}"
 
 
 def format_number(n: float) -> str:
-    """`12345` -> `12,345`."""
+    """Format a number with thousands separators."""
     return f"{n:,.0f}"
 
 

@@ -194,7 +194,7 @@ class Sender:
             self.told = True
 
     def _read(self) -> None:
-        """New whole lines; those at or before the last step sent are of a stretch that a resume does again."""
+        """Read the new complete lines, skipping steps that were sent before a resume repeated them."""
         while (line := self.lines.readline()).endswith(b"\n"):
             metrics = json.loads(line)
             if metrics["steps"] > self.known.get("steps", -1):

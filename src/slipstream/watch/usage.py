@@ -58,7 +58,7 @@ class Usage:
         return now or None
 
     def poll(self, pids: Pids) -> Json:
-        """Metrics: memory at the last poll at it; the rest since the last call, and so missing at the first."""
+        """Return the latest memory measurement, and from the second call on the usage since the previous one."""
         out: Json = {"memory_mib": sum(self.groups.values()) if self.groups else float("nan")}
         out |= {f"memory_{name}_mib": mib for name, mib in self.groups.items()}
         out["mapped_files_mib"] = self.files

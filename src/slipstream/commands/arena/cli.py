@@ -39,7 +39,7 @@ class ArenaOptions:
 
 
 def run_arena_command(arguments: list[str]) -> int:
-    """`slipstream arena PLAYER PLAYER ...`; returns the exit code."""
+    """Run `slipstream arena`, and return the exit code."""
     a = parse_options(ArenaOptions, arguments, "slipstream arena")
     from slipstream.commands.arena.tournament import arena
 
@@ -69,7 +69,7 @@ class PlayOptions:
 
 
 def play_command(arguments: list[str]) -> int:
-    """`slipstream play RUN`; returns the exit code."""
+    """Run `slipstream play`, and return the exit code."""
     a = parse_options(PlayOptions, arguments, "slipstream play")
     from slipstream.commands.arena import human, players
 

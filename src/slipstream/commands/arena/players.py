@@ -38,7 +38,7 @@ __all__ = [
 
 
 def make_player(spec: str | Policy, game: Game, seed: Seed, name: str | None = None) -> Player:
-    """A player of a game.
+    """Make the player that a spec names: a program or a trained policy.
 
     Args:
         spec: `random`, `greedy` (a move that wins at once if there is one, else any), `mcts:K` (Monte-Carlo tree

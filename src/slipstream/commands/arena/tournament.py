@@ -267,7 +267,7 @@ def _choose_env(known: Sequence[str | Policy], env: str | None) -> str:
 
 
 def _compute_nash_convs(rules: Rules, players: Sequence[Player | seats.Seat]) -> tuple[dict[int, float], list[str]]:
-    """NashConv of the trained players, and why it is not known of others."""
+    """Compute the NashConv of the trained players, with a reason for each that cannot be computed."""
     nash_conv: dict[int, float] = {}
     reasons: list[str] = []
     for i, p in enumerate(players):

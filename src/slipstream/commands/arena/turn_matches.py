@@ -36,7 +36,7 @@ def play_game(game: TurnGame, seated: Sequence[Seat], seed: int, opening: int = 
 
 
 def play_games(game: TurnGame, a: Seat, b: Seat, games: int, seed: Seed, opening: int | None = None) -> Tally:
-    """Pairs of games with the same seed: `a` has one seat and `b` the others, then the reverse; the results for `a`.
+    """Play pairs of games with one seed, in which `a` and `b` swap seats; return the results of `a`.
 
     The seat rotates. The player in it wins if its return is above the mean of the others.
     """

@@ -153,8 +153,8 @@ def split_entries(option: str, text: str) -> list[str]:
     return list(dict.fromkeys(items))
 
 
-def _update(entry: str) -> tuple[str, tuple[tuple[str, str], ...]]:
-    """`server:quorum=2` as a name and options in a fixed order."""
+def _parse_update_rule(entry: str) -> tuple[str, tuple[tuple[str, str], ...]]:
+    """Parse an update rule such as `server:quorum=2` into its name and its sorted options."""
     name, _, rest = entry.partition(":")
     if name not in list_built_in_names("update"):
         raise unknown("updates", name, list_built_in_names("update"))
@@ -175,7 +175,7 @@ def build_grid(algos: str, updates: str, compressions: str, explore: str = "", b
     Raises:
         ConfigError: an empty list, an unknown name (with the nearest valid ones), or an entry that no cell has.
     """
-    chosen, rules = split_entries("algos", algos), [_update(e) for e in split_entries("updates", updates)]
+    chosen, rules = split_entries("algos", algos), [_parse_update_rule(e) for e in split_entries("updates", updates)]
     ways = split_entries("compress", compressions)
     exploring = split_entries("explore", explore) if explore else [""]
     for name in chosen:
@@ -225,8 +225,8 @@ class Job:
     arguments: list[str]
 
 
-def plan(options: Options, out: Path) -> list[Job]:
-    """Every run, seed by seed over the cells.
+def plan_jobs(options: Options, out: Path) -> list[Job]:
+    """List every run of the comparison, ordered by seed and then by cell.
 
     Raises:
         ConfigError: an option is invalid.
@@ -298,7 +298,7 @@ def check(job: Job, resolve: Resolve) -> Run:
 
 
 def read_stored_options(options: Options) -> Options:
-    """`--out DIR` without an environment: the options of the comparison in it.
+    """Read the options of the comparison in `--out DIR`, if no environment is given.
 
     Raises:
         ConfigError: there is none, or other options are given too.
@@ -419,7 +419,7 @@ def compare(options: Options, say: Callable[[str], None], resolve: Resolve) -> C
     options = read_stored_options(options)
     registry.find(options.env)
     out = choose_directory(options)
-    jobs = plan(options, out)
+    jobs = plan_jobs(options, out)
     runs = [check(job, resolve) for job in jobs if job.seed == 0]
     try:
         out.mkdir(parents=True, exist_ok=True)

@@ -150,7 +150,7 @@ def bootstrap_interval(x: Array) -> tuple[Any, Any] | None:
 
 
 def summarize_runs(values: Sequence[float], censored: Sequence[bool] = ()) -> Statistic | None:
-    """Statistics over runs, or None of no run.
+    """Compute statistics over runs; return None if there are no runs.
 
     A censored run is one whose true value is known to be more than the one given. It is counted with that value;
     a statistic that would change were the true value beyond all bounds is marked open: it is a lower bound.
@@ -173,7 +173,7 @@ def _compute_estimates(x: Array) -> list[float | None]:
 
 
 def summarize_cell(c: Comparison, cell: str) -> dict[str, Statistic | None]:
-    """Every statistic of a cell by key; those to the target are None where there is no target."""
+    """Compute a cell's statistics by key. Without a target, those that need one are None."""
     runs = c.select_runs(cell)
     out: dict[str, Statistic | None] = {}
     for key in TO_TARGET:

@@ -70,8 +70,8 @@ class Source:
         return len(weight)
 
 
-def _encode(s: Standalone, source: Source) -> int:
-    """Statements that turn the observation into the network's input `x`; returns the observation's length."""
+def _emit_encoding(s: Standalone, source: Source) -> int:
+    """Emit the statements that encode the observation as `x`, and return the observation's length."""
     read = written = 0
     for n, (leaf, affine) in enumerate(zip(list_leaves(s.space), list_input_affines(s.encoder), strict=True)):
         count = math.prod(leaf.shape or ())
@@ -102,7 +102,7 @@ def _encode(s: Standalone, source: Source) -> int:
 
 
 def _emit_network(s: Standalone, source: Source) -> int:
-    """Statements from `x` to `parameters`; returns the length that `x` and `y` need."""
+    """Emit the statements that compute `parameters` from `x`, and return the length that `x` and `y` need."""
     net, (now, other), widest = s.network, ("x", "y"), math.prod(s.shape)
     for n, layer in enumerate(net.torso.layers):
         outputs = source.emit_linear(f"layer{n}", layer.weight, layer.bias, now, other)
@@ -124,8 +124,8 @@ def _emit_network(s: Standalone, source: Source) -> int:
     return widest
 
 
-def _act(s: Standalone, source: Source) -> None:
-    """Statements from `parameters` to `action`."""
+def _emit_action(s: Standalone, source: Source) -> None:
+    """Emit the statements that compute `action` from `parameters`."""
     if not s.head.choices:
         bounds = (np.clip(bound.numpy(), -3e38, 3e38) for bound in (s.middle, s.stretch, s.low, s.high))
         middle, stretch, low, high = map(source.define_constant, ("middle", "stretch", "low", "high"), bounds)
@@ -178,8 +178,8 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     if s.dueling and net.value_torso is not None:
         raise ConfigError(f"format: c takes no dueling network whose value has a torso of its own{OTHERS}")
     source, name = Source(), make_identifier(about["name"])
-    observations, widest = _encode(s, source), _emit_network(s, source)
-    _act(s, source)
+    observations, widest = _emit_encoding(s, source), _emit_network(s, source)
+    _emit_action(s, source)
     text = Template(TEMPLATE.read_text(encoding="utf-8")).safe_substitute(
         about="\n".join(_format_comment(s, about)),
         observations=observations,

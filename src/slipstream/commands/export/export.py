@@ -279,7 +279,7 @@ class Options:
 
 
 def run_command(arguments: list[str]) -> int:
-    """`slipstream export RUN`; returns the exit code."""
+    """Run `slipstream export`, and return the exit code."""
     a = parse_options(Options, arguments, "slipstream export")
     e = export(a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, opset=a.opset)
     if a.json:

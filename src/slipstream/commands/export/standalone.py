@@ -55,7 +55,7 @@ def list_inputs(space: Space, name: str = "observation") -> list[Input]:
 
 
 def encode(space: Space, parts: Iterator[Tensor], apart: bool = False) -> Tensor:
-    """`[B, width]` of a structured observation, as `envs.spaces.Observations.encode` makes it.
+    """Encode a structured observation as `[B, width]`, as `Observations.encode` does.
 
     `apart`: images come last and as they are, as `nets.torsos.Joined` takes them.
     """
@@ -208,7 +208,7 @@ class Standalone(nn.Module):
 
 
 def fold_dueling_layer(net: Any) -> nn.Linear:
-    """V + A - mean A as one layer."""
+    """Fold the dueling head V + A - mean A into one linear layer."""
     layer = nn.Linear(net.pi.in_features, net.pi.out_features).requires_grad_(False)
     for out, a, v in ((layer.weight, net.pi.weight, net.v.weight), (layer.bias, net.pi.bias, net.v.bias)):
         out.copy_(v + a - a.mean(0, keepdim=True))

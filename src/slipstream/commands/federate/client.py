@@ -18,7 +18,7 @@ from slipstream.commands.federate.flower import (
     MetricRecord,
     RecordDict,
 )
-from slipstream.commands.federate.settings import parse_yaml_value, read
+from slipstream.commands.federate.settings import parse_config, parse_yaml_value
 from slipstream.config.run import Run, UserObjects
 from slipstream.training.assembly.user_objects import EnvFactory, collect_user_objects
 
@@ -26,7 +26,7 @@ OPTIMIZER = "slipstream-optimizer"  # the device's optimizer state between round
 
 
 def client_app(env: EnvFactory | None = None, *, mods: list[Any] | None = None) -> ClientApp:
-    """The app of a device.
+    """Build the Flower app of a device.
 
     Args:
         env: makes the device's own environment, in place of the one that the server names.
@@ -54,10 +54,12 @@ def make_client_app(own: UserObjects, mods: list[Any] | None = None) -> ClientAp
             turn=int(config["server-round"]) - 1,
             proximal=float(config.get("proximal-mu", 0.0)),
         )
-        context.state[OPTIMIZER] = record(done.optimizer)
+        context.state[OPTIMIZER] = arrays_to_record(done.optimizer)
         last = done.returns[-100:]
         told = {"steps": done.steps, "episodes": len(done.returns), "return": float(np.mean(last)) if last else np.nan}
-        return Message(RecordDict({"arrays": record(done.arrays), "metrics": MetricRecord(told)}), reply_to=message)
+        return Message(
+            RecordDict({"arrays": arrays_to_record(done.arrays), "metrics": MetricRecord(told)}), reply_to=message
+        )
 
     @made.evaluate()  # type: ignore[untyped-decorator]
     def evaluate(message: Message, context: Context) -> Message:
@@ -73,7 +75,7 @@ def make_client_app(own: UserObjects, mods: list[Any] | None = None) -> ClientAp
 def _read_server_config(message: Message, context: Context) -> tuple[Run, ConfigRecord]:
     """The server's configuration, with this device's environment."""
     config: Any = message.content["config"]
-    run, number = read(str(config["run"])), _get_device_number(context)
+    run, number = parse_config(str(config["run"])), _get_device_number(context)
     each = parse_yaml_value("client-env-kwargs", str(config["client-env-kwargs"]), list)
     own = parse_yaml_value("env-kwargs", context.node_config.get("env-kwargs", ""), dict)
     kwargs = {**run.env_kwargs, **(each[number % len(each)] if each else {}), **own}
@@ -85,11 +87,11 @@ def _get_device_number(context: Context) -> int:
     return int(context.node_config.get("partition-id", context.node_id % 2**31))
 
 
-def record(arrays: local_learner.Arrays) -> ArrayRecord:
-    """Arrays as Flower sends them."""
+def arrays_to_record(arrays: local_learner.Arrays) -> ArrayRecord:
+    """Convert NumPy arrays to a Flower record."""
     return ArrayRecord({name: Array(value) for name, value in arrays.items()})
 
 
 def record_to_arrays(found: Any) -> local_learner.Arrays:
-    """The reverse of `record`."""
+    """Convert a Flower record to NumPy arrays."""
     return {name: value.numpy() for name, value in found.items()}

@@ -171,7 +171,7 @@ def to_averageable_moments(moments: NDArray[np.float64], sizes: tuple[int, ...])
 
 
 def to_mergeable_moments(moments: NDArray[np.float64], sizes: tuple[int, ...]) -> NDArray[np.float64]:
-    """The reverse of `to_averageable_moments`."""
+    """Convert counts, means and mean squares back to running statistics."""
     made = np.array(moments, np.float64)
     for part, d in _split_moments(made, sizes):
         part[1 + d :] = np.maximum(part[1 + d :] - part[1 : 1 + d] ** 2, 0) * part[0]

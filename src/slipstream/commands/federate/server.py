@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.commands.federate import local_learner
-from slipstream.commands.federate.client import record, record_to_arrays
+from slipstream.commands.federate.client import arrays_to_record, record_to_arrays
 from slipstream.commands.federate.flower import (
     ArrayRecord,
     ConfigRecord,
@@ -101,7 +101,12 @@ class Rounds:
             }
             try:
                 result = strategy.start(
-                    grid, record(first), f.rounds, f.timeout, ConfigRecord(told), evaluate_fn=self._finish_round
+                    grid,
+                    arrays_to_record(first),
+                    f.rounds,
+                    f.timeout,
+                    ConfigRecord(told),
+                    evaluate_fn=self._finish_round,
                 )
                 if not self.steps:
                     raise RunFailed("no device has learned anything; what went wrong there is in their logs")

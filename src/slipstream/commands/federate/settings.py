@@ -93,6 +93,6 @@ def serialize_config(run: Run) -> str:
     return json.dumps(run_to_dict(run))
 
 
-def read(text: str) -> Run:
-    """The reverse of `serialize_config`."""
+def parse_config(text: str) -> Run:
+    """Parse a configuration that `serialize_config` has written."""
     return run_from_dict(json.loads(text))

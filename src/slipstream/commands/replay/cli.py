@@ -38,7 +38,7 @@ class ReplayOptions:
 
 
 def replay_command(arguments: list[str]) -> int:
-    """`slipstream replay`; returns the exit code."""
+    """Run `slipstream replay`, and return the exit code."""
     a = parse_options(ReplayOptions, arguments, "slipstream replay")
     from slipstream.commands.replay.execute import Differs, replay
 
@@ -111,7 +111,7 @@ class DiffOptions:
 
 
 def run_diff_command(arguments: list[str]) -> int:
-    """`slipstream diff`; returns the exit code."""
+    """Run `slipstream diff`, and return the exit code."""
     a = parse_options(DiffOptions, arguments, "slipstream diff")
     from slipstream.commands.replay.diff import diff
 

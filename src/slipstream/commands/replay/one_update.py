@@ -85,7 +85,7 @@ class Look:
         return returned
 
     def arrays(self, pieces: list[Any], c: Contribution | None) -> dict[str, Array]:
-        """`rollout.*`, and `weights.*` and `gradient.*` by parameter."""
+        """Collect the arrays of an update as `rollout.*`, `weights.*` and `gradient.*`."""
         assert self.worker is not None
         w = self.worker
         out: dict[str, Array] = {}

@@ -224,7 +224,7 @@ def _read_curve(left: RunFiles, against: str, metric: str, factor: float) -> tup
 
 
 def _choose_time_unit(groups: Groups) -> tuple[str, float]:
-    """Unit of training time and its size: whole numbers of it are easy to read."""
+    """Choose a readable unit for the training time, and return it with its size."""
     most = max((r.metrics.get_last("elapsed") or 0.0 for runs in groups.values() for r in runs), default=0.0)
     if most <= 300:
         return "seconds", 1.0

@@ -33,7 +33,7 @@ class ReportOptions:
 
 
 def report_command(arguments: list[str]) -> int:
-    """`slipstream report RUN ...`; returns the exit code."""
+    """Run `slipstream report`, and return the exit code."""
     a = parse_options(ReportOptions, arguments, "slipstream report")
     from slipstream.commands.report.write import report
 

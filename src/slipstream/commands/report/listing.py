@@ -24,7 +24,7 @@ MAX_RUNS = 200
 FILES = ("config.yaml", "metrics.jsonl", "log.jsonl", "summary.json", "evaluation.json", "videos", "checkpoints")
 
 
-def find(root: Path) -> list[Path]:
+def find_runs(root: Path) -> list[Path]:
     """Runs under a directory (or that directory, if it is one), newest first."""
     runs = []
     for place, rooms, files in os.walk(root):
@@ -43,8 +43,8 @@ def _read_start_time(directory: Path) -> float:
     return 0.0
 
 
-def stamp(directory: Path) -> str:
-    """Changes when anything that is shown of a run does."""
+def get_change_stamp(directory: Path) -> str:
+    """Return a value that changes whenever a run's displayed files change."""
     marks = [str(find_trainer(directory))]
     for name in FILES:
         with suppress(OSError):
@@ -61,9 +61,9 @@ class Rows:
 
     def render_content(self, root: Path, token: str) -> Content:
         """The list of the runs under `root`; its links carry the token."""
-        runs, rows = find(root), []
+        runs, rows = find_runs(root), []
         for directory in runs[:MAX_RUNS]:
-            mark = stamp(directory)
+            mark = get_change_stamp(directory)
             if self.known.get(directory, ("", ""))[0] != mark:
                 self.known[directory] = mark, render_row(directory, str(directory.relative_to(root)), token)
             rows.append(self.known[directory][1])

@@ -63,7 +63,7 @@ class Metrics:
         return float(self.get_finite(name)[-1]) if self.has(name) else None
 
     def get_max(self, name: str) -> float | None:
-        """The greatest."""
+        """Return the maximum of a metric's finite values."""
         return float(self.get_finite(name).max()) if self.has(name) else None
 
     def mean(self, name: str) -> float | None:
@@ -134,7 +134,7 @@ def parse_line(line: bytes) -> Json | None:
 
 
 def sample(path: Path) -> list[Json]:
-    """Some lines of metrics, spread evenly, the last one among them: of a long file only those are read."""
+    """Read evenly spread lines of a metrics file, including the last, without reading all of a long file."""
     lines: list[Json | None] = []
     with suppress(OSError), path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size

@@ -71,7 +71,7 @@ def format_number(value: object, digits: int = 4) -> str:
 
 
 def format_duration(seconds: float | None) -> str:
-    """Time as people read it: 41 s, 12 min 30 s, 3 h 5 min."""
+    """Format a duration as in 41 s, 12 min 30 s or 3 h 5 min."""
     if seconds is None or not math.isfinite(seconds):
         return DASH
     if seconds < 60:
@@ -113,7 +113,7 @@ def render_badge(left: RunFiles) -> str:
 
 
 def render_figure(chart: Chart) -> str:
-    """Frame of a chart, and the same in words; its numbers are shown as a table on demand."""
+    """Render a chart's frame and its text alternative; its numbers are shown as a table on demand."""
     name = e(chart["name"])
     about = f'<p class="about">{e(chart["about"])}</p>' if chart["about"] else ""
     return (
@@ -205,7 +205,7 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
         _render_gpu_figures(runs),
     )
     add("configuration", "Configuration", render_part("options", _render_options(by_group)))
-    add("log", "Log", render_part("lines", _log(runs)))
+    add("log", "Log", render_part("lines", _render_log(runs)))
     add("again", "Do it again", render_part("commands", _render_commands(by_group)))
     links = "".join(f'<a href="#{name}">{e(heading)}</a>' for name, heading in sections.items())
     top = render_part(
@@ -405,8 +405,8 @@ def _render_options(by_group: Groups) -> str:
     return f"{top}<details><summary>All {len(rows)} options</summary>{every}</details>"
 
 
-def _log(runs: list[RunFiles]) -> str:
-    """Warnings and errors, and of a single run its last lines."""
+def _render_log(runs: list[RunFiles]) -> str:
+    """Render the warnings and errors, and for a single run also the last lines of its log."""
     many = len(runs) > 1
     rows = [
         ([r.name] if many else []) + _format_log_row(line)

@@ -198,7 +198,7 @@ def list_commands(left: RunFiles) -> list[tuple[str, str]]:
     if not left.callables:  # a command line cannot hold Python objects
         preset = left.standard[0] and has_preset(left.format_option("env"), left.format_option("algorithm"))
         if preset and not left.options.get("unit_invariant"):
-            again.append(("Train the same again", train_command(left)))  # a derived one depends on the machine
+            again.append(("Train the same again", build_train_command(left)))  # a derived one depends on the machine
         again.append(("The same from its file", join_command(["slipstream", "train", "--config", f"{d}/config.yaml"])))
     if (left.directory / "schedule.bin").exists():
         again.append(("Execute this run again, bit for bit", join_command(["slipstream", "replay", d])))
@@ -218,8 +218,8 @@ def _choose_resumed_budget(left: RunFiles) -> int:
     return budget if left.state in ("interrupted", "failed") else 2 * budget
 
 
-def train_command(left: RunFiles) -> str:
-    """`slipstream train` with every option that the preset does not have."""
+def build_train_command(left: RunFiles) -> str:
+    """Build the `slipstream train` command with every option that differs from the preset."""
     env, algorithm, preset = left.format_option("env"), left.format_option("algorithm"), left.standard[0]
     words = ["slipstream", "train", env]
     if algorithm != find_preset(env).get("algorithm", Run.algorithm):
@@ -240,7 +240,7 @@ def _is_sequence(value: object) -> bool:
 
 
 def group_runs(runs: list[RunFiles]) -> dict[str, list[RunFiles]]:
-    """Runs of one configuration together, whatever their seeds; named by the options in which they differ."""
+    """Group runs by configuration, ignoring seeds, and name each group by the options in which it differs."""
     grouped: dict[str, list[RunFiles]] = {}
     for left in runs:
         key = json.dumps({k: v for k, v in left.options.items() if k != "seed"}, sort_keys=True, default=str)

@@ -162,7 +162,7 @@ class Handler(BaseHTTPRequestHandler):
             return "", partial(dashboard.rows.render_content, dashboard.root, dashboard.token)
         if name == path:
             raise ConfigError(f"There is no page {path!r} here.")
-        return f'"{listing.stamp(dashboard.run(name))}"', partial(dashboard.render_page, name)
+        return f'"{listing.get_change_stamp(dashboard.run(name))}"', partial(dashboard.render_page, name)
 
     def do_POST(self) -> None:
         """Send a command to a run."""

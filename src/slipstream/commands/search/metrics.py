@@ -50,7 +50,7 @@ class Metric:
 
 
 def parse_metric(text: str) -> Metric:
-    """`return`, or `wall-time-to SCORE`.
+    """Parse the metric `return` or `wall-time-to SCORE`.
 
     Raises:
         ConfigError: there is no such metric.

@@ -45,7 +45,7 @@ class Checked:
 
 
 def rank_trials(study: optuna.Study, ranges: dict[str, Range | Choice], metric: Metric) -> list[Checked]:
-    """Whole trials, best first; settings that were tried twice count once."""
+    """Rank the completed trials, best first; settings that were tried twice count once."""
     from optuna.trial import TrialState
 
     whole = study.get_trials(states=(TrialState.COMPLETE,))

@@ -213,5 +213,5 @@ class Search:
 
 
 def format_value(value: object) -> str:
-    """A value in a table."""
+    """Format a hyperparameter's value for a table."""
     return f"{value:.3g}" if isinstance(value, float) else str(value)

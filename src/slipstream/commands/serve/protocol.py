@@ -39,7 +39,7 @@ class Service(Protocol):
         """Note that an admitted client has left."""
 
     def episode(self) -> AgentEpisode:
-        """A new episode."""
+        """Open a new episode."""
 
 
 class Conversation:
@@ -110,7 +110,7 @@ class Conversation:
 
 
 def encode(answer: Json) -> bytes:
-    """An answer as a line."""
+    """Encode an answer as one line of JSON."""
     return f"{ENCODER.encode(answer)}\n".encode()
 
 

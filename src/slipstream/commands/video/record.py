@@ -188,7 +188,7 @@ class _Play:
             total, length = total + side * float(step.reward.sum()), length + 1
             ended = bool(self.rows.ended[0])
             if ended or length >= self.limit:
-                together = self.rows.standing(0)[0][0] if isinstance(self.rows, Agents) else total
+                together = self.rows.get_open_returns(0)[0][0] if isinstance(self.rows, Agents) else total
                 self.returns.append(together)
                 self.lengths.append(length)
                 self.seeds += [] if isinstance(self.rows, Boards) else [self.rows.seeds[0]]

@@ -43,7 +43,7 @@ class Graph:
     order: list[int] = field(default_factory=list)
 
     def find(self, state: Any) -> int:
-        """The number of OpenSpiel's state."""
+        """Return the index of an OpenSpiel state in the graph."""
         return self.index[_make_state_key(state, state.legal_actions())]
 
     def values(self, decide: Callable[[int, list[float]], float]) -> list[float]:
@@ -127,7 +127,7 @@ def _index_state(graph: Graph, states: deque[Any], state: Any) -> int:
 
 
 def _sort_children_first(children: list[list[int]]) -> list[int]:
-    """Positions after their children; those that lead back to themselves, and all before these, are left out."""
+    """Sort positions after their children, omitting cycles and the positions that lead to them."""
     parents: list[list[int]] = [[] for _ in children]
     for i, after in enumerate(children):
         for c in after:

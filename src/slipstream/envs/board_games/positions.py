@@ -55,7 +55,7 @@ class Position(Protocol):
         """Actions allowed, in ascending order; none when the game is over."""
 
     def apply(self, action: int) -> None:
-        """Move; raises ValueError where that is not allowed."""
+        """Make a move; raise ValueError if it is illegal."""
 
     def play(self, action: int) -> None:
         """Move as `apply` does, with an action that is known to be allowed."""
@@ -79,7 +79,7 @@ class Position(Protocol):
         """Return all moves so far, including chance outcomes, as `Game.make_position` takes them."""
 
     def text(self) -> str:
-        """The board in letters."""
+        """Format the position as text."""
 
 
 class Game:
@@ -196,7 +196,7 @@ class SpielPosition:
         return actions
 
     def apply(self, action: int) -> None:
-        """Move; raises ValueError where that is not allowed."""
+        """Make a move; raise ValueError if it is illegal."""
         check(action, self.state.legal_actions())
         self.play(action)
 
@@ -341,7 +341,7 @@ class ZooPosition:
         return [int(a) for a in actions]
 
     def apply(self, action: int) -> None:
-        """Move; raises ValueError where that is not allowed."""
+        """Make a move; raise ValueError if it is illegal."""
         check(action, self.list_legal_actions())
         self.play(action)
 
@@ -391,7 +391,7 @@ class ZooPosition:
 
 
 def load_zoo(env: str) -> Game:
-    """A game `pettingzoo:classic/NAME`.
+    """Load the game `pettingzoo:classic/NAME`.
 
     Raises:
         ConfigError: not installed, or none of the games that are supported.

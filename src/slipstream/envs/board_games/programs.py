@@ -35,7 +35,7 @@ class Player:
     policy: Any = None
 
     def __call__(self, positions: Sequence[Position]) -> list[int]:
-        """A move in each position."""
+        """Choose a move in each position."""
         return self.moves(positions)
 
 
@@ -63,7 +63,7 @@ def make_program(spec: str, game: Game, rng: np.random.Generator, field: str = "
     if spec == "perfect":
         return make_minimax_player(game, rng)
     if kind == "mcts":
-        return search(game, spec, number, rng, field)
+        return make_mcts_player(game, spec, number, rng, field)
     hint = "".join(f" Did you mean {n!r}?" for n in nearest(spec, PROGRAMS, 1))
     raise ConfigError(f"{field}: {spec!r} is none of {', '.join(PROGRAMS)}.{hint}")
 
@@ -96,7 +96,7 @@ def make_minimax_player(game: Game, rng: np.random.Generator) -> Player:
     return Player("perfect", lambda positions: [_choose_random_move(find_best_moves(p), rng) for p in positions])
 
 
-def search(game: Game, spec: str, number: str, rng: np.random.Generator, field: str) -> Player:
+def make_mcts_player(game: Game, spec: str, number: str, rng: np.random.Generator, field: str) -> Player:
     """OpenSpiel's Monte-Carlo tree search with random playouts; it stops early where it has solved a position.
 
     Raises:

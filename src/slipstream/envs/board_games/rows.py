@@ -41,7 +41,7 @@ def load(env: str) -> Game:
 
 
 def make(env: str, copies: int, seeds: np.random.SeedSequence, kwargs: dict[str, Any], failures: int) -> Boards:
-    """`copies` rows of a board game.
+    """Make `copies` of a board game.
 
     Raises:
         ConfigError: as `load`, or `kwargs` were given.
@@ -79,7 +79,7 @@ class Rival(Protocol):
         """Record the `result` of a finished game against an opponent."""
 
     def save(self) -> Saved:
-        """JSON values and arrays to continue from."""
+        """Return the state that `restore` takes, as JSON values and arrays."""
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
         """Restore the state that `save` returned; raise ValueError if that is impossible."""

@@ -52,7 +52,7 @@ class BitFlipping(gym.Env[Seen, np.int64]):
         return self._see(), reward, reached, self.time >= self.bits, {"is_success": reached}
 
     def compute_reward(self, achieved_goal: object, desired_goal: object, info: object) -> Any:
-        """0 where the goal is reached, else -1; for one or many."""
+        """Return 0 if the goal is reached and -1 otherwise, for one goal or a batch."""
         return -np.any(achieved_goal != desired_goal, axis=-1).astype(np.float32)
 
     def compute_terminated(self, achieved_goal: object, desired_goal: object, info: object) -> Any:

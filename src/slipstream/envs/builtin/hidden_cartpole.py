@@ -31,7 +31,7 @@ class HiddenCartPole(gym.ObservationWrapper[NDArray[np.float32], Any, NDArray[np
         self.observation_space = _make_visible_space(self.env.observation_space)
 
     def observation(self, observation: NDArray[np.float32]) -> NDArray[np.float32]:
-        """Positions of an observation."""
+        """Keep the positions of an observation, and drop its velocities."""
         return observation[SEEN]
 
 

@@ -35,7 +35,7 @@ class Failures:
         self.steps = self.steps_before = self.in_a_row = 0
         self.recent, self.when = 0.0, time.monotonic()
 
-    def tolerates(self, error: Exception, limit: int) -> bool:
+    def absorb_failure(self, error: Exception, limit: int) -> bool:
         """Count a failure; if it is within the limit, wait as long as a simulator may need to restart.
 
         Raises:

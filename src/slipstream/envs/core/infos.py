@@ -100,7 +100,7 @@ class Infos:
         self.success[rows] = value
 
     def take(self) -> Json:
-        """`info`, `success` and `last_infos` of the step, as `Step` has them; nothing is left for the next."""
+        """Return the step's `info`, `success` and `last_infos` for `Step`, and clear them."""
         if not (self.sums or self.last):
             return {}
         sums: Sums = {name: (total, count) for name, (total, count) in self.sums.items()}

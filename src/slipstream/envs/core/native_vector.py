@@ -147,7 +147,7 @@ class Native:
         self.restarts += 1
         close(self.env)
         self.env = None
-        if not self.recent.tolerates(error, self.max_restarts):
+        if not self.recent.absorb_failure(error, self.max_restarts):
             raise RunFailed(f"environment raised {self.restarts} times; last at its step {self.steps}:\n{trace}")
         try:
             self.env = self.build()

@@ -118,7 +118,7 @@ def read(directory: Path) -> None:
 
 
 def locate_definition(thing: Callable[..., Any]) -> tuple[str | None, str]:
-    """`module:name` of a class or function, None where it cannot be imported by that; and where it is, in words."""
+    """Return the import path `module:name` of a class or function (or None), and its location in words."""
     module, name = getattr(thing, "__module__", "__main__"), getattr(thing, "__qualname__", type(thing).__name__)
     if module == "__main__":
         file = getattr(sys.modules["__main__"], "__file__", None)

@@ -25,7 +25,7 @@ class Unsupported(Exception):
 
 
 def capture(env: object) -> tuple[Json, Arrays]:
-    """(JSON values, arrays) of every layer of a wrapped environment.
+    """Capture the state of every layer of a wrapped environment, as (JSON values, arrays).
 
     Raises:
         Unsupported: names the attribute that cannot be read.

@@ -188,7 +188,7 @@ def _name_space(space: object) -> str:
 
 
 def count_features(space: Space) -> int:
-    """Numbers that a structured observation is encoded as."""
+    """Count the features into which a structured observation is encoded."""
     if isinstance(space, spaces.Dict):
         return sum(count_features(s) for s in space.spaces.values())
     if isinstance(space, spaces.Tuple):
@@ -249,7 +249,7 @@ def _encode_texts(value: object, lead: tuple[int, ...]) -> Array:
 
 
 def _reshape_to_space(array: Array, shape: tuple[int, ...], lead: tuple[int, ...]) -> Array:
-    """Values in the shape of their space; axes of length 1 and flat arrays are accepted, another order is not."""
+    """Reshape values to their space. Axes of length 1 and flat arrays are accepted, but no other axis order."""
     if array.shape == lead + shape:
         return array
     axes, expected = ([n for n in s if n != 1] for s in (array.shape[len(lead) :], shape))
@@ -385,7 +385,7 @@ class Actions:
         return None if finite.all() else finite, low, high - low
 
     def encode(self, action: Array) -> Array:
-        """Raw actions `[N, ...]` of which `decode` makes these."""
+        """Encode the environment's actions as raw actions `[N, ...]`, which inverts `decode`."""
         space = self.space
         if self.parts:
             columns = np.split(action, np.cumsum([len(part.head.sizes) for part in self.parts])[:-1], -1)
@@ -420,7 +420,7 @@ class Actions:
         return np.concatenate(made, -1, dtype=np.float64)
 
     def unpack(self, action: Array) -> Any:
-        """Actions `[..., *]` as the environment takes them: those of Dict and Tuple in their places."""
+        """Convert actions `[..., *]` to the environment's structure, with its Dicts and Tuples."""
         if not self.parts:
             return action
         at, values = 0, []

@@ -112,7 +112,7 @@ def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
     borrowed = instances.BORROWED in getattr(instances.unwrap_environment(rows.envs[b]), "__dict__", ())
     close(rows.envs[b])
     rows.envs[b] = None
-    if isinstance(error, RunFailed) or not rows.recent.tolerates(error, rows.max_restarts):
+    if isinstance(error, RunFailed) or not rows.recent.absorb_failure(error, rows.max_restarts):
         moved = borrowed and not rows.recent.steps and threading.current_thread() is not threading.main_thread()
         text = f"environment failed {rows.restarts} times; last in {where}:\n{trace}{OTHER_THREAD if moved else ''}"
         raise RunFailed(text) from error
@@ -299,7 +299,7 @@ class Copies:
         return Step(obs, earned, *flags, final=final, mask=mask, failures=failures, **said)  # type: ignore[misc,arg-type]
 
     def _reset_ended(self, starts: Array) -> tuple[Array, Array]:
-        """Returns their indices and final observations."""
+        """Reset the environments whose episodes have ended, and return their indices and final observations."""
         rows = np.flatnonzero(self.ended)
         final, starts[rows] = self.obs[rows], True
         for b in rows.tolist():

@@ -123,7 +123,7 @@ class Batch:
         return self.jax.tree.map(np.asarray, outcome)  # type: ignore[no-any-return]
 
     def save(self) -> dict[str, Array]:
-        """The keys and the states."""
+        """Return the random keys and the environment states."""
         leaves = self.jax.tree.leaves((self.keys, self.state))
         return {f"leaf.{i}": np.array(leaf) for i, leaf in enumerate(leaves)}
 

@@ -28,7 +28,7 @@ def _make_jaxmarl_env(env: str, kwargs: dict[str, Any], revised: bool) -> Any:
         raise ConfigError(f"env: no environment {env!r}. Did you mean {near}?")
     if name.startswith("storm"):
         raise ConfigError(f"env: {env} does not follow JaxMARL's interface of observations and rewards by agent")
-    name, arguments = smax.request(name, kwargs)
+    name, arguments = smax.translate_request(name, kwargs)
     if revised and name in BRAX:  # else the final observation is the next episode's first
         arguments = {"auto_reset": False} | arguments
     try:
@@ -186,7 +186,7 @@ class JaxAgents(Agents):
             starts=starts,
             mask=mask,
             lost=np.ones(len(starts), bool),
-            over=tuple(one for c in np.flatnonzero(self.ended).tolist() for one in self.standing(c)),
+            over=tuple(one for c in np.flatnonzero(self.ended).tolist() for one in self.get_open_returns(c)),
             **self.infos.take_of_agents(),
         )
 

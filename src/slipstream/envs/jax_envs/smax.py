@@ -20,12 +20,12 @@ def _load_maps() -> dict[str, Any]:
 
 
 def list_names() -> list[str]:
-    """`smax/MAP`, for battles against the scripted enemy."""
+    """List the names `smax/MAP` of battles against the scripted enemy."""
     return [PREFIX + name for name in _load_maps()]
 
 
-def request(name: str, kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
-    """JaxMARL's name and arguments; a `scenario` may be a map's name."""
+def translate_request(name: str, kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Translate a name and its arguments for JaxMARL; a `scenario` may be a map's name."""
     if name.startswith(PREFIX):
         name, kwargs = "HeuristicEnemySMAX", {"scenario": name.removeprefix(PREFIX), **kwargs}
     if name.endswith("SMAX") and isinstance(scenario := kwargs.get("scenario"), str):

@@ -40,7 +40,7 @@ def get_agent_kind(agent: str) -> str:
 
 
 def assign(policies: str, agents: Sequence[str]) -> tuple[list[str], list[int]]:
-    """Names of the networks, and the number of each agent's.
+    """Assign agents to networks; return the networks' names and each agent's network index.
 
     Args:
         policies: `shared`, `per-kind`, `per-agent`, or `NAME=PATTERN,...` with patterns of agents' names.

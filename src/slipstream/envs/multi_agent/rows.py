@@ -352,7 +352,7 @@ class Agents:
         """Decode raw actions `[agents, ...]` for the agents that are present in the first environment."""
         return {agent: self._act(i, raw[i]) for i, agent in enumerate(self.ids) if self.present[0, i]}
 
-    def standing(self, c: int) -> tuple[Episode, ...]:
+    def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """The open episode's returns: of all agents together (index 0), then of each (from 1)."""
         success = float(self.success[c]) if self.success[c] == self.success[c] else UNKNOWN
         whole = float(self.totals[c].sum()), int(self.ages[c].max()), 0, success
@@ -397,7 +397,7 @@ class Agents:
                 self.recent.steps += 1
                 if self._is_over(c):
                     self.ended[c] = True
-                    over += self.standing(c)
+                    over += self.get_open_returns(c)
             except Exception as e:
                 replace_failed_environment(self, c, e)
                 valid[c], waited[c], reward[c], ends[:, c] = False, False, 0.0, False

@@ -139,7 +139,7 @@ class Spread(Agents):
         self.present[self.ended] = False
         self._update_observations()
         obs, mask = self._copy_rows()
-        over = [one for c in np.flatnonzero(self.ended).tolist() for one in self.standing(c)]
+        over = [one for c in np.flatnonzero(self.ended).tolist() for one in self.get_open_returns(c)]
         cut, starts = np.repeat(self.ended, self.agents), np.repeat(old, self.agents)
         return Step(
             obs=obs,

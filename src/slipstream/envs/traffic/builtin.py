@@ -220,7 +220,7 @@ def _build_figure_eight(radius: float, cars: float) -> Scene:
 
 
 def _format_connection(before: str, after: str) -> str:
-    """Straight on across a junction, with a view of the other road, so that nobody brakes for an empty one."""
+    """Format a straight connection across a junction, with enough visibility that nobody brakes for an empty road."""
     return f'<connection from="{before}" to="{after}" fromLane="0" toLane="0" visibility="{VISIBILITY_METRES}"/>'
 
 

@@ -68,9 +68,9 @@ class Elsewhere(Agents):
         """Begin a new episode at the next step."""
         self.ask("replace", row)
 
-    def standing(self, c: int) -> tuple[Episode, ...]:
+    def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """Return the returns of the open episode."""
-        return self.ask("standing", c)  # type: ignore[no-any-return]
+        return self.ask("get_open_returns", c)  # type: ignore[no-any-return]
 
     def begin(self, seed: int) -> tuple[Array, Array | None]:
         """Begin the episode of a seed."""
@@ -89,7 +89,7 @@ class Elsewhere(Agents):
         self.ask("restore", values, arrays)
 
     def render(self) -> Array:
-        """An image from above."""
+        """Render the traffic from above."""
         return self.ask("render")  # type: ignore[no-any-return]
 
     def close(self) -> None:

@@ -80,7 +80,7 @@ class Leaders:
         return [self.simulation.play]
 
     def begin(self, seed: int) -> None:
-        """An episode begins."""
+        """Begin an episode with a seed."""
         self.held, self.outside, self.gave_way[:] = set(), {}, False
         self.simulation.advance()
         self.rows.there = len(self.lanes)

@@ -64,7 +64,7 @@ def _list_stages(logic: Element) -> list[Stage]:
 
 
 def _merge_states(stage: Stage) -> str:
-    """Each link's most permissive letter."""
+    """Merge the signal states of a stage's phases, keeping each link's most permissive letter."""
     links = zip(*(phase.attrib["state"] for phase in stage), strict=True)
     return "".join(max(letters, key="rsgG".find) for letters in links)
 

@@ -122,7 +122,7 @@ def _check_value(name: str, value: object) -> Any:
 
 
 def _parse_reward_weights(value: object) -> dict[str, float]:
-    """`speed`, or `{speed: 1, gentle: 0.1}`."""
+    """Parse reward weights such as `speed` or `{speed: 1, gentle: 0.1}`."""
     weights = {value: 1.0} if isinstance(value, str) else value
     if not isinstance(weights, dict) or not weights:
         raise ConfigError(

@@ -118,7 +118,7 @@ class Traffic(Agents):
     def _is_over(self, c: int) -> bool:
         return self.simulation.over
 
-    def standing(self, c: int) -> tuple[Episode, ...]:
+    def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """Return the open episode's mean return per agent, then each agent's if they are few and permanent."""
         whole = float(self.totals[c].sum()) / max(1, self.there), int(self.ages[c].max()), 0, UNKNOWN
         if self.agents > MAX_NAMED_SIGNALS or self.simulation.options.agents != "signals":

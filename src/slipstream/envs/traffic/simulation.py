@@ -149,7 +149,7 @@ class Simulation:
             self.draw.apply(self.sumo.vehicle, name, self.options.step)
 
     def play(self, seed: int, *additional: str) -> None:
-        """A whole episode without agents."""
+        """Simulate a whole episode without agents."""
         self.begin(seed, *additional)
         while not self.over:
             self.advance()

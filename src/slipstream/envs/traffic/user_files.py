@@ -93,7 +93,7 @@ def _list_input_files(configuration: Path) -> list[Path]:
 
 
 def _check_well_formed(path: Path) -> None:
-    """SUMO crashes on a network that ends early, without a message."""
+    """Check that a file is well-formed XML, as SUMO crashes on a truncated network without a message."""
     parser = xml.parsers.expat.ParserCreate()
     try:
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:

@@ -130,7 +130,7 @@ class Vehicles:
         self.directions: dict[tuple[str, str], float] = {}
 
     def _enter(self, i: int, name: str, lane: str) -> None:
-        """Vehicle `name` has come to another lane: which signal is next, and how far on, and where does it turn?"""
+        """Look up the next signal, its distance and the turn for a vehicle that has entered another lane."""
         vehicle = self.simulation.sumo.vehicle
         coming = vehicle.getNextTLS(name) if self.lights else ()
         self.signal[i] = -1
@@ -172,7 +172,7 @@ class Vehicles:
     # -- who drives --------------------------------------------------------------------------------
 
     def begin(self, seed: int) -> None:
-        """An episode begins."""
+        """Begin an episode with a seed."""
         if not self.known:
             self._survey_network()
         n = self.places
@@ -186,7 +186,7 @@ class Vehicles:
         self._update_observations()
 
     def _vacate(self) -> None:
-        """Rows that were left may be taken again."""
+        """Free the rows of vehicles that have left."""
         self.free += self.vacated
         self.vacated, self.taken = [], []
 
@@ -199,7 +199,7 @@ class Vehicles:
                 return
 
     def _update_vehicle_rows(self) -> None:
-        """Rows for those that have departed, none for those that have left."""
+        """Assign rows to the vehicles that have entered the network, and release those of vehicles that have left."""
         s = self.simulation.sumo.simulation
         arrived = [self.row.pop(name) for name in s.getArrivedIDList() if name in self.row]
         for i in arrived:
@@ -239,7 +239,7 @@ class Vehicles:
     # -- what they see and do ----------------------------------------------------------------------
 
     def _read(self) -> tuple[Array, list[str], Array]:
-        """Rows, names and lanes of all vehicles, whose speeds are known then."""
+        """Read the speeds of all vehicles, and return their rows, names and lanes."""
         vehicle, rows = self.simulation.sumo.vehicle, np.flatnonzero(self.driving)
         names, n = [self.who[i] for i in rows.tolist()], len(rows)
         speed = np.fromiter(map(vehicle.getSpeed, names), float, n)
@@ -328,7 +328,7 @@ class Vehicles:
         return np.frombuffer(colours, np.uint8), left
 
     def _drive(self, rows: Array, raw: Array, decided: bool = True) -> None:
-        """Hand the actions over; SUMO keeps to safe speeds, lights and the right of way whatever they are.
+        """Pass the actions to SUMO, which still enforces safe speeds, signals and the right of way.
 
         An acceleration lasts until the next decision, so it is handed over at each step; a lane changes once.
         """
@@ -415,7 +415,7 @@ class Vehicles:
         return total
 
     def _report(self) -> None:
-        """Numbers for the metrics."""
+        """Collect the step's values for the metrics."""
         there = self.driving
         said = {"vehicles": float(there.sum()), **self.simulation.measure_step_rates()}
         if there.any():

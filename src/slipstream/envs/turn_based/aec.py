@@ -64,7 +64,7 @@ class AecGame:
         return self.env.observation_space(agent)  # type: ignore[no-any-return]
 
     def action_space(self, agent: Any) -> Space:
-        """A player's moves."""
+        """Return a player's action space."""
         return self.env.action_space(agent)  # type: ignore[no-any-return]
 
     def begin(self, seed: int) -> None:

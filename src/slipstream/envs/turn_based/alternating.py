@@ -60,7 +60,7 @@ class DeclaredGame(Game):
         return self.spare.pop()
 
     def arrange(self, raw: Array, movers: Array, out: Array) -> None:
-        """Observations are the game's own."""
+        """Use the game's own observations unchanged."""
         out[:] = raw.reshape(out.shape)
 
 
@@ -99,7 +99,7 @@ class DeclaredPosition:
             self.play(int(rng.integers(2**31)))
 
     def apply(self, action: int) -> None:
-        """Move; raises ValueError where that is not allowed."""
+        """Make a move; raise ValueError if it is illegal."""
         if self.moves:
             check(action, self.allowed)
         self.play(action)
@@ -147,7 +147,7 @@ class DeclaredPosition:
         return list(self.moves)
 
     def text(self) -> str:
-        """The position in letters."""
+        """Format the position as text."""
         return self.env.text()
 
 

@@ -35,7 +35,7 @@ class TurnGame(Protocol):
         """Return a player's observation space."""
 
     def action_space(self, agent: Any) -> Space:
-        """A player's moves."""
+        """Return a player's action space."""
 
     def begin(self, seed: int) -> None:
         """Begin a game."""

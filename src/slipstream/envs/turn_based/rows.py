@@ -186,11 +186,11 @@ class Turns(Agents):
     def _summarize_game(self, c: int) -> tuple[Episode, ...]:
         seat = self._get_learning_player(c)
         if seat < 0 or self.rival is None:
-            return self.standing(c)
+            return self.get_open_returns(c)
         self.rival.record_result(c, result := float(self.totals[c, seat]))
         return ((result, int(self.ages[c, seat]), -int(self.rival.number[c]), UNKNOWN),)
 
-    def standing(self, c: int) -> tuple[Episode, ...]:
+    def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """The first player's return with the moves of the whole game; then each player's return and moves."""
         totals, moves = self.totals[c].tolist(), self.ages[c].tolist()
         each = ((total, n, i, UNKNOWN) for i, (total, n) in enumerate(zip(totals, moves, strict=True), 1))

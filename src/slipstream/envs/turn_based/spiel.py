@@ -134,7 +134,7 @@ class SpielGame:
         return self.observed
 
     def action_space(self, agent: Any) -> Space:
-        """A player's moves."""
+        """Return a player's action space."""
         return self.acted
 
     def begin(self, seed: int) -> None:

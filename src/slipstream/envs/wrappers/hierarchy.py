@@ -148,9 +148,9 @@ class Levels(Agents):
         first: TwoLevels = self.envs[0]
         return first
 
-    def standing(self, c: int) -> tuple[Episode, ...]:
+    def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """Return the returns of the open episode."""
-        (_, steps, who, success), *each = super().standing(c)
+        (_, steps, who, success), *each = super().get_open_returns(c)
         return (float(self.totals[c, 0]), steps, who, success), *each
 
     def encode_observations(self, observations: dict[Any, Any], masks: dict[Any, Any]) -> tuple[Array, Array | None]:

@@ -78,7 +78,7 @@ def encode_wall(color: str) -> bytes:
 
 @cache
 def propagate_visibility(mask: int, clear: int, size: int) -> tuple[int, int]:
-    """Cells of a row that are seen, and those beyond it, as bits: from `mask` on, through those that are `clear`."""
+    """Propagate visibility along a row from `mask` through the `clear` cells; return bits for it and the next row."""
     beyond = 0
     for order, to in ((range(size - 1), 1), (range(size - 1, 0, -1), -1)):
         for i in order:

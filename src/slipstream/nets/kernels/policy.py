@@ -81,7 +81,7 @@ class CompiledPolicy:
         self.v = Layers(flat, plan_of(flat, "value_torso.", net.activation) + plan_of(flat, "v."))
 
     def networks(self, obs: object) -> list[slice]:
-        """Columns of `obs [T, B, ...]` by the network they are for: there is one."""
+        """Group the columns of `obs [T, B, ...]` by network; this policy has only one."""
         return [slice(None)]
 
     def dot(self, x: Array, y: Array) -> float:

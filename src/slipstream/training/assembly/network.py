@@ -44,15 +44,15 @@ class FlatNetwork:
         """The functions for the distribution parameters and for the values of one step."""
         if isinstance(self.network, Compiled):
             return self.network.act, self.network.value
-        from slipstream.nets.acting import forward_for, make_compiled_forward
+        from slipstream.nets.acting import choose_forward, make_compiled_forward
 
         if not self.run.autograd:
             from slipstream.compat.numpy_acting import make_numpy_forward
 
-            return forward_for(self.network, make_numpy_forward)
+            return choose_forward(self.network, make_numpy_forward)
         if kernels := compute_path.get_kernels(self.run):
-            return forward_for(self.network, partial(make_compiled_forward, kernels, self.weights))
-        return forward_for(self.network)
+            return choose_forward(self.network, partial(make_compiled_forward, kernels, self.weights))
+        return choose_forward(self.network)
 
 
 def make_flat_network(run: Run, objects: UserObjects, source: Described, on_device: bool = False) -> FlatNetwork:

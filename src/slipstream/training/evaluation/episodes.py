@@ -173,7 +173,7 @@ class _Batch:
     def _end_team_episodes(self, env: Agents, step: Step) -> Iterator[PlayedEpisode]:
         for copy in np.flatnonzero(env.ended | (env.ages.max(1) >= self.options.max_steps)).tolist():
             if copy in self.open:
-                episode, (whole, *agents) = self._close(copy, step), env.standing(copy)
+                episode, (whole, *agents) = self._close(copy, step), env.get_open_returns(copy)
                 episode.total, episode.length, _, episode.success = whole
                 episode.agents = {env.names[who - 1]: total for total, _, who, _ in agents}
                 episode.cut = not env.ended[copy]

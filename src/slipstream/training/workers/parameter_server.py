@@ -90,9 +90,9 @@ class Server:
             self.optimizer.apply(slot, contributions, self.rate)
             for m in messages:
                 slot.applied[m.contribution.worker] = m.number
-            store.note(slot, contributions)
+            store.record_update(slot, contributions)
             if contributions and contributions[0].gradient.size:
-                store.show(contributions[0].gradient)
+                store.save_gradient_sample(contributions[0].gradient)
         for c in contributions:
             if c.finite and self.optimizer.dropped(version, c):
                 row[Counter.DROPPED_STALE] += 1

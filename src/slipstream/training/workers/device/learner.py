@@ -199,7 +199,7 @@ class DeviceLearner(Learner):
         row[Counter.GRADIENT_NORM_CLIPPED] += np.linalg.norm(np.minimum(norms, limit), axis=1).sum()
         row[Counter.CLIPPED] += np.count_nonzero((norms > limit).any(1))
         if self.store.control[Word.SAMPLE_WANTED]:
-            self.store.show(download([optimizer.gradient])[0])
+            self.store.save_gradient_sample(download([optimizer.gradient])[0])
         return arrays[len(group.td_errors) :]
 
 
