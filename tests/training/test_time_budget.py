@@ -7,6 +7,7 @@ import os
 import shlex
 import signal
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -16,9 +17,12 @@ from plants import Logged, Match, name_sign
 import slipstream as ss
 from slipstream.commands import cli
 from slipstream.config.files import load_config
+from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.training.time_budget import budget
+from slipstream.training.time_budget.pilot import fly_pilot
 from slipstream.training.trials.runner import TrialRunner
+from slipstream.training.trials.trial import Trial
 
 
 @pytest.mark.parametrize(("text", "seconds"), [(90, 90), ("90", 90), ("10m", 600), ("1h 30min", 5400), ("1.5 H", 5400)])
@@ -98,3 +102,12 @@ def test_all_attempts_start_from_one_clone(tmp_path: Path) -> None:
 def test_an_error_in_one_trial_stops_the_others() -> None:
     with TrialRunner(2) as runner, pytest.raises(ZeroDivisionError):
         runner.map(lambda divisor: 1 / divisor and runner.stopping.wait(), [1, 0])
+
+
+def test_a_slow_start_is_not_taken_for_a_slow_environment() -> None:
+    def start_too_late(trial: Trial) -> ss.Result:
+        result = ss.train(Match, total_steps=10, run=trial.directory, show="none", backend="thread")
+        return replace(result, steps=0, seconds=9.0)
+
+    pilot = fly_pilot(start_too_late, ss.Run(), UserObjects(), 1.0, time.monotonic(), step_seconds=5e-4)
+    assert pilot.speed == pytest.approx(500)

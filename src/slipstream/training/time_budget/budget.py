@@ -197,7 +197,8 @@ class TimeBudget:
         if (key := (run.algorithm, run.net.core, run.explore, cores)) not in self.pilots:
             duration = max(MIN_PILOT_SECONDS, PILOT_FRACTION * seconds)
             train = partial(self.runner.train, cluster=self._uses_node(cores))
-            self.pilots[key] = fly_pilot(train, run, self.objects, duration, time.monotonic() + seconds / 2 + duration)
+            deadline, step_seconds = time.monotonic() + seconds / 2 + duration, facts.step_seconds if facts else 0.0
+            self.pilots[key] = fly_pilot(train, run, self.objects, duration, deadline, step_seconds)
         return self.pilots[key]
 
     def _train_pending(self, slots: int) -> None:

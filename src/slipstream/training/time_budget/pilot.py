@@ -15,6 +15,8 @@ from slipstream.envs import description
 from slipstream.training.session.result import Result
 from slipstream.training.trials.trial import Trial
 
+ASSUMED_LEARNING_SECONDS = 1e-3  # for each environment step of an on-policy algorithm
+
 
 @dataclass(frozen=True)
 class Pilot:
@@ -31,9 +33,18 @@ class Pilot:
 
 
 def fly_pilot(
-    train: Callable[[Trial], Result], run: Run, objects: UserObjects, seconds: float, deadline: float
+    train: Callable[[Trial], Result],
+    run: Run,
+    objects: UserObjects,
+    seconds: float,
+    deadline: float,
+    step_seconds: float,
 ) -> Pilot:
-    """Train for `seconds` after the first batch, and at most until the `deadline`."""
+    """Train for `seconds` after the first batch, and at most until the `deadline`.
+
+    If the workers start so slowly that no two batches are timed, the cost of an environment step, `step_seconds`,
+    bounds the speed from below. A step budget that is too large only ends at its deadline; a tiny one wastes the time.
+    """
     run = replace(
         run,
         record=False,
@@ -64,6 +75,8 @@ def fly_pilot(
     speed = steps / result.seconds
     if len(marks) > 2:
         speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
+    elif not run.has_replay:
+        speed = max(speed, 1 / (2 * step_seconds + ASSUMED_LEARNING_SECONDS))
     return Pilot(speed, max(wall - result.seconds, wall - steps / speed), env)
 
 
