@@ -75,7 +75,7 @@ def fly_pilot(
     speed = steps / result.seconds
     if len(marks) > 2:
         speed = (marks[-1][1] - marks[1][1]) / (marks[-1][0] - marks[1][0])
-    elif not run.has_replay:
+    elif not run.has_replay and (step_seconds or not result.steps):
         speed = max(speed, 1 / (2 * step_seconds + ASSUMED_LEARNING_SECONDS))
     return Pilot(speed, max(wall - result.seconds, wall - steps / speed), env)
 
