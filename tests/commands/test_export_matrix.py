@@ -43,10 +43,8 @@ class Noise(gym.Env):
         return self.observation_space.sample(), 0.0, False, False, {}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "name", [pytest.param(n, marks=[pytest.mark.slow] * (n not in ("codes", "CNN"))) for n in NETWORKS]
-)
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize("name", NETWORKS)
 def test_a_network_in_every_format(tmp_path: Path, name: str) -> None:
     observations, actions, options, further = NETWORKS[name]
     short = {"total_steps": 16, "workers": 1, "copies": 2, "algo": {"rollout_steps": 8}, "backend": "thread"}
