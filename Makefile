@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 EXTRAS := box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' sh .ci/environment.sh
 
-.PHONY: demo test test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment
+.PHONY: demo test test-untimed test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -35,8 +35,8 @@ demo: $(VENV)/.core
 lint: $(VENV)/.dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	MYPY_NUM_WORKERS=2 $(BIN)/mypy
-	MYPY_NUM_WORKERS=2 $(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	$(BIN)/mypy
+	$(BIN)/mypy --platform darwin --follow-imports skip --cache-dir /dev/null src/slipstream/system
 	$(BIN)/lint-imports
 
 # One process more than there are cores, as tests wait, too. Tests that measure time follow, two at a time: they mostly wait.
@@ -44,9 +44,12 @@ PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
 test: export OPENBLAS_NUM_THREADS := 1
 test: export OMP_NUM_THREADS := 1
-test: lint browser
-	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
+test: $(VENV)/.dev browser
+	@$(MAKE) --no-print-directory -j2 lint test-untimed
 	$(PYTEST) -n 2 --dist worksteal -m "quiet and not slow" $$(grep -rl --include='test_*.py' mark.quiet tests)
+
+test-untimed:
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .
@@ -63,6 +66,7 @@ docs: $(VENV)/.core  # the manual as a site, in build/site; `mkdocs serve` shows
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
 evidence: $(VENV)/.dev  # learning, compiling and exhaustive cases, which take longer
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
 	$(PYTEST) -m slow
 

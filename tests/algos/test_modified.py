@@ -45,7 +45,7 @@ def test_the_kernels_are_those_of_the_files() -> None:
         ("def loss(", "@wrapped\ndef loss(", True),
         ("from slipstream.returns", "from mine", True),
         ("epochs: int = 4", "epochs: int = 5", False),
-        ("The loss of one minibatch", "Other words", False),
+        ("the loss of one minibatch", "Other words", False),
         ("    ratio = ", "\n    # a comment\n    ratio = ", False),
     ],
 )

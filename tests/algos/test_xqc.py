@@ -90,6 +90,7 @@ def test_it_learns_is_replayed_exported_and_fine_tuned(tmp_path: Path) -> None:
     assert ss.evaluate(tuned, 50).mean > 1.5
 
 
+@pytest.mark.slow
 def test_it_takes_her_and_demonstrations(tmp_path: Path) -> None:
     options = SMALL | {"env_kwargs": {}, "total_steps": 200, "replay.updates_per_step": 0.2, "replay.learners": 1}
     first = ss.train(Reach, run=tmp_path / "her", **options)

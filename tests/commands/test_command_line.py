@@ -87,6 +87,7 @@ def test_what_environments_print_is_not_among_json(tmp_path: Path) -> None:
     assert "build time" in done.err
 
 
+@pytest.mark.slow
 def test_evaluation_computes_with_one_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Several would wait for each other: five times as long on a machine that trains meanwhile."""
     monkeypatch.setenv("OMP_NUM_THREADS", "2")

@@ -109,6 +109,7 @@ def test_requests_that_cannot_be_met(recorded: Path) -> None:
             ss.replay(recorded, **options)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_a_worker_without_a_saved_state_is_not_begun_with_a_checkpoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

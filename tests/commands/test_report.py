@@ -418,7 +418,7 @@ if sys.argv[2] == "handler": signal.signal(signal.SIGTERM, lambda *_: sys.exit(7
 file = open(sys.argv[1], "r+")
 if sys.argv[3] == "lock": fcntl.flock(file, fcntl.LOCK_EX)
 print("ready", flush=True)
-time.sleep(60)
+for _ in range(1200): time.sleep(0.05)  # a signal just before a sleep does not interrupt it
 """
 
 

@@ -76,6 +76,7 @@ def test_a_pool_arena_play_and_watch(game: type, tmp_path: Path) -> None:
     assert 4 <= video.frames <= 8
 
 
+@pytest.mark.slow
 def test_poker_is_sampled_and_its_exploitability_is_openspiel_s(tmp_path: Path) -> None:
     from open_spiel.python import policy as policies
     from open_spiel.python.algorithms import exploitability

@@ -109,6 +109,7 @@ def test_a_run_resumed_with_other_workers_keeps_its_replay_buffer(tmp_path: Path
     assert ss.replay(tmp_path / "r").identical
 
 
+@pytest.mark.slow
 def test_several_learners_share_the_updates(tmp_path: Path) -> None:
     """Each makes some; steps and statistics of observations count once; the number may change on the way.
 
@@ -155,6 +156,7 @@ def test_threads_do_the_same(tmp_path: Path) -> None:
     assert run.summary["samples_per_insert"] == pytest.approx(4.0, rel=0.4)
 
 
+@pytest.mark.slow
 def test_a_run_that_learns_quantiles(tmp_path: Path) -> None:
     """It acts, is evaluated and goes on; with as many as it began with."""
     algo = {**SMALL["algo"], "quantiles": 4, "dueling": True}

@@ -138,6 +138,7 @@ def test_open_environments_have_different_indices(tmp_path: Path) -> None:
     assert sorted(p.name for p in folder.iterdir()) == [*map(str, range(4 + 1 + 3))]  # actors, learner, evaluation
 
 
+@pytest.mark.slow
 def test_large_arguments_are_stored_and_others_asked_for() -> None:
     ss.train(Corridor, env_kwargs={"prize": np.full(4096, 1 / 2048)}, run="array", **SHORT)
     assert Path("array/config.yaml").stat().st_size < 5000
@@ -169,7 +170,7 @@ def test_evaluations_have_their_own_arguments_and_start_again_in_a_changed_envir
     assert ss.replay(run).identical
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("env", ["Own/Corridor-v0", "Own/Corridors-v0"])
 @pytest.mark.parametrize("algorithm", ["a3c", "impala"])
 def test_nothing_of_the_old_environment_continues_in_a_changed_one(env: str, algorithm: str) -> None:
@@ -211,6 +212,7 @@ def test_an_edited_vectorized_environment_keeps_its_new_attributes(monkeypatch: 
     assert ss.resume("r", total_steps=steps + 200, show="none").mean_return == 20
 
 
+@pytest.mark.slow
 def test_edited_code_is_a_changed_environment_and_a_comment_is_not() -> None:
     code = (
         "from own_envs import Corridor\nclass Mine(Corridor):\n    def __init__(self):\n        super().__init__({})\n"

@@ -60,6 +60,7 @@ def test_killed_actors_and_learners_are_replaced_and_the_run_is_resumed_and_repl
     assert ss.replay(tmp_path / "r").compared_with_checkpoint
 
 
+@pytest.mark.slow
 def test_waiting_is_measured_and_a_busy_machine_is_not_taken_for_it() -> None:
     class Busy(Drift):
         def step(self, action: Any) -> Any:

@@ -25,6 +25,7 @@ def assert_acknowledged(outcome: Outcome) -> None:
     assert_counts_agree(outcome, kills=outcome.summary["restarts"])
 
 
+@pytest.mark.slow
 @pytest.mark.quiet
 def test_a_killed_and_a_stopped_server_is_replaced_and_nothing_is_lost(slow: Path) -> None:  # noqa: F811
     times: list[float] = []
@@ -161,6 +162,7 @@ def test_a_run_resumes_with_another_compression(tmp_path: Path) -> None:
     assert ss.replay(run).identical
 
 
+@pytest.mark.slow
 @pytest.mark.quiet
 def test_a_worker_that_waits_for_the_server_has_a_heartbeat(slow: Path) -> None:  # noqa: F811
     """Workers that wait for a stopped server are not taken for hung."""

@@ -86,7 +86,7 @@ def test_they_evaluate_and_replay_as_with_the_commit_that_stored_them(commit: st
         assert (again.identical, again.compared_with_checkpoint, again.checkpoints >= 2) == (True, True, True), name
 
 
-@pytest.mark.exhaustive(keep=6)
+@pytest.mark.exhaustive(keep=5)
 @pytest.mark.parametrize("run", RUNS, ids=lambda run: f"{run.parent.name}-{run.name}")
 def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     stored = copied(run, tmp_path)

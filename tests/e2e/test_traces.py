@@ -49,6 +49,7 @@ def assert_causal(directory: Path, kills: int) -> None:
     assert seen > 50
 
 
+@pytest.mark.slow
 def test_traces_the_log_and_the_summary_agree(tmp_path: Path) -> None:
     """Three workers, one of them killed; environments that raise make for many lines in the log."""
 

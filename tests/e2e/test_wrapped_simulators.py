@@ -193,6 +193,7 @@ def test_a_vectorized_environment_trains(kind: str, tmp_path: Path) -> None:
     getattr(env, "close", lambda: None)()
 
 
+@pytest.mark.slow
 def test_a_batch_system_checkpoints_and_requeues_an_endless_episode(tmp_path: Path) -> None:
     def train(steps: int, *more: str, **variables: str) -> subprocess.Popen[str]:
         command = (

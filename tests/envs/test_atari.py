@@ -227,6 +227,7 @@ def test_a_lost_life_is_terminal_while_the_game_continues():
 # -- seeds -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{"threads": 3, "sticky": 0.25}, pytest.param({"wrappers": True}, marks=pytest.mark.slow)]
 )

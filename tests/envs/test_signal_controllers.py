@@ -46,7 +46,7 @@ def eight_phases() -> str:
     return f'<tlLogic id="C" type="NEMA" programID="0" offset="0">{parameters}{phases}</tlLogic>'
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("stages", [2, 8])
 def test_a_nema_controller_keeps_its_rings_and_clearance(stages: int, tmp_path: Path) -> None:
     points = nodes('type="traffic_light" tlType="NEMA"', C=(0, 0)) + nodes(

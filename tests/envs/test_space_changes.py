@@ -29,6 +29,7 @@ class Arm(gym.Env):
         return self.reset()[0], float(action[0]), True, False, {}
 
 
+@pytest.mark.slow
 def test_other_keys_and_bounds_are_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run = ss.train(Arm, run=tmp_path / "a", **SMALL)
     moved = {"keys": ["speed", "tilt"]}

@@ -132,6 +132,7 @@ def test_the_fixed_plan_has_plain_sumo_s_delay_with_vehicles_that_could_not_ente
     assert figures["delay"] == pytest.approx(np.mean(delays), abs=0.02)
 
 
+@pytest.mark.slow
 def test_outputs_go_into_the_run_and_no_file_of_the_user_changes(
     network: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -139,7 +139,7 @@ def test_a_run_reaches_goals_and_is_replayed(algorithm: str, tmp_path: Path) -> 
     assert last["success_rate"] > 0.3
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["uniform", "prioritized"])
 def test_a_run_with_filtered_hindsight_learns_from_fewer_steps_at_goals(kind: str, tmp_path: Path) -> None:
     """Without a discount values are rewards, which are lower away from the goal."""

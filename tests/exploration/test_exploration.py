@@ -302,7 +302,7 @@ def test_ucb_selects_optimistic_actions() -> None:
     assert (selector.bonus, selector.taken) == (pytest.approx(1.0), 3)
 
 
-@pytest.mark.exhaustive(keep=2)
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(
     ("algorithm", "explore"),
     [

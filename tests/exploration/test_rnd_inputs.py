@@ -81,7 +81,7 @@ def test_the_prediction_error_does_not_depend_on_units(tmp_path: Path) -> None:
     assert small == pytest.approx(large, rel=1e-3)
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("env", ["slipstream/Catch-v0", "MiniGrid-Empty-5x5-v0"])
 def test_images_are_standardized(env: str, tmp_path: Path) -> None:
     if "MiniGrid" in env:

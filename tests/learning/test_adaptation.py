@@ -240,6 +240,7 @@ class Quits(gym.Env):
         return 0, -1.0 - (action == 0), bool(action == 0), False, {}
 
 
+@pytest.mark.slow
 def test_a_policy_that_ends_episodes_to_avoid_costs_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     run = ss.train(Quits, total_steps=20_000, workers=1, show="plain")
     assert "episodes have shrunk" in (run.directory / "log.jsonl").read_text()

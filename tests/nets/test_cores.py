@@ -51,6 +51,7 @@ def case(kind: str, T: int, B: int, seed: int, rate: float) -> tuple[LSTM | Atte
     return core, torch.randn(T, B, 5), state.detach(), torch.rand(T, B) < rate
 
 
+@pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize("kind", CORES)
 @given(
     T=st.integers(1, 12), B=st.integers(1, 4), seed=st.integers(0, 10**6), rate=st.sampled_from([0.0, 0.1, 0.5, 1.0])

@@ -137,6 +137,7 @@ def test_an_invalid_request_is_rejected(tmp_path: Path, given: dict[str, Any], s
         ss.train("CartPole-v1", run=tmp_path / "r", total_steps=10, **QUICK, **given)
 
 
+@pytest.mark.slow
 def test_the_best_policy_is_kept(tmp_path: Path) -> None:
     """As evaluations find it: its figures are those of `ss.evaluate`, in which the last policy takes part, too."""
     found: list[dict[str, Any]] = []
@@ -208,6 +209,7 @@ def test_a_failed_evaluation_costs_nothing_else(tmp_path: Path) -> None:
     assert "the device is in use" in (tmp_path / "r" / "log.jsonl").read_text()
 
 
+@pytest.mark.slow
 def test_a_run_in_the_background(tmp_path: Path) -> None:
     run = ss.start(cartpole, run=tmp_path / "r", total_steps=10**8, **QUICK)
     assert run.running

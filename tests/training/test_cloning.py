@@ -53,6 +53,7 @@ def test_the_actor_waits_for_the_critic(tmp_path: Path) -> None:
     assert ss.load(last).act(obs) == pytest.approx(ss.load(result, "clone").act(obs))
 
 
+@pytest.mark.slow
 def test_the_clone_is_delivered_if_rl_makes_it_worse(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(conclusion, "TIME_FRACTION", 1_000)
     ruinous = {"learning_rate": 0.5, "desired_kl": 0.0, "epochs": 40}
@@ -75,6 +76,7 @@ def test_a_controller_that_fails_later_gets_one_message(tmp_path: Path) -> None:
         train(Match, tmp_path, init=lambda obs: 7 if obs[0] > 0.98 else 0, total_steps=2_000)
 
 
+@pytest.mark.slow
 def test_an_agent_starts_with_the_controller_s_actions(tmp_path: Path) -> None:
     env, returns = Match(), []
     options = {"init": name_sign, "total_steps": 1_000, "run": tmp_path / "run", "show": "none"}

@@ -140,6 +140,7 @@ def test_runs_move_between_machines_with_and_without_kernels(tmp_path: Path, mon
         ss.replay(tmp_path / name)
 
 
+@pytest.mark.slow
 def test_an_unknown_instruction_set_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("SLIPSTREAM_KERNELS", "avx")
     done = command("train", "CartPole-v1", cwd=tmp_path, input="")

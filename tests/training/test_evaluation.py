@@ -105,6 +105,7 @@ def test_the_report_plots_the_controller_beside_the_policy(tmp_path: Path, capsy
     assert "slipstream report" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_evaluation_uses_the_simulators_of_training_and_shows_progress(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

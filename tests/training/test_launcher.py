@@ -16,6 +16,7 @@ import slipstream as ss
 from slipstream.training.processes.launcher import Launcher, acquire, forget
 
 
+@pytest.mark.slow
 def test_a_launcher_that_is_kept_forgets_its_jobs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Closing ends the jobs alone; numbers begin anew and no end of an old job is taken for that of a new one."""
     import cloudpickle
@@ -68,6 +69,7 @@ def test_a_launcher_that_is_kept_forgets_its_jobs(tmp_path: Path, monkeypatch: p
     until(lambda: not place.exists(), 10)
 
 
+@pytest.mark.slow
 def test_the_next_run_has_the_launcher_of_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Unless its workers would see another environment or directory."""
 

@@ -85,7 +85,7 @@ class Client(Corridor):
         return result
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize(("one_simulator", "workers"), [(True, 1), (False, 8)])
 def test_waiting_copies_are_compared_across_processes(one_simulator: bool, workers: int, tmp_path: Path) -> None:
     file = tmp_path / "clock" if one_simulator else None

@@ -56,6 +56,7 @@ def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path)
         assert cli.run([*command, str(run)]) == 0
 
 
+@pytest.mark.slow
 def test_ctrl_c_in_the_first_attempt_leaves_its_policy(tmp_path: Path) -> None:
     run, options = tmp_path / "run", ["--total-steps", 10**9, "--env-kwargs", "{wait: 0.0001}", "--exclusive"]
     process = start("train", "plants:Match", "--time-budget", "5m", *options, "--run", run)
@@ -77,6 +78,7 @@ def test_the_best_attempt_gets_the_rest_of_the_time(tmp_path: Path, monkeypatch:
     assert result.verdict.mean > 8
 
 
+@pytest.mark.exhaustive(keep=1)
 @pytest.mark.quiet
 @pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
 def test_a_slow_simulator_keeps_its_steps_and_its_deadline(tmp_path: Path, limit: dict) -> None:

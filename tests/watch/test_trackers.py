@@ -91,7 +91,7 @@ def leveldb_log(data: bytes) -> Iterator[bytes]:
             whole = b""
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["sqlite:///{}/mlflow.db", "file://{}/mlruns"])
 def test_mlflow_gets_the_curves_of_tensorboard(place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("mlflow", reason="needs the extra mlflow")
