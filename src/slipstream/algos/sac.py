@@ -266,11 +266,11 @@ def target_entropy(hyper: Hyperparameters, components: int) -> float:
 
 def compute_temperature(hyper: Hyperparameters, policy: ActorCritic) -> Tensor | float:
     """Compute the temperature alpha, without a gradient."""
-    from slipstream.nets.tensors import widen
+    from slipstream.nets.tensors import detach_coefficient
 
     if hyper.temperature or policy.log_temperature is None:
         return hyper.temperature
-    return hyper.initial_temperature * widen(policy.log_temperature).exp()
+    return hyper.initial_temperature * detach_coefficient(policy.log_temperature).exp()
 
 
 def temperature(hyper: Hyperparameters, policy: ActorCritic) -> float:

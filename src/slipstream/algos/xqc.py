@@ -146,12 +146,12 @@ def loss(
     import torch
 
     from slipstream.nets.actor_critic import draw
-    from slipstream.nets.tensors import widen
+    from slipstream.nets.tensors import detach_coefficient
 
     assert policy.log_temperature is not None
     assert policy.categorical is not None
     n, atoms = batch.samples, policy.categorical.atoms
-    alpha = hyper.initial_temperature * widen(policy.log_temperature.exp())
+    alpha = hyper.initial_temperature * detach_coefficient(policy.log_temperature.exp())
     later, now = batch.sample_normal(2, *batch.action.shape)
     # A terminal observation may be a placeholder, which must not enter the batch statistics.
     ended = (batch.discount == 0).reshape(n, *[1] * (batch.obs.ndim - 1))

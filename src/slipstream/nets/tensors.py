@@ -120,7 +120,7 @@ def stack_frames(frames: Tensor, places: Tensor) -> Tensor:
     return frames.index_select(0, places.flatten()).reshape(*places.shape[:-1], -1, *frames.shape[2:])
 
 
-def widen(scalar: Tensor) -> Tensor:
+def detach_coefficient(scalar: Tensor) -> Tensor:
     """Return a coefficient without its gradient: in float64 on the CPU, as recorded runs have it, else in float32."""
     return scalar.detach().double() if scalar.is_cpu else scalar.detach()
 
