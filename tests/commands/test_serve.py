@@ -20,6 +20,7 @@ from benchmarks.common.clients import Client, drive, play, serving, stated
 from slipstream.commands.serve import server as tcp
 from slipstream.commands.serve.services import Learning
 from slipstream.commands.serve.spaces import read_space
+from slipstream.training.session.session import Session
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "external"
 
@@ -121,13 +122,29 @@ def test_an_endless_client_with_the_same_fields_in_every_line(tmp_path: Path, ca
     assert said.count("'done'") == said.count("client 2 has joined") == 1
 
 
-def test_no_answer_waits_for_the_start_of_the_learner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    may_start, begin = threading.Event(), ss.Agent._begin
-    monkeypatch.setattr(ss.Agent, "_begin", lambda *arguments: may_start.wait(60) and begin(*arguments))
-    service, env = Learning({"total_steps": 400, "run": tmp_path, "show": "none"}), gym.make("CartPole-v1")
+@pytest.mark.parametrize("start", ["random play", "policy", "resumed run", "controller"])
+def test_no_answer_waits_for_the_start_of_the_learner(
+    start: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    env, options = gym.make("CartPole-v1", max_episode_steps=12), {"total_steps": 400, "show": "none"}
+    if start == "controller":
+        options |= {"init": lambda obs: int(obs[2] > 0), "cloning_steps": 20}
+    elif start != "random play":
+        earlier = tmp_path / ("run" if start == "resumed run" else "source")
+        with ss.Agent(env.observation_space, env.action_space, run=earlier, **options) as agent:
+            play(agent, env)
+        options |= {"init": str(earlier)} if start == "policy" else {}
+    may_start, run_session = threading.Event(), Session.run
+    monkeypatch.setattr(Session, "run", lambda session: run_session(session) if may_start.wait(60) else None)
+    service = Learning(options | {"run": tmp_path / "run"})
+    service.prepare()
     service.admit(env.observation_space, env.action_space)
     for seed in range(4):
         play(service.agent, env, seed)
+    if start != "random play":
+        expected = options["init"] if start == "controller" else ss.load(earlier).act
+        states = [env.reset(seed=seed)[0] for seed in range(12)]
+        assert [service.episode().act(obs) for obs in states] == [expected(obs) for obs in states]
     may_start.set()
     drive(service.agent, env)
     assert service.agent.close().steps >= 400

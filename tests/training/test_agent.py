@@ -106,6 +106,7 @@ def test_act_waits_for_no_learner_and_silence_is_no_hang(tmp_path: Path) -> None
     with agent_of(tmp_path, total_steps=4_000, wait=False, limits={"hang_seconds": 3, "lock_seconds": 99}) as agent:
         for _ in range(50):
             play(agent, Cue())
+        agent.policy()  # waits for the learner's start
         os.kill(learner := agent._segments.session.pool.get_pid(1), signal.SIGSTOP)
         for _ in range(400):
             play(agent, Cue())

@@ -6,18 +6,14 @@ import argparse
 import asyncio
 import os
 import socket
-from pathlib import Path
 
 from slipstream.commands.serve.server import Server, listen
 from slipstream.commands.serve.services import Acting, Learning
 from slipstream.commands.train_options import parse_train_arguments
-from slipstream.config.run import EXTERNAL, Run
+from slipstream.config.run import EXTERNAL
 from slipstream.errors import ConfigError, Interrupted
-from slipstream.training.external.agent import Agent
 from slipstream.training.external.options import read_external_request
-from slipstream.training.session import requeue
 from slipstream.training.session.result import Result
-from slipstream.training.session.run_directory import make_directory
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trained.loading import load
 
@@ -56,11 +52,7 @@ def main(arguments: list[str]) -> Result | None:
     read_external_request(asked.settings, None)  # refuses bad options before a client connects
     service = Learning(asked.settings | own)
     with listen(a.host, a.port, token) as listener:
-        if parsed.run and requeue.can_continue(Path(parsed.run)):
-            env = load(parsed.run).description
-            service.agent = Agent(env.observation_space, env.action_space, **service.arguments)
-        elif parsed.run:
-            make_directory(Run(), parsed.run)
+        service.prepare()
         return _train(service, listener, token)
 
 

@@ -2,19 +2,35 @@
 
 from __future__ import annotations
 
+import importlib
 import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
 
 from slipstream.commands.serve.spaces import check_same
+from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.envs.controllers import is_controller
 from slipstream.envs.core.spaces import Space
 from slipstream.errors import ConfigError
 from slipstream.training.external.agent import Agent
 from slipstream.training.external.episode import AgentEpisode, Trained
+from slipstream.training.session import requeue
+from slipstream.training.session.run_directory import make_directory
+from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy
 
 
 class _ServingAgent(Agent):
-    _start_patience = 0.01  # clients have timeouts
+    """An agent whose constructor need not wait for the learner's start, as clients have timeouts."""
+
+    def __init__(self, observations: Space, actions: Space, policy: Policy | None, **arguments: Any) -> None:
+        if policy is not None:
+            with suppress(ConfigError):  # a policy with other spaces cannot act
+                Acting(policy, sample=False).admit(observations, actions)
+                self._stored_policy = policy
+        super().__init__(observations, actions, **arguments)
 
 
 class Learning:
@@ -25,6 +41,22 @@ class Learning:
     def __init__(self, arguments: Json) -> None:
         self.arguments, self.clients = arguments, 0
         self.agent: Agent | None = None
+        self.policy: Policy | None = None
+
+    def prepare(self) -> None:
+        """Load what the first answers need, and continue the run if there is one."""
+        run, init = self.arguments.get("run"), self.arguments.get("init")
+        if run and requeue.can_continue(Path(run)):
+            env = (policy := load(run)).description
+            self.agent = _ServingAgent(env.observation_space, env.action_space, policy, **self.arguments)
+            return
+        if run:
+            make_directory(Run(), run)
+        if init and is_controller(str(init)):
+            importlib.import_module("slipstream.training.external.cloning_episodes")  # and torch with it
+        elif init:
+            with suppress(ConfigError):  # a log has no policy, and the agent explains any other cause
+                self.policy = load(init)
 
     @property
     def training(self) -> bool:
@@ -35,7 +67,7 @@ class Learning:
         """See `Service.admit`."""
         if self.agent is not None and not self.clients and self.agent._withdraw_if_unused():
             self.agent = None
-        self.agent = self.agent or _ServingAgent(observations, actions, **self.arguments)
+        self.agent = self.agent or _ServingAgent(observations, actions, self.policy, **self.arguments)
         try:
             check_same("observations", observations, self.agent.observation_space, bounds=True)
             check_same("actions", actions, self.agent.action_space, bounds=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import sys
 import threading
@@ -14,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
+from weakref import WeakSet
 
 import gymnasium as gym
 
@@ -46,18 +46,20 @@ from slipstream.training.workers.lifecycle import Life, run_lifecycle
 if TYPE_CHECKING:
     from slipstream.training.external.cloning_episodes import CloningEpisodes
 
+START_PAUSE_SECONDS = 0.03  # of each episode's step while the learner starts, so that a fast program loses few steps
+
 
 class Agent:
     """Trains a policy on a program that owns its loop and asks for actions. Use it in a `with` statement.
 
-    The first episodes are played at random, to derive the configuration; the `act` after them waits until the learner
+    The first episodes are played at random, to derive the configuration, and random play continues until the learner
     has started. With a controller as `init`, the first episodes clone it instead.
     Episodes that begin after training get the actions of the trained policy.
 
     Args:
         observation_space, action_space: Gymnasium spaces.
         run: directory of the run. If it has a run of an agent, that run continues.
-        wait: where the program is faster than the learner, `act` waits for it. By default such steps are dropped.
+        wait: `act` waits while the learner starts or is slower than the program. By default such steps are dropped.
         torso, show, options, notify, callbacks, **settings: as in `train`, with its `on_episode` and the like.
 
     Attributes:
@@ -67,7 +69,7 @@ class Agent:
         ConfigError: the spaces or the options are not valid, or do not fit the run that is there.
     """
 
-    _start_patience = math.inf  # seconds that an action waits for the learner's start, before it is a random one
+    _stored_policy: Policy | None = None  # of the run or its `init`; it acts while the learner starts
 
     def __init__(
         self,
@@ -100,8 +102,9 @@ class Agent:
         self._actor: ExternalActor | None = None
         self._live: LiveRun | None = None
         self._trained: Trained | None = None
-        self._starting: tuple[futures.Future[None], FirstEpisodes] | None = None
+        self._starting: tuple[futures.Future[object], Controller] | None = None
         self._starter = futures.ThreadPoolExecutor(1)
+        self._episodes = WeakSet[AgentEpisode]()
         if run and requeue.can_continue(Path(run)):
             self._continue(Path(run))
         else:
@@ -122,15 +125,18 @@ class Agent:
 
             with closing(probe.open_environment(run, self._objects)[1]) as env:
                 self._cloning = CloningEpisodes(run, self._objects, describe(env))
-        elif run.init or self._request.base is not None:  # a trained policy takes no random actions
-            self._begin(self._first)
+        elif (run.init or self._request.base is not None) and self._stored_policy is None:
+            self._begin(self._first)  # a trained policy takes no random actions
 
     def _begin(self, first: FirstEpisodes) -> None:
+        if self._cloning is not None:
+            self._objects.clone = self._cloning.dagger.finish()
         self._objects.stand_in = partial(
             StandIn, self.observation_space, self.action_space, first.get_example_observations()
         )
         made = make_external_plan(self._request, self._objects, first.collect_facts)
         self._start(open_run(made, self._objects, self._place, self._segments))
+        self._await_actor()
 
     def _continue(self, directory: Path) -> None:
         if (old := load_config(directory / "config.yaml")).env != EXTERNAL:
@@ -139,6 +145,10 @@ class Agent:
         self.result = requeue.get_finished_result(directory, settings, self._objects)
         if self.result is None:
             self._start(Pending(self._segments.resume(directory, self._objects, settings)))
+            if (substitute := self._make_stored_controller()) is not None:
+                self._starting = self._starter.submit(self._await_actor), substitute
+            else:
+                self._await_actor()
         else:
             with closing(probe.open_environment(old, self._objects)[1]) as env:
                 check_spaces(self.policy(), env)
@@ -147,7 +157,6 @@ class Agent:
     def _start(self, pending: Pending) -> None:
         self._live = LiveRun(pending, self._segments.callbacks.progress, self._notify, quiet=True)
         self._first = None
-        self._await_actor()
 
     def _act(self, job: Job) -> None:
         """Run the actor's thread for one segment of the run."""
@@ -169,23 +178,19 @@ class Agent:
     def _get_controller(self, current: Controller | None) -> Controller:
         if (actor := self._actor) is not None and actor.ready and not actor.over:
             return actor
+        if self._starting is None and (first := self._first) is not None:
+            if self._cloning is not None and not self._cloning.dagger.done:
+                return self._cloning
+            if not (self._cloning or self._stored_policy or first.enough):
+                return first
+            substitute = self._cloning or self._make_stored_controller() or FirstEpisodes(first.run, first.description)
+            self._starting = self._starter.submit(self._begin, first), substitute
         if self._starting is not None:
-            started, random_play = self._starting
-            if futures.wait([started], self._start_patience).not_done:
-                return random_play
+            started, substitute = self._starting
+            pause = None if self._wait else START_PAUSE_SECONDS / max(1, len(self._episodes))
+            if futures.wait([started], pause).not_done:
+                return substitute
             started.result()
-        if self._first is not None:
-            if self._cloning is not None:
-                if not self._cloning.dagger.done:
-                    return self._cloning
-                self._objects.clone = self._cloning.dagger.finish()
-            elif not self._first.enough:
-                return self._first
-            elif self._start_patience < math.inf and not self._wait:
-                random_play = FirstEpisodes(self._first.run, self._first.description)
-                self._starting = self._starter.submit(self._begin, self._first), random_play
-                return random_play
-            self._begin(self._first)
         if isinstance(current, ExternalActor):  # the episode continues with the last weights
             self._poll()
             return current
@@ -194,7 +199,16 @@ class Agent:
         self._trained = self._trained or Trained(policy := self.policy(), policy.deterministic)
         return self._trained
 
+    def _make_stored_controller(self) -> Controller | None:
+        return None if (policy := self._stored_policy) is None else Trained(policy, policy.deterministic)
+
+    def _await_start(self) -> None:
+        if self._starting is not None:
+            self._starting[0].result()
+
     def _poll(self) -> None:
+        if self._starting is not None and self._starting[0].done():
+            self._await_start()
         if self._live is not None and not self._live.running:
             self.result = self._live.wait()
 
@@ -206,10 +220,12 @@ class Agent:
 
     def episode(self) -> AgentEpisode:
         """Open a new episode. Several may be open at once, in any threads."""
-        return AgentEpisode(self._get_controller, self._lock)
+        self._episodes.add(episode := AgentEpisode(self._get_controller, self._lock))
+        return episode
 
     def policy(self) -> Policy:
         """A copy of the current policy; raises ConfigError during the first, random episodes."""
+        self._await_start()
         if self._await_actor() if self._first is None else None:
             return self._segments.callbacks.progress.policy()
         if self.result is None:
@@ -225,13 +241,11 @@ class Agent:
         """Learn from the steps that are left, and end the run with a checkpoint; None if training has not begun."""
         program_end.cancel_call(self._close_at_exit)
         with self._lock:
-            if self._starting is not None:
-                self._starting[0].result()
+            self._await_start()
             if self._first is not None and self._first.steps and self._place:  # its next start then trains at once
                 self._begin(self._first)
             if self._first is not None and self._cloning is not None and (steps := self._cloning.dagger.steps):
                 self._request = self._request.with_arguments({"cloning_steps": steps})  # the labels so far are kept
-                self._objects.clone = self._cloning.dagger.finish()
                 self._begin(self._first)
             if (first := self._first) is not None:
                 self._first = None
@@ -250,7 +264,7 @@ class Agent:
 
     def _withdraw_if_unused(self) -> bool:
         """Discard the agent if it has had no step and has begun no run."""
-        if self._first is None or self._first.steps or (self._cloning is not None and self._cloning.dagger.steps):
+        if self._starting or self._first is None or self._first.steps or (self._cloning and self._cloning.dagger.steps):
             return False
         self._first = None
         self.close()
@@ -260,7 +274,7 @@ class Agent:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is not None and issubclass(kind, Exception) and self._cloning is None:
+        if kind is not None and issubclass(kind, Exception) and not (self._cloning or self._starting):
             self._place = None  # the few steps of a faulty program are not to fix the configuration
         with suppress(*([Exception] if kind else [])):  # the program's own error comes first
             self.close()

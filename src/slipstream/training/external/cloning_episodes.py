@@ -31,14 +31,17 @@ class _Episode:
     def __init__(self, owner: CloningEpisodes, first: Message) -> None:
         self.dagger, self.labelled, self.total = owner.dagger, LabelledEpisode(), 0.0
         self.controller = ControlledEpisode(owner.controller, owner.description.decoder)
+        self.has_outlasted_cloning = False  # the controller acts again while the learner starts
         self.advance(first)
 
     def advance(self, m: Message) -> None:
         if m.terminated or m.truncated:
-            self.dagger.end_episode(self.labelled, self.total + m.reward)
+            if not self.has_outlasted_cloning:
+                self.dagger.end_episode(self.labelled, self.total + m.reward)
             return
         _, raw = self.controller.act(m.raw, None if m.mask is None else m.mask[0])
         label: np.ndarray = np.array([raw], self.dagger.head.action_dtype)
         self.total += m.reward
-        action = self.dagger.choose_action(self.labelled, m.obs, m.mask, label)
+        self.has_outlasted_cloning = self.dagger.done
+        action = None if self.dagger.done else self.dagger.choose_action(self.labelled, m.obs, m.mask, label)
         self.action = label if action is None else action
