@@ -21,6 +21,7 @@ GROUPS = {  # of the options that are not nested; the rest of them are "general"
         "env_kwargs",
         "copies",
         "exclusive",
+        "keep_open",
         "time_limit",
         "policies",
         "agent_id",

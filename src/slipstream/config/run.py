@@ -49,6 +49,9 @@ class Run(Compatibility):
     exclusive: bool | None = field(default=None, kw_only=True)
     """Whether the environment can be open only once, as a robot can. Default: yes if workers and copies are given as
     1."""
+    keep_open: bool | None = field(default=None, kw_only=True)
+    """Construct an exclusive environment once, for both random play and training. Default: yes if `exclusive` is
+    given as an argument."""
     waits: bool | None = field(default=None, kw_only=True)
     """Whether the environment's steps wait off the CPU, as for a simulator in another program; each environment then
     gets a worker of its own. Default: measured, for an environment without a preset."""
@@ -315,6 +318,11 @@ class Run(Compatibility):
         return ""
 
     @property
+    def has_keeper(self) -> bool:
+        """Whether one process keeps the environment open for all jobs up to training."""
+        return bool(self.keep_open and self.exclusive) and self.backend == "process" and not self.cluster
+
+    @property
     def recorded(self) -> bool:
         """Whether the schedule is recorded for deterministic replay."""
         return self.record and not self.unrepeatable
@@ -384,6 +392,7 @@ class UserObjects:
         module_state: the settings in the modules of the environment, as the calling process has them.
         controller: the function or class that `init` was given.
         clone: the files of a clone that was made before the run, by their paths in its directory.
+        keeper: the process that holds an environment with `keep_open`, from random play until training.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -398,3 +407,4 @@ class UserObjects:
     module_state: ModuleState | None = None
     controller: Callable[..., Any] | None = None
     clone: dict[str, bytes] = field(default_factory=dict)
+    keeper: Any = None

@@ -216,6 +216,7 @@ class TrainOptions(TypedDict, total=False):
     workers: int | Literal["auto"]
     copies: int
     exclusive: bool | None
+    keep_open: bool | None
     waits: bool | None
     processes_per_worker: int
     step_cost: Literal["cheap", "expensive"] | None

@@ -20,6 +20,7 @@ import slipstream.envs.builtin.hidden_cartpole
 import slipstream.envs.builtin.varied_cartpole  # noqa: F401  (registers our environments)
 from slipstream.envs import families
 from slipstream.envs.core import registrations
+from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.core.sync_vector import Copies, explain_old_api
 from slipstream.envs.wrappers import ant_falls, minigrid_views, pybullet_output, robot_joints
@@ -97,6 +98,10 @@ class EnvFactory:
 
     def __call__(self, **kwargs: Any) -> gym.Env[Any, Any]:
         """Make one environment."""
+        env: gym.Env[Any, Any] = KEPT.acquire(lambda: self._construct(kwargs))
+        return env
+
+    def _construct(self, kwargs: dict[str, Any]) -> gym.Env[Any, Any]:
         if str(self.spec.entry_point).startswith("panda_gym"):
             with pybullet_output.suppress_native_output():
                 return gym.make(self.spec, **kwargs)

@@ -30,6 +30,7 @@ from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
 from slipstream.training.callbacks import Callback, Callbacks
 from slipstream.training.population import Population
+from slipstream.training.processes.keeper import Keeper
 from slipstream.training.processes.launcher import Launcher, reclaim
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session import requeue
@@ -162,7 +163,12 @@ def begin(
     """Set up the session of a new run from the arguments of `train`, without training yet."""
     segments = Segments(show, launcher, callbacks)  # a limit of time counts from here
     request, objects = make_request(env, torso, settings, options, preset)
-    return open_run(make_plan(request, objects, launcher), objects, run, segments)
+    objects.keeper = Keeper()
+    try:
+        return open_run(make_plan(request, objects, launcher), objects, run, segments)
+    except BaseException:
+        objects.keeper.close()
+        raise
 
 
 def open_run(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:

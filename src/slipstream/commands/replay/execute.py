@@ -514,6 +514,8 @@ class _Replayer:
 
     def _list_causes(self, cause: str) -> str:
         """The causes of a difference, the machine first unless it is known to be the same."""
+        if self.parts[self.part]["config"].get("keep_open"):
+            cause = f"state that the environment kept from before training (--no-keep-open avoids it); {cause}"
         if self._compare_machines():
             return f"these differences; otherwise {cause}"
         if "machine" in self.parts[self.part]:

@@ -12,6 +12,7 @@ from gymnasium.vector import AutoresetMode
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, snapshot
 from slipstream.envs.core.failures import Failures
+from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.spaces import Actions, Observations, make_action_decoder, make_observation_encoder
 from slipstream.envs.core.sync_vector import close
 from slipstream.envs.core.tensors import TensorBridge
@@ -146,6 +147,7 @@ class Native:
         trace = "".join(traceback.format_exception(error))
         self.restarts += 1
         close(self.env)
+        KEPT.close()
         self.env = None
         if not self.recent.absorb_failure(error, self.max_restarts):
             raise RunFailed(f"environment raised {self.restarts} times; last at its step {self.steps}:\n{trace}")

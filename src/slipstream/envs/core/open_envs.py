@@ -9,6 +9,7 @@ from typing import Any
 
 from slipstream.envs.core import instances
 from slipstream.envs.core.failures import HEARTBEAT
+from slipstream.envs.core.kept_env import KEPT
 
 ROW: ContextVar[int] = ContextVar("row", default=0)  # passes through the wrappers between a batch and its factory
 OPEN: weakref.WeakValueDictionary[int, object] = weakref.WeakValueDictionary()  # by id
@@ -28,4 +29,4 @@ def release(env: object) -> bool:
     """Note that an environment is out of use; returns whether it is ours to close."""
     inner = instances.unwrap_environment(env)
     OPEN.pop(id(inner), None)
-    return not getattr(inner, "__dict__", {}).pop(instances.BORROWED, False)
+    return not (getattr(inner, "__dict__", {}).pop(instances.BORROWED, False) or KEPT.retain(env))

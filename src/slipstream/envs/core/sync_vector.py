@@ -16,6 +16,7 @@ import numpy as np
 from slipstream.config.values import Json
 from slipstream.envs.core import infos, instances, open_envs, snapshot
 from slipstream.envs.core.failures import HEARTBEAT, Failures
+from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.rollout import Array, Saved, Step
@@ -111,6 +112,7 @@ def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
     rows.restarts += 1
     borrowed = instances.BORROWED in getattr(instances.unwrap_environment(rows.envs[b]), "__dict__", ())
     close(rows.envs[b])
+    KEPT.close()
     rows.envs[b] = None
     if isinstance(error, RunFailed) or not rows.recent.absorb_failure(error, rows.max_restarts):
         moved = borrowed and not rows.recent.steps and threading.current_thread() is not threading.main_thread()

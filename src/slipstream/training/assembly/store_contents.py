@@ -33,6 +33,7 @@ from slipstream.envs.core.goals import (
     find_outermost_method,
 )
 from slipstream.envs.core.infos import KeptInfo
+from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.native_vector import UNDECLARED_MODE, FirstOfBatch, Native
 from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.envs.core.sync_vector import Copies
@@ -251,6 +252,7 @@ def copy_reward_model(run: Run, objects: UserObjects) -> bytes:
         info = {key: np.zeros(shape) for key, shape in objects.description.info.items()}
         arguments = obs[REACHED], obs[WANTED], info
         expected = cast(GoalFunction, find_outermost_method(env, "compute_reward"))(*arguments)
+    KEPT.close()
     try:
         data = instances.pickle_environment(env, hollow=True)
         if cast(GoalFunction, find_outermost_method(instances.copy_of(data), "compute_reward"))(*arguments) == expected:

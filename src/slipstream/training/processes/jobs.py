@@ -21,10 +21,7 @@ def execute_job(job: dict[str, Any]) -> None:
     """Do one job in this process and end it; an error is left in a file for the parent."""
     code = 1
     try:
-        out = open_descriptor(job["output"], append=True)
-        os.dup2(out, 1)
-        os.dup2(out, 2)
-        os.close(out)
+        redirect_output(job["output"])
         for stream in (sys.stdout, sys.stderr):
             if isinstance(stream, io.TextIOWrapper):
                 stream.reconfigure(encoding="utf-8", errors="backslashreplace", line_buffering=True)
@@ -45,6 +42,14 @@ def execute_job(job: dict[str, Any]) -> None:
             sys.stdout.flush()
             sys.stderr.flush()
         os._exit(code)  # no clean-up of what the launcher had opened
+
+
+def redirect_output(file: str) -> None:
+    """Append this process's standard output and standard error to a file."""
+    descriptor = open_descriptor(file, append=True)
+    os.dup2(descriptor, 1)
+    os.dup2(descriptor, 2)
+    os.close(descriptor)
 
 
 def leave_error(file: str, e: BaseException) -> None:

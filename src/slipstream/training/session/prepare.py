@@ -17,6 +17,7 @@ from slipstream.system.resources import is_asleep
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.cloning.teachers import clone_teacher
 from slipstream.training.processes.job_errors import read_job_error, read_job_output
+from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.workers.entry_points import BEAT, describe, use_heartbeat_file
 
@@ -54,6 +55,8 @@ def prepare(
     file = directory.absolute() / "workers" / "layout.part"
     pool.start(0, describe, run, objects, file)
     wait_for(pool, run.limits.hang_seconds, asked)
+    if isinstance(pool, KeeperPool):
+        pool.release_keeper()
     described = checkpoint.read_part(file)
     remove_file(file)
     return described

@@ -38,6 +38,7 @@ from slipstream.store.checkpoint import write_file
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.cloning.teachers import get_controller, read_logged_actions
 from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
+from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.launcher import Launcher, announce_torch
 from slipstream.training.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.training.session.prepare import wait_for
@@ -349,10 +350,13 @@ def run_in_worker(
     job: Callable[[Run, UserObjects, Path], None], run: Run, objects: UserObjects, launcher: Launcher | None
 ) -> tuple[Json, list[str]]:
     """Run a job in a worker process; return its last written result, and a warning if it failed afterwards."""
-    with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
+    with tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True) as place:
         room = Path(place)
         file, failed = room / "facts.json", []
-        pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
+        if run.has_keeper and objects.keeper is not None:
+            pool: ProcessPool | ThreadPool = KeeperPool(room, launcher, objects, owns_keeper=False)
+        else:
+            pool = ThreadPool(room) if run.backend == "thread" else ProcessPool(room, launcher)
         try:
             pool.start(0, job, run, objects, file)
             wait_for(pool, run.limits.hang_seconds, lambda: None)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from pathlib import Path
 
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.training.cluster.connection import count_required_gpus
 from slipstream.training.cluster.pool import ClusterPool
+from slipstream.training.processes.keeper import KeeperPool
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.processes.process_pool import MixedPool, ProcessPool, ThreadPool
 from slipstream.training.self_play.pool import Pool
@@ -17,15 +16,15 @@ from slipstream.training.session.context import Context, Service
 from slipstream.training.session.periodic_eval import PeriodicEvaluation
 from slipstream.training.session.periodic_video import PeriodicVideo
 from slipstream.training.session.plan_alarm import PlanAlarm
-from slipstream.training.workers.job import Job
 from slipstream.watch.random_play import StillRandom
 from slipstream.watch.wrong_behaviour import EndsEarly
 
 
-def make_pool(
-    run: Run, directory: Path, launcher: Launcher | None, local_actor: Callable[[Job], None] | None = None
-) -> ProcessPool | ThreadPool:
-    """The pool that starts the workers."""
+def make_pool(context: Context, launcher: Launcher | None) -> ProcessPool | ThreadPool:
+    """Make the pool that starts the workers."""
+    run, directory, local_actor = context.run, context.directory, context.local_actor
+    if run.has_keeper:
+        return KeeperPool(directory, launcher, context.objects, owns_keeper=True)
     if local_actor is not None and run.backend == "process":
         return MixedPool(directory, launcher, local_actor)
     if run.cluster:

@@ -73,7 +73,7 @@ class Session:
         with ExitStack() as cleanup:
             cleanup.callback(release, self.claim)
             cleanup.callback(context.log.close)
-            self.pool = make_pool(context.run, context.directory, self.launcher, context.local_actor)
+            self.pool = make_pool(context, self.launcher)
             try:
                 with ExitStack() as active:
                     context.signals = active.enter_context(

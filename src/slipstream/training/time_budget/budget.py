@@ -103,6 +103,8 @@ class TimeBudget:
                 ) from None
             finally:
                 self._write_ledger()
+                if self.objects.keeper is not None:  # no attempt may have begun
+                    self.objects.keeper.close()
             return self._conclude()
 
     def _make_attempts(self) -> None:

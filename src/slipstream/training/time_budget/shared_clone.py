@@ -31,5 +31,7 @@ def provide_clone(run: Run, objects: UserObjects, directory: Path, should_stop: 
     if all((directory / name).exists() for name in FILES):
         objects.clone = {name: (directory / name).read_bytes() for name in FILES}
         return
+    if objects.keeper is not None:  # the clone is made in another process
+        objects.keeper.close()
     for files in run_jobs([partial(clone_teacher, run, objects)], run.backend == "thread", should_stop):
         objects.clone = files
