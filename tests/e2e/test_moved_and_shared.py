@@ -7,6 +7,7 @@ import importlib
 import os
 import shutil
 import signal
+import sys
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -37,6 +38,11 @@ def test_a_copied_project_uses_its_own_files(tmp_path: Path, monkeypatch: pytest
     assert ss.evaluate("runs/a", 1).mean == ss.resume("runs/a", total_steps=1_000, show="none").mean_return == 1_000
     assert cli.run(["report", "runs/a"]) == cli.run(["export", "runs/a", "--format", "c", "--out", "dial.h"]) == 0
     assert "second/dial.py" not in Path("runs/a/report.html").read_text() + Path("dial.h").read_text()
+
+
+def test_a_module_that_pytest_has_rewritten_is_not_edited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("slipstream.envs.core.edited_modules.CLOCK_SLACK_SECONDS", float("inf"))
+    assert not is_edited(sys.modules[__name__])
 
 
 def test_a_module_that_is_edited_after_its_import_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

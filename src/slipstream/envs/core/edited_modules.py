@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterator
 from contextlib import suppress
+from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType, ModuleType
 
@@ -15,6 +16,8 @@ CLOCK_SLACK_SECONDS = 2.0  # by which the start of a process may be misjudged
 
 def is_edited(module: ModuleType) -> bool:
     """Tell whether the file lacks one of the module's functions or methods as it was imported."""
+    if type(module.__loader__) is not SourceFileLoader:  # an import hook, such as pytest's, may rewrite the code
+        return False
     with suppress(OSError, SyntaxError, ValueError, psutil.Error):  # a worker reports a file that it cannot import
         file = Path(module.__file__ or "")
         if file.stat().st_mtime > psutil.Process().create_time() - CLOCK_SLACK_SECONDS:
