@@ -399,6 +399,23 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
     assert replayed.workers >= 1
 
 
+@pytest.mark.slow
+def test_a_time_budget_makes_its_attempts_on_the_nodes(nodes: Any, tmp_path: Path) -> None:
+    def make_env() -> gym.Env:
+        (tmp_path / f"raylet-{os.environ.get('RAY_RAYLET_PID', 'none')}").touch()
+        return gym.make("CartPole-v1")
+
+    begun = time.monotonic()
+    run = ss.train(make_env, cluster=nodes.address, time_budget=100, run=tmp_path / "run", show="none")
+    assert time.monotonic() - begun < 105
+    attempts = [attempt for attempt in run.summary["attempts"] if attempt["score"] is not None]
+    assert len(attempts) >= 3
+    assert attempts[-1]["last"]
+    assert len(list(tmp_path.glob("raylet-[0-9]*"))) >= 2
+    assert ss.evaluate(run, 5).mean > 200
+    assert ss.replay(run.directory / "attempts" / "2", env=make_env, until_update=50).identical
+
+
 def test_nothing_is_imported_that_is_not_used() -> None:
     code = "import slipstream.training.train, slipstream.commands.cli, sys; print({'ray', 'flwr'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"

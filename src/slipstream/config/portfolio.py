@@ -16,13 +16,18 @@ from slipstream.errors import ConfigError
 SECTIONS = {"categorical": "discrete", "multi": "discrete", "mixed": "any"}  # by the kind of the policy's head
 
 
+def load_portfolio() -> Json:
+    """Load the sections of options of each candidate."""
+    return dict(read_yaml(Path(__file__).with_suffix(".yaml")))
+
+
 def list_candidates(plan: Plan, actions: str) -> dict[str, Json]:
     """Return the options of each candidate that suits the plan and differs from those before it, in their order.
 
     The user's options stay as they are. A candidate's first option defines it, so stating that one rules it out.
     """
     fixed, candidates, runs = plan.request.inherited | plan.request.stated, {}, list[Run]()
-    for name, sections in read_yaml(Path(__file__).with_suffix(".yaml")).items():
+    for name, sections in load_portfolio().items():
         options = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
         if next(iter(options), None) in fixed or (options.get("algorithm") == "dqn" and actions != "categorical"):
             continue

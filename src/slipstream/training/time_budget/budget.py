@@ -17,7 +17,7 @@ from pathlib import Path
 
 from slipstream.config.checks import check_run
 from slipstream.config.plan import Plan
-from slipstream.config.portfolio import list_candidates
+from slipstream.config.portfolio import list_candidates, load_portfolio
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.time_limits import estimate_speed
@@ -50,6 +50,7 @@ MAX_OVERRUN = 1.4  # times an attempt's time, where it is slower than its pilot 
 MIN_ATTEMPT_STEPS = 50_000  # fewer do not rank the candidates
 MAX_SLOW_STEPS = 200_000  # of a budget in which no step is spent on a pilot run
 PILOT_FRACTION, MIN_PILOT_SECONDS = 0.02, 0.7
+MIN_CLUSTER_PILOT_SECONDS = 4 * on_cluster.REPORT_SECONDS
 LEDGER_SECONDS, PROGRESS_SECONDS = 1.0, 15.0
 
 
@@ -140,8 +141,10 @@ class TimeBudget:
         plan, ledger, cores = self.plan, self.ledger, self.plan.machine.cores
         slow = plan.run.has_slow_steps and plan.facts is not None and plan.run.total_steps <= MAX_SLOW_STEPS
         candidates: dict[str, Json] = {}
+        # A run across nodes says little about the speed and the start of an attempt on one node.
+        pilot_cores = self._count_cores(self._count_slots(len(load_portfolio()))) if plan.run.cluster else cores
         if not (slow or exists_once(plan.run, self.objects)):
-            pilot = self._measure_speed({}, cores, ledger.seconds / 4)
+            pilot = self._measure_speed({}, pilot_cores, ledger.seconds / 4)
             ledger.speed, ledger.overhead = pilot.speed, pilot.overhead
             if self.judged and pilot.env is not None and not (pilot.env.two_players or pilot.env.turns):
                 candidates = list_candidates(plan, pilot.env.head.kind)
@@ -149,7 +152,7 @@ class TimeBudget:
         if len(candidates) > 1:
             slots = self._count_slots(len(candidates))
             # One worker on one core is faster than its share of a run on all of them.
-            speed = ledger.speed * min(1, 1.2 * (cores // slots) / min(cores, plan.run.worker_count + 1))
+            speed = ledger.speed * min(1, 1.2 * (cores // slots) / min(pilot_cores, plan.run.worker_count + 1))
             shortest = (plan.run.total_steps if self._has_fixed_steps else MIN_ATTEMPT_STEPS) / speed + ledger.overhead
             share = left * (1 if self._has_fixed_steps else PORTFOLIO_FRACTION)
             rounds = min(int(share / shortest), math.ceil(len(candidates) / slots))
@@ -162,9 +165,7 @@ class TimeBudget:
             ledger.attempts = [Attempt(1, "default", {}, cores, left, last=True)]
             return
         seconds = shortest if self._has_fixed_steps else min(share / rounds, MAX_ATTEMPT_FRACTION * left)
-        each = min(
-            cores // slots, on_cluster.measure_capacity(plan.run.cluster, "cpu")[1] if plan.run.cluster else cores
-        )
+        each = self._count_cores(slots)
         longest = max(VALIDATION_FRACTION * seconds * speed / 4, 2 * plan.facts.length if plan.facts else 0)
         ledger.slots, ledger.max_steps = slots, int(min(MAX_EPISODE_STEPS, longest))
         chosen = enumerate(list(candidates.items())[:count], 1)
@@ -180,6 +181,11 @@ class TimeBudget:
             return 1
         chosen = "workers" in plan.request.stated or plan.request.base is not None
         return max(1, min(candidates, plan.machine.cores // (plan.run.worker_count if chosen else 1)))
+
+    def _count_cores(self, slots: int) -> int:
+        """Count the cores of each of several attempts; none spans nodes."""
+        cores, cluster = self.plan.machine.cores, self.plan.run.cluster
+        return min(cores // slots, on_cluster.measure_capacity(cluster, "cpu")[1] if cluster else cores)
 
     def _resolve(self, options: Json, cores: int) -> Plan:
         """Make the plan of an attempt. One that shares the cluster with others runs on a single node."""
@@ -197,7 +203,8 @@ class TimeBudget:
             steps = min(steps, max(MIN_ATTEMPT_STEPS // 2, int(seconds / facts.step_seconds / 2)))
         run = replace(self._resolve(options | {"total_steps": steps}, cores).run, total_steps=Run.total_steps)
         if (key := (run.algorithm, run.net.core, run.explore, cores)) not in self.pilots:
-            duration = max(MIN_PILOT_SECONDS, PILOT_FRACTION * seconds)
+            shortest = MIN_CLUSTER_PILOT_SECONDS if self.plan.run.cluster else MIN_PILOT_SECONDS
+            duration = max(shortest, PILOT_FRACTION * seconds)
             train = partial(self.runner.train, cluster=self._uses_node(cores))
             deadline, step_seconds = time.monotonic() + seconds / 2 + duration, facts.step_seconds if facts else 0.0
             self.pilots[key] = fly_pilot(train, run, self.objects, duration, deadline, step_seconds)
@@ -262,9 +269,8 @@ class TimeBudget:
 
         def record_progress(steps: int, mean_return: float) -> str:
             if not attempt.last:
-                self.progress[attempt.number] = (
-                    f"{steps / max(1, plan.run.total_steps):.0%}, return {format_figure(mean_return)}"
-                )
+                known = "" if math.isnan(mean_return) else f", return {format_figure(mean_return)}"
+                self.progress[attempt.number] = f"{steps / max(1, plan.run.total_steps):.0%}{known}"
             return ""
 
         def deliver_first(*_: object) -> None:

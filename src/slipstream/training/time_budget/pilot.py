@@ -12,6 +12,8 @@ from pathlib import Path
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import description
+from slipstream.store.counters import Counter
+from slipstream.training.callbacks import Callbacks, Progress
 from slipstream.training.session.result import Result
 from slipstream.training.trials.trial import Trial
 
@@ -67,8 +69,13 @@ def fly_pilot(
             marks.append((time.monotonic(), steps))
         return ""
 
+    def skip_start(progress: Progress) -> None:
+        if not progress.context.store.rows[: run.worker_count, Counter.ROLLOUTS].all():
+            del marks[1:]
+
+    callbacks = (Callbacks(on_update=skip_start),) if run.cluster else ()  # other nodes join seconds later
     with tempfile.TemporaryDirectory(prefix="slipstream-") as place:
-        result = train(Trial("pilot", run, Path(place), objects, should_stop, deadline=deadline))
+        result = train(Trial("pilot", run, Path(place), objects, should_stop, callbacks, deadline))
         env = description.read_description(json.loads((result.directory / "parts.json").read_bytes())[0]["parts"])
     wall = time.monotonic() - marks[0][0]
     steps = max(1, result.steps - run.cloning_steps)
