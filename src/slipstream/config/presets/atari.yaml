@@ -14,7 +14,7 @@ ALE/*-v5 *NoFrameskip-v4:
       torso: nips
       core_size: 256
     algo: &passes
-      decoupled: true  # so that more workers need no more steps
+      decoupled: true  # for the staleness of several workers
       rollout_steps: 128
       epochs: 3
       minibatches: 32  # of 32 steps each; see normalize_over
