@@ -113,3 +113,11 @@ def test_a_slow_start_is_not_taken_for_a_slow_environment() -> None:
 
     pilot = fly_pilot(start_too_late, ss.Run(), UserObjects(), 1.0, time.monotonic(), step_seconds=5e-4)
     assert pilot.speed == pytest.approx(500)
+
+
+@pytest.mark.slow
+def test_an_attempt_that_is_continued_reports_its_whole_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget.TimeBudget, "_count_steps", lambda *_: 20_000)
+    run = ss.train(Match, time_budget=15, verdict=False, run=tmp_path, show="none")
+    assert run.steps > 25_000
+    assert run.seconds * run.steps_per_second == pytest.approx(run.steps, rel=0.01)

@@ -320,7 +320,12 @@ class TimeBudget:
             return result
         run = replace(trial.run, total_steps=round_steps(result.steps + left * result.steps_per_second))
         more = self.runner.train(replace(trial, run=run))
-        return replace(more, seconds=result.seconds + more.seconds)
+        seconds = result.seconds + more.seconds
+        steps = sum(part.seconds * part.steps_per_second for part in (result, more))
+        summary = more.summary | {"seconds": seconds, "steps_per_second": steps / seconds}
+        with suppress(OSError):  # the attempts report a full disk
+            checkpoint.write_file(more.directory / "summary.json", json.dumps(summary, indent=1).encode())
+        return from_summary(summary, self.objects)
 
     def _validate(self, attempt: Attempt, result: Result, seconds: float) -> None:
         allowance = Allowance(
