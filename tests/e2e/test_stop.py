@@ -14,6 +14,7 @@ import pytest
 from harness import Done, Live, assert_nothing_left, at_once, family, finish, slack, start, until
 
 import slipstream as ss
+from slipstream.errors import Interrupted
 
 ENDLESS = 10**9
 CODE = {signal.SIGINT: 130, signal.SIGTERM: 143}
@@ -76,6 +77,16 @@ def test_while_starting(tmp_path: Path) -> None:
 
     delays = [0.0, 0.3, *np.random.default_rng().uniform(0.0, 2.0, 2)]
     at_once(one, [(n, delay, *KINDS[n % 4]) for n, delay in enumerate(delays)])
+
+
+def test_a_run_that_is_removed_does_not_advise_to_resume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupt_instead(*_: object) -> None:
+        signal.raise_signal(signal.SIGINT)
+
+    monkeypatch.setattr("slipstream.training.processes.supervisor.Supervisor.start", interrupt_instead)
+    with pytest.raises(Interrupted, match=r"SIGINT before training began$"):
+        ss.train("CartPole-v1", run=tmp_path / "run", show="none")
+    assert not (tmp_path / "run").exists()
 
 
 KINDS = [

@@ -238,10 +238,12 @@ def _find_forced_options(request: Request, access: Access, stated: Json) -> tupl
         reason = f"workers are threads of this process: {why}"
     if forced.get("exclusive"):
         forced |= {option: 1 for option in ("workers", "copies") if option not in stated}
-    in_process = (options | forced).get("backend", Run.backend) == "process" and not options.get("cluster")
-    if in_process and request.arguments.get("exclusive") and options.get("keep_open") is None:
+    has_local_processes = (options | forced).get("backend", Run.backend) == "process" and not options.get("cluster")
+    if has_local_processes and request.arguments.get("exclusive") and options.get("keep_open") is None:
         forced["keep_open"] = True
-    elif request.arguments.get("keep_open") and not (forced.get("exclusive") and (in_process or access.borrowed)):
+    elif request.arguments.get("keep_open") and not (
+        forced.get("exclusive") and (has_local_processes or access.borrowed)
+    ):
         raise ConfigError("keep_open: true needs exclusive: true and backend: process, without a cluster")
     return forced, reason
 

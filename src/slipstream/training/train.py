@@ -25,7 +25,7 @@ from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
 from slipstream.envs.core import instances
-from slipstream.errors import ConfigError, explain_read_errors, quote_shell_word
+from slipstream.errors import ConfigError, Interrupted, explain_read_errors, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs, write_user_objects
 from slipstream.training.callbacks import Callback, Callbacks
@@ -139,6 +139,8 @@ def finish(pending: Pending, notify: str = "") -> Result:
             unused = not any(work.directory.glob("attempts/*/metrics.jsonl"))
         if unused and pending.made_directory is not None:
             discard(work.directory, pending.made_directory)
+            if isinstance(e, Interrupted):  # its advice to resume no longer holds
+                e.args = Interrupted.by(e, " before training began").args
         if notify:
             notifying.notify(notify, f"{place} ended: {e or type(e).__name__}", {"run": place, "error": str(e)})
         raise
