@@ -27,7 +27,7 @@ def test_a_step_of_eight_environments_makes_few_python_calls():
             run.collect()
         finally:
             sys.setprofile(None)
-    assert sum(file.startswith(PACKAGE) for file in calls) / 800 < 3
+    assert sum(file.startswith(PACKAGE) for file in calls) / 800 < 2
 
 
 def test_an_actor_and_a_learner_on_one_core_seldom_hand_over(monkeypatch):

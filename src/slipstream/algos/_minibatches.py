@@ -62,9 +62,10 @@ def into_minibatches(
     parts = min(hyper.minibatches, columns)
     width = -(-columns // parts)
     order = np.full((hyper.epochs, parts, width), -1, np.int64)
+    sizes = columns // parts + (np.arange(parts) < columns % parts)
+    filled = np.arange(width) < sizes[:, None]
     for epoch in order:
-        for part, chosen in zip(epoch, np.array_split(rng.permutation(columns), parts), strict=True):
-            part[: len(chosen)] = chosen
+        epoch[filled] = rng.permutation(columns)
     if "places" in data:
         data["frames"] = r.obs.reshape(-1, *r.obs.shape[2:])
     return {**data, "state": state, "order": order.reshape(hyper.epochs * parts, width)}

@@ -236,7 +236,7 @@ class Collector:
 
     def _finish(self, r: Rollout) -> None:
         """Scale rewards, gather moments and the statistics of finished episodes."""
-        r.samples = int(r.valid.sum())
+        r.samples = int(np.count_nonzero(r.valid))
         ended = r.terminated | r.truncated | (~r.valid & r.starts[1:])
         self._track_episodes(r, ended & ~self.lost)
         if math.isfinite(total := float(self.raw_reward.sum())):
@@ -273,9 +273,9 @@ class Collector:
 
     def _track_episodes(self, r: Rollout, ended: Array) -> None:
         reward = self.raw_reward if r.flip is None else self.raw_reward * self.side
-        if not ended.any():
+        if not np.count_nonzero(ended):
             self.returns += reward.sum(0)
-            self.lengths += r.valid.sum(0)
+            self.lengths += len(ended) if r.samples == ended.size else r.valid.sum(0)
             return
         begun = np.zeros(len(self.returns), np.int64)  # the first timestep that is not yet counted
         for t, b in np.argwhere(ended).tolist():

@@ -75,8 +75,9 @@ class CorrelatedNoise:
         # sigma e, by the policy's own sampler: that of the kernels has the same bits on every CPU
         slow = self.policy(shifts.reshape(-1, params.shape[1]), rng, None)[:, -n:].reshape(self.steps, -1, n)
         slow[1:] *= np.float32(math.sqrt(1 - AUTOCORRELATION * AUTOCORRELATION))
+        kept = np.full_like(slow[0], AUTOCORRELATION, np.float32)
         for before, now in pairwise(slow):
-            now += np.float32(AUTOCORRELATION) * before
+            now += kept * before
         shifts[..., -2 * n : -n] = np.float32(math.sqrt(self.fraction)) * slow
         shifts[..., -n:] = math.log(1 - self.fraction) / 2
         return shifts

@@ -19,6 +19,7 @@ from slipstream.envs.core.failures import HEARTBEAT, Failures
 from slipstream.envs.core.kept_env import KEPT
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError, RunFailed
+from slipstream.nets.kernels.library import get_library
 from slipstream.rollout import Array, Saved, Step
 
 MAX_HISTORY_STEPS = 200_000  # steps of an episode that can be executed again on resume
@@ -197,6 +198,7 @@ class Copies:
         )
         self.discrete, self.wrapper_masks = self.head.choices > 0, self.asks and infos.is_masked_by_wrapper(first)
         self.failures: list[str] = []  # not yet reported
+        self.kernels = None if self.decoder.parts else get_library()
         # terminated, truncated, valid and starts of a step in which no episode ends or starts; these are read-only
         self.uneventful = tuple(np.broadcast_to(flag, copies) for flag in (False, False, True, False))
 
@@ -249,40 +251,38 @@ class Copies:
 
     def step(self, action: Array) -> Step:
         """Step each environment, or reset it where its episode has ended; replace it where it raises."""
-        chosen, rewards, events = self.decoder.decode(action), [], []
-        heartbeat, recent, envs, histories, seen = HEARTBEAT.get(), self.recent, self.envs, self.histories, self.obs
-        packed, plain_shape = self.decoder.parts, self.encoder.as_is
-        if self._has_masks({}) or self.kept_info is not None:
-            plain_shape = None
-        for b, ended in enumerate(self.ended.tolist()):
+        chosen, heartbeat, ended, events = self.decoder.decode(action), HEARTBEAT.get(), self.ended.tolist(), []
+        rewards: list[float] = []  # its length is the index of the next environment
+        kernels = self.kernels if self.encoder.as_is and self.kept_info is None else None
+        while (b := len(rewards)) < self.copies:
             heartbeat()
-            reward, terminated, truncated = 0.0, False, False
             try:
-                if ended:
+                if kernels is None or self.mask is not None:
+                    result = None if ended[b] else self._apply_action(b, chosen[b])
+                else:
+                    try:
+                        result = kernels.step_environments(
+                            self.envs, chosen, self.histories, MAX_HISTORY_STEPS, ended, self.obs, rewards, heartbeat
+                        )
+                    finally:
+                        self.recent.steps += len(rewards) - b
+                        b = len(rewards)
+                    if b == self.copies:
+                        break
+                if ended[b]:
+                    heartbeat()
                     self._begin(b)
                 else:
-                    own = chosen[b]
-                    if len(history := histories[b]) < MAX_HISTORY_STEPS:
-                        history.append(own)
-                    result = envs[b].step(self.decoder.unpack(np.asarray(own)) if packed else own)
-                    match result:  # the usual result passes every check of `_read_result`, without that call
-                        case obs, reward, terminated, truncated, info if (
-                            type(obs) is np.ndarray
-                            and obs.shape == plain_shape
-                            and obs.dtype is seen.dtype
-                            and isinstance(reward, float)
-                            and not (terminated or truncated or info)
-                        ):
-                            seen[b] = obs
-                        case _:
-                            reward, terminated, truncated = self._read_result(b, result)
-                    recent.steps += 1
+                    reward, terminated, truncated = self._read_result(b, result)
+                    self.recent.steps += 1
             except Exception as e:
                 replace_failed_environment(self, b, e)
-                reward, terminated, truncated, ended = 0.0, False, False, True
+                ended[b] = True
+            if ended[b]:
+                reward, terminated, truncated = 0.0, False, False
             rewards.append(reward)
-            if ended or terminated or truncated:
-                events.append((b, (terminated, truncated, not ended, ended)))
+            if ended[b] or terminated or truncated:
+                events.append((b, (terminated, truncated, not ended[b], ended[b])))
         flags = self.uneventful
         if events:
             table = np.array(flags)
@@ -313,10 +313,13 @@ class Copies:
 
     def _step(self, b: int, action: object) -> None:
         """Repeat a step of an open episode."""
-        self.histories[b].append(action)
-        self._read_result(
-            b, self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
-        )
+        self._read_result(b, self._apply_action(b, action))
+
+    def _apply_action(self, b: int, action: object) -> object:
+        """Add an action to an environment's history, and return the result of its step."""
+        if len(history := self.histories[b]) < MAX_HISTORY_STEPS:
+            history.append(action)
+        return self.envs[b].step(self.decoder.unpack(np.asarray(action)) if self.decoder.parts else action)
 
     def _read_result(self, b: int, result: Any) -> tuple[float, bool, bool]:
         """Check and store what an environment's `step` returned, and return its reward and its two end flags."""

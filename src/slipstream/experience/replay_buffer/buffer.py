@@ -82,6 +82,7 @@ class ReplayBuffer:
             made = np.frombuffer(memory, dtype, int(np.prod(shape)), at).reshape(shape)
             self.fields[name] = made
             at += pad_to_cache_line(_count_bytes(shape, dtype))
+        self.rings = [{name: a[actor] for name, a in self.fields.items()} for actor in range(self.actors)]
         # by cell; versions are those of rows
         self.flat = {
             n: a.reshape(self.cells // (1 if n != "version" else self.columns), *a.shape[2 + (n != "version") :])
@@ -112,40 +113,50 @@ class ReplayBuffer:
         """Write a rollout's rows; returns their size in bytes. Each actor has one writer at a time."""
         T, rows, head = len(r.action), self.rows, int(self.numbers[actor, 0])
         self.store.fence()  # a reader that sees an overwritten row also sees the new head
-        f = {name: a[actor] for name, a in self.fields.items()}
+        f = self.rings[actor]
         goes_on, before = self._continues_previous_rollout(f, head, r), 0
         if head and not goes_on:  # keep the last next-observation, and end its episode there
             f["flags"][head % rows] = 0
             head += 1
         if not goes_on and not r.starts[0].all():  # earlier frames of the stack, in invalid rows
             before = self.stack - 1
-        at = (head + np.arange(before + T + 1)) % rows
-        head += before
         flags = np.zeros((before + T + 1, self.columns), np.uint8)
-        flags[before:] = r.starts * np.uint8(STARTS)
-        known = r.valid & ~(r.truncated & r.has_bootstrap)  # else what it led to is not kept
-        ends = r.terminated * np.uint8(TERMINATED) | r.truncated * np.uint8(TRUNCATED)
-        flags[before:-1] |= ends | known * np.uint8(VALID)
-        if r.samples and (waits := r.waits) is not None:  # else it is blank
-            flags[before:-1] |= waits * np.uint8(WAITS)
-            self.numbers[actor, TURNS] = True
-        if r.flip is not None:
-            flags[before:-1] |= r.flip * np.uint8(FLIP)
-        flags[before] |= BEGINS
+        self._set_flags(actor, r, flags[before:])
+        at = self._locate_rows(head, len(flags))
         f["obs"][at], f["flags"][at] = r.obs[self.stack - 1 - before :], flags
-        at = at[before:]
+        head += before
+        at = self._locate_rows(head, T)
         if "state" in f:
-            f["state"][at[0]] = r.state
-        f["action"][at[:T]], f["reward"][at[:T]], f["version"][at[:T]] = r.action, r.reward, r.version
+            f["state"][head % rows] = r.state
+        f["action"][at], f["reward"][at], f["version"][at] = r.action, r.reward, r.version
         if "kept_info" in f:
-            f["kept_info"][at[:T]] = r.kept_info
-        f["mask"][at[:T]] = True if r.mask is None else r.mask
-        f["mask"][at[T]] = True if r.mask_after is None else r.mask_after
+            f["kept_info"][at] = r.kept_info
+        f["mask"][at] = True if r.mask is None else r.mask
+        f["mask"][(head + T) % rows] = True if r.mask_after is None else r.mask_after
         self._enter(actor, head + T, r)
         self.store.fence()
         self.numbers[actor, 8] += r.samples
         self.numbers[actor, 0] = head + T
         return T * self.row_bytes
+
+    def _locate_rows(self, first: int, count: int) -> slice | Array:
+        """Index successive rows of a ring, by a slice unless they wrap around."""
+        start = first % self.rows
+        return slice(start, start + count) if start + count <= self.rows else (start + np.arange(count)) % self.rows
+
+    def _set_flags(self, actor: int, r: Rollout, flags: Array) -> None:
+        """Set the flags `[T + 1, B]` of a rollout's rows."""
+        known = r.valid
+        if np.count_nonzero(r.has_bootstrap):  # the final observation of such a step is not kept
+            known = known & ~(r.truncated & r.has_bootstrap)
+        if (waits := r.waits if r.samples else None) is not None:
+            self.numbers[actor, TURNS] = True
+        events = {STARTS: r.starts, TERMINATED: r.terminated, TRUNCATED: r.truncated, WAITS: waits, FLIP: r.flip}
+        flags[:-1][known] = VALID
+        for flag, where in events.items():
+            if where is not None and np.count_nonzero(where):
+                flags[: len(where)][where] |= flag
+        flags[0] |= BEGINS
 
     def _enter(self, actor: int, head: int, r: Rollout) -> None:
         """Append a rollout to the journal. It becomes visible when the actor's row count is advanced."""
@@ -172,9 +183,9 @@ class ReplayBuffer:
     def _continues_previous_rollout(self, f: dict[str, Array], head: int, r: Rollout) -> bool:
         """Whether a rollout continues the previous one, rather than coming from a restarted worker or environment."""
         at = head % self.rows
-        if not head or not np.array_equal(f["obs"][at], r.obs[self.stack - 1]):
+        if not head or f["obs"][at].tobytes() != r.obs[self.stack - 1].tobytes():
             return False
-        return np.array_equal((f["flags"][at] & STARTS) > 0, r.starts[0])
+        return [flags & STARTS > 0 for flags in f["flags"][at].tolist()] == list(r.starts[0].tolist())
 
     def count_expiring_rows(self, steps: int) -> int:
         """Count the oldest rows that may lose a frame while an actor writes `steps` more."""

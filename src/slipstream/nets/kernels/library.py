@@ -33,6 +33,7 @@ class Library:
         neon = instruction_set == "portable" and platform.machine().lower() in ("aarch64", "arm64")
         self.name = "neon" if neon else instruction_set
         self.repeat: Callable[[Calls], float] = module.repeat
+        self.step_environments: Callable[..., object] = module.step_environments
         self.kernels = {
             name: module.bind(instruction_set, name, parameters(declaration))
             for name, declaration in module.declarations(instruction_set)

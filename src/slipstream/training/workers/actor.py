@@ -96,7 +96,8 @@ class Actor:
         run, rows = self.context.run, self.context.run.copies * self.env.agents
         for i, collector in enumerate(self.collectors):
             if isinstance(noise := collector.selector.sample, ActionNoise):
-                streams = self.context.index * rows + np.arange(rows).reshape(len(self.collectors), -1)[i]
+                first = self.context.index * rows + i * len(collector.starts)
+                streams = np.arange(first, first + len(collector.starts))
                 noise.epsilon = collector.rollout.epsilon = compute_epsilons(
                     run, steps, streams, rows * run.worker_count
                 )
@@ -117,9 +118,9 @@ class Actor:
         """
         seen = c.rollout.obs if c.raw is None else c.raw
         good = np.isfinite(c.raw_reward)
-        if seen.dtype.kind == "f":
-            good = good & np.isfinite(seen[1:]).reshape(*good.shape, -1).all(-1)
-        if bool(good.all()):
+        if seen.dtype.kind == "f" and np.count_nonzero(finite := np.isfinite(seen[1:])) < finite.size:
+            good = good & finite.reshape(*good.shape, -1).all(-1)
+        if np.count_nonzero(good) == good.size:
             return True
         t, b = (int(i[0]) for i in np.nonzero(~good))
         what = "reward" if not np.isfinite(c.raw_reward[t, b]) else "observation"
@@ -167,6 +168,8 @@ class Actor:
 
 def report_episodes(rollout: Rollout, store: Store, worker: int, before: int) -> None:
     """Publish a rollout's finished episodes; `before` are the steps of the run at its start."""
+    if not rollout.episodes:
+        return
     row = store.rows[worker]
     per_row = rollout.valid.sum(1).cumsum()
     for i, (t, total, length, opponent, success) in enumerate(rollout.episodes):

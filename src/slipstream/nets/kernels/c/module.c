@@ -4,6 +4,8 @@
 
 #include "kernel.h"
 
+#include "environments.h"
+
 extern const Kernel portable_kernels[], avx2_kernels[], avx512_kernels[];
 
 enum { MOST_SLOTS = 48, MOST_ARRAYS = 20, MOST_AXES = 4 };
@@ -187,8 +189,10 @@ static PyObject *bind(PyObject *Py_UNUSED(module), PyObject *arguments) {
 PyMODINIT_FUNC PyInit__native(void) {
     static PyMethodDef functions[] = {
         {"declarations", declarations, METH_VARARGS, NULL}, {"bind", bind, METH_VARARGS, NULL},
-        {"repeat", repeat, METH_O, NULL}, {NULL, NULL, 0, NULL},
+        {"repeat", repeat, METH_O, NULL},
+        {"step_environments", (PyCFunction)(void (*)(void))step_environments, METH_FASTCALL, NULL},
+        {NULL, NULL, 0, NULL},
     };
     static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "_native", .m_methods = functions};
-    return PyModule_Create(&definition);
+    return find_python_names() ? PyModule_Create(&definition) : NULL;
 }
