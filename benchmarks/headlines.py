@@ -42,7 +42,7 @@ def measure_test_tasks(seconds: int, file: Path | None) -> list[str]:
 def simulators(seed: int) -> Pair:
     """Fractions of the simulators' own speed."""
     row = asynchrony.Simulators(0)
-    return asynchrony.ours(row, seed)[0], asynchrony.theirs(row, seed, 30)[0]
+    return asynchrony.ours(row, seed).whole_call, asynchrony.theirs(row, seed, 30)[0]
 
 
 def peer_speed(result: ss.Result, steps: int) -> float:

@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import gymnasium as gym
 import numpy as np
@@ -124,8 +124,17 @@ def cores(seeds: int, only: list[str]) -> None:
         )
 
 
-def ours(row: Simulators, seed: int, **options: Any) -> tuple[float, float, Curve]:
-    """The fraction of the open simulators' own speed over the whole call, the score, and the learning curve."""
+class Measured(NamedTuple):
+    """A run on simulators. Its speeds are fractions of the open simulators' own."""
+
+    whole_call: float
+    training: float  # from the start of the workers on, so without examining the environment
+    score: float
+    curve: Curve
+
+
+def ours(row: Simulators, seed: int, **options: Any) -> Measured:
+    """Train on a row's simulators."""
     curve: Curve = []
     with tempfile.TemporaryDirectory() as place:
         begun = time.perf_counter()
@@ -141,8 +150,8 @@ def ours(row: Simulators, seed: int, **options: Any) -> tuple[float, float, Curv
         )
         seconds, alone = time.perf_counter() - begun, run.steps * MEAN + run.episodes * RESET
         config = load_config(run.directory / "config.yaml")
-        opened = config.worker_count * config.copies
-        return alone / seconds / row.worth(opened), score(workaday.Thermostat, by_policy(ss.load(run))), curve
+        ideal = alone / row.worth(config.worker_count * config.copies)
+        return Measured(ideal / seconds, ideal / run.seconds, _score(workaday.Thermostat, run), curve)
 
 
 def theirs(row: Simulators, seed: int, seconds: float) -> tuple[float, Curve]:
@@ -181,21 +190,24 @@ def theirs(row: Simulators, seed: int, seconds: float) -> tuple[float, Curve]:
 
 def simulators(seeds: int, only: list[str]) -> None:
     """The fraction of the simulators' own speed."""
-    print("\n| simulators | of their own speed | score of each seed | `SubprocVecEnv` |\n" + "| --- " * 4 + "|")
-    for row in (row for row in SIMULATORS if not only or str(row.count) in only):
-        fractions, scores, _ = zip(*(ours(row, seed) for seed in range(seeds)), strict=True)
-        each = " · ".join(f"{value:.2f}" for value in scores)
-        print(f"| {row} | {median_and_range(fractions, '.0%')} | {each} | {theirs(row, 0, 30)[0]:.0%} |", flush=True)
+    print("\n| simulators | whole call | training | score of each seed | `SubprocVecEnv` |\n" + "| --- " * 5 + "|")
+    for row in (row for row in SIMULATORS if not only or {str(row.count), *row.kind} & set(only)):
+        cells = _format_runs([ours(row, seed) for seed in range(seeds)], 1, ".0%")
+        print(f"| {row} | {cells} | {theirs(row, 0, 30)[0]:.0%} |", flush=True)
 
 
 def off_policy(seeds: int, only: list[str]) -> None:
     """The speed of the default algorithm for 12,000 steps, in simulators that are never idle."""
-    print("\n| options | simulators | as fast as | score of each seed |\n" + "| --- " * 4 + "|")
+    print("\n| options | simulators | whole call | training | score of each seed |\n" + "| --- " * 5 + "|")
     for count, options in ((8, {}), (16, {"workers": 2, "copies": 8})):
-        runs = (ours(Simulators(0, 12_000), seed, algorithm=None, **options) for seed in range(seeds))
-        fractions, scores, _ = zip(*runs, strict=True)
-        speed, each = [count * fraction for fraction in fractions], " · ".join(f"{value:.2f}" for value in scores)
-        print(f"| {options or 'none'} | {count} | {median_and_range(speed, '.1f')} | {each} |", flush=True)
+        runs = [ours(Simulators(0, 12_000), seed, algorithm=None, **options) for seed in range(seeds)]
+        print(f"| {options or 'none'} | {count} | {_format_runs(runs, count, '.1f')} |", flush=True)
+
+
+def _format_runs(runs: list[Measured], unit: int, form: str) -> str:
+    *speeds, scores, _ = zip(*runs, strict=True)
+    cells = [median_and_range([unit * fraction for fraction in speed], form) for speed in speeds]
+    return " | ".join([*cells, " · ".join(f"{value:.2f}" for value in scores)])
 
 
 def _table(kinds: list[type], seeds: int, train: Any, together: int = 1) -> None:
@@ -267,7 +279,7 @@ def race(seeds: int, only: list[str]) -> None:
     row, (low, high) = Simulators(16), ends(workaday.Thermostat)
     figure, axes = plt.subplots(figsize=(7, 3.6), layout="constrained")
     sides = {
-        "Slipstream": [ours(row, seed)[2] for seed in range(seeds)],
+        "Slipstream": [ours(row, seed).curve for seed in range(seeds)],
         "Stable-Baselines3, SubprocVecEnv": [theirs(row, seed, 200)[1] for seed in range(seeds)],
     }
     for colour, (name, curves) in enumerate(sides.items()):
@@ -292,7 +304,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--parts", nargs="+", default=list(PARTS), choices=list(PARTS))
     parser.add_argument("--seeds", type=int, help="default: 5, and 3 for simulators and race")
-    parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="environments, or numbers of simulators")
+    parser.add_argument(
+        "--only", nargs="+", default=[], metavar="NAME", help="environments, or numbers or kinds of simulators"
+    )
     a = parser.parse_args()
     print(about()["machine"])
     for name in a.parts:

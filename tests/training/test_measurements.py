@@ -18,6 +18,7 @@ from slipstream.envs.random_play import sample_random_actions
 from slipstream.envs.remote import Local
 from slipstream.envs.shared_state import Player, find_shared_state
 from slipstream.envs.step_cost import StepCost
+from slipstream.training.session import planning, probe
 
 
 class Plant(gym.Env):
@@ -59,6 +60,35 @@ def test_shared_state_is_found_without_a_seed(shared: bool, visible: bool) -> No
         world, noise = {}, random.Random(seed)
         first, second = (partial(make_player, Plant(world if shared else {}, noise, visible), i) for i in range(2))
         assert bool(find_shared_state(first(), Local(second), 1e-5, [] if visible else [20] * 10)) == shared
+
+
+class Regulator(Plant):
+    """A seeded environment that counts its resets in `world`, and keeps its `shared` attributes there."""
+
+    def __init__(self, world: dict, shared: str) -> None:
+        self.world = world
+        self.places = {name: world if name == shared else {} for name in ("goal", "level")}
+
+    def reset(self, *, seed=None, options=None):
+        self.world["resets"] += 1
+        self.places["goal"]["goal"], self.places["level"]["level"] = random.Random(seed).random(), 0
+        return np.float32([0]), {}
+
+    def step(self, action):
+        self.places["level"]["level"] += 1 + action
+        return np.float32([self.places["level"]["level"]]), self.places["goal"]["goal"], False, False, {}
+
+
+@pytest.mark.parametrize("shared", ["", "goal", "level"])
+def test_independent_copies_are_compared_with_one_reset_each(shared: str) -> None:
+    world = {"resets": 0}
+    _, objects = planning.make_request(lambda: Regulator(world, shared), None, {})
+    run, env = probe.open_environment(ss.Run(env="regulator", total_steps=2_000), objects)
+    played = probe.play(run, objects, env)
+    world["resets"] = 0
+    facts = probe.compare_copies(run, objects, env, played, probe.collect_facts(run, played, False))
+    env.close()
+    assert ("share state" in facts.conflict, world["resets"] == 2) == (bool(shared), not shared)
 
 
 class Client(Corridor):

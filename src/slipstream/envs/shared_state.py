@@ -12,12 +12,14 @@ import random
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from statistics import NormalDist
 from typing import cast
 
 import numpy as np
 
 from slipstream.envs.core.sync_vector import Kept
+from slipstream.envs.opening import Opening
 from slipstream.envs.remote import Local, Remote
 from slipstream.rollout import Array, Environment
 
@@ -85,12 +87,41 @@ def _get_global_generators() -> object:
     return random.getstate(), repr(np.random.get_state())  # noqa: NPY002
 
 
+class Repetition:
+    """Shows with one reset of each copy that they are independent, as a simulator's resets may take long.
+
+    The environment repeats the opening of random play: a third alone, and the rest after the other copy was opened and
+    reset. A difference proves nothing; `find_shared_state` then decides.
+    """
+
+    def __init__(self, env: Environment, opening: Opening | None, step_seconds: float) -> None:
+        """Make the steps before the other copy is opened."""
+        self.count = _count_compared_steps(step_seconds)
+        long_enough = opening is not None and len(opening.steps) >= self.count + self.count // 2
+        self.same_steps = opening.repeat_steps(env) if opening and long_enough else iter(())
+        self.repeats_alone = len(list(islice(self.same_steps, self.count // 2))) == self.count // 2
+        self.seems_unseeded = long_enough and not self.repeats_alone
+
+    def is_undisturbed_by(self, other: Neighbour) -> bool:
+        """Make the other steps, each after a step of `other`, and tell whether all had their recorded outcomes."""
+        for _ in range(self.count if self.repeats_alone else 0):
+            other.call(Player.step)
+            if next(self.same_steps, None) is None:
+                return False
+        return self.repeats_alone
+
+
+def _count_compared_steps(step_seconds: float) -> int:
+    return int(np.clip(COMPARISON_SECONDS / max(step_seconds, 1e-6), MIN_COMPARED_STEPS, MAX_COMPARED_STEPS))
+
+
 def find_shared_state(
     player: Player,
     other: Neighbour,
     step_seconds: float,
     lengths_alone: Sequence[int],
     seconds: float = math.inf,
+    seems_unseeded: bool = False,
 ) -> str | None:
     """Return how `other`, which has begun its episode, disturbs `player`.
 
@@ -98,10 +129,12 @@ def find_shared_state(
     """
     deadline = time.monotonic() + seconds
     step_seconds = max(step_seconds, 1e-6)
-    steps = int(np.clip(COMPARISON_SECONDS / step_seconds, MIN_COMPARED_STEPS, MAX_COMPARED_STEPS))
+    steps = _count_compared_steps(step_seconds)
     generators = _get_global_generators()
     alone = _record_trajectory(player, None, steps)
-    for _ in range(CONFIRMATIONS):
+    for confirmed in range(CONFIRMATIONS):
+        if seems_unseeded and not confirmed and _record_trajectory(player, None, steps) != alone:
+            break
         if _record_trajectory(player, other, steps) == alone:
             return ""
         if generators != _get_global_generators() or _record_trajectory(player, None, steps) != alone:

@@ -28,7 +28,7 @@ from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.description import describe
 from slipstream.envs.random_play import RandomPlay
 from slipstream.envs.remote import Local, Remote
-from slipstream.envs.shared_state import Act, Player, find_shared_state
+from slipstream.envs.shared_state import Act, Player, Repetition, find_shared_state
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.envs.step_cost import MIN_TIMED_STEPS
 from slipstream.envs.turn_based.game import MAX_MOVES
@@ -166,7 +166,9 @@ def compare_copies(
         return untested
     make = partial(_open_second_player, run, objects)
     unopened = "a second environment cannot be opened beside the first"
-    with ExitStack() as cleanup:
+    note(untested)
+    with ExitStack() as cleanup, suppress(RunFailed):  # training reports an environment that keeps raising
+        repetition = Repetition(env, played.opening, facts.step_seconds)
         try:
             note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
             other = Remote(make) if alone and run.backend == "process" else Local(make)
@@ -176,12 +178,16 @@ def compare_copies(
             cause = error if isinstance(error, SlipstreamError) else f"{type(error).__name__}: {error}"
             return replace(facts, conflict=f"{unopened} ({format_one_line(cause)})")
         note(untested)
+        if repetition.is_undisturbed_by(other):
+            return facts
         player = Player(env, partial(_make_act, run, objects, env), seed=0)
-        with suppress(RunFailed):  # training reports an environment that keeps raising
-            seconds = max(3.0, 4 * TIME_FRACTION * get_time_limit(run))
-            if (conflict := find_shared_state(player, other, facts.step_seconds, played.lengths, seconds)) is not None:
-                return replace(facts, conflict=conflict)
-            return replace(facts, unmeasured=facts.unmeasured | {"conflict": "it ignores its seed, and time is short"})
+        seconds = max(3.0, 4 * TIME_FRACTION * get_time_limit(run))
+        conflict = find_shared_state(
+            player, other, facts.step_seconds, played.lengths, seconds, repetition.seems_unseeded
+        )
+        if conflict is not None:
+            return replace(facts, conflict=conflict)
+        return replace(facts, unmeasured=facts.unmeasured | {"conflict": "it ignores its seed, and time is short"})
     return untested
 
 
