@@ -1,6 +1,7 @@
 """The Atari preset: Pong until a mean return of 18, and the Atari-5 estimate of the median human-normalized score.
 
-    python -m benchmarks.learning.atari pong --seeds 3   # about 7 minutes each on two cores
+    python -m benchmarks.learning.atari pong --seeds 3   # about 4 minutes each on two cores
+    python -m benchmarks.learning.atari workers          # Pong with eight workers under PPO, A3C and A2C
     python -m benchmarks.learning.atari five             # 30 to 50 minutes for each game
 
 Runs are kept in --runs; a second call takes the finished ones as they are and resumes the others. Atari-5 (Aitchison et
@@ -17,6 +18,7 @@ from pathlib import Path
 import slipstream as ss
 from benchmarks.common.figures import about
 
+TO_18 = {"total_steps": 2_000_000, "target_return": 18}
 GAMES = {  # weight in the estimate, score of random play, score of a human
     "BattleZone": (0.3820, 2_360.0, 37_187.5),
     "DoubleDunk": (0.0679, -18.55, -16.4),
@@ -40,9 +42,18 @@ def pong(runs: Path, seeds: int) -> None:
     print("| seed | steps to 18 | minutes | steps/s | deterministic policy |\n| --- | --- | --- | --- | --- |")
     for seed in range(1, seeds + 1):
         run = runs / f"pong-{seed}"
-        r = trained("PongNoFrameskip-v4", run, seed=seed, total_steps=2_000_000, target_return=18)
+        r = trained("PongNoFrameskip-v4", run, seed=seed, **TO_18)
         reached = f"{r['solved_at']:,} | {r['seconds_to_solved'] / 60:.1f}" if r["solved_at"] else "never | "
         print(f"| {seed} | {reached} | {r['steps_per_second']:,.0f} | {ss.evaluate(run, 8).mean:.1f} |", flush=True)
+
+
+def compare_algorithms(runs: Path) -> None:
+    """Print the steps to 18 with eight workers."""
+    print("| algorithm | steps to 18 | last mean return |\n| --- | --- | --- |")
+    for algorithm, core in (("ppo", "none"), ("a3c", "lstm"), ("a2c", "lstm")):
+        options = {"algorithm": algorithm, "net.core": core, "workers": 8, "seed": 1}
+        r = trained("PongNoFrameskip-v4", runs / f"pong-{algorithm}", **TO_18, **options)
+        print(f"| {algorithm} | {r['solved_at'] or 'never'} | {r['mean_return']:.1f} |", flush=True)
 
 
 def five(runs: Path, steps: int, games: list[str]) -> None:
@@ -63,7 +74,7 @@ def five(runs: Path, steps: int, games: list[str]) -> None:
 def main() -> None:
     """Train and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=("pong", "five"))
+    parser.add_argument("part", choices=("pong", "workers", "five"))
     parser.add_argument("--runs", type=Path, default=Path("runs/atari"))
     parser.add_argument("--seeds", type=int, default=3, help="of Pong")
     parser.add_argument("--steps", type=int, default=2_500_000, help="of each of the five games")
@@ -72,6 +83,8 @@ def main() -> None:
     print(about()["machine"])
     if a.part == "pong":
         pong(a.runs, a.seeds)
+    elif a.part == "workers":
+        compare_algorithms(a.runs)
     else:
         five(a.runs, a.steps, a.games)
 

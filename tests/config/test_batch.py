@@ -128,7 +128,13 @@ def test_the_users_workers_share_the_batch(workers: int, options: dict[str, Any]
 
 def test_a_preset_keeps_its_minibatch_under_another_rule() -> None:
     for options in ({}, {"workers": 8}, {"workers": 8, "update": "sync"}, {"workers": 1, "update": "sync"}):
-        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 32), 32)
+        assert updates(plan_for("ALE/Pong-v5", options).run) == (Fraction(3, 64), 64)
+
+
+def test_atari_has_up_to_eight_workers_while_the_kl_divergence_controls_the_learning_rate() -> None:
+    for options, workers in (({}, [1, 2, 4, 8, 8]), ({"algo.desired_kl": 0.0}, [1, 2, 4, 4, 4])):
+        made = plan_for("ALE/Pong-v5", options)
+        assert [resolve_again(made, cores=cores).run.workers for cores in (1, 2, 4, 8, 64)] == workers
 
 
 def test_the_default_is_asynchronous_where_that_is_faster() -> None:

@@ -119,7 +119,7 @@ def test_1024_steps_of_pong_copy_little_and_seldom_wait(simulated):
         assert isinstance(run.actor.policy.network, CompiledPolicy)
         simulated.counts.clear()
         run.learn(1)
-        assert run.store.progress() == (96, 1024)
+        assert run.store.progress() == (48, 1024)
     assert simulated.counts["bytes"] < 20e6
     assert simulated.counts["synchronizations"] == 2  # for GAE, and to publish
 

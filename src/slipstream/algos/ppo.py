@@ -106,7 +106,7 @@ class Hyperparameters:
     end of a batch exceeds this value, and raise it again below; 0: follow the schedule."""
     decoupled: bool | None = field(default=None, kw_only=True)
     """With policy lag, clip against the policy before the batch's updates and weight by importance, rather than clip
-    against the behaviour policy. It suits small steps, as on Atari. Default: no."""
+    against the behaviour policy. It suits small steps. Default: no."""
 
     def check(self) -> None:
         """Raise ConfigError where a value is out of range."""

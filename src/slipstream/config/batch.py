@@ -136,7 +136,10 @@ class BatchPlan:
             return self.workers, "this configuration does not gain from more workers"
         if run.cluster or run.split.schedule is not None or (run.processes.has_learner and _has_minibatches(run)):
             return 1024, INDIVISIBLE
-        kind = "sync" if _has_joint_batch(run) else "minibatches" if _has_minibatches(run) else "stale"
+        controlled = vars(run.algo).get("desired_kl") and not self.light  # the learning rate falls as policy lag grows
+        kind = (
+            "sync" if _has_joint_batch(run) else "minibatches" if _has_minibatches(run) and not controlled else "stale"
+        )
         return MAX_WORKERS["replay" if run.has_replay else kind]
 
     def _feeds_device(self, run: Run) -> bool:

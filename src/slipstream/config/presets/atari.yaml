@@ -8,21 +8,22 @@ ALE/*-v5 *NoFrameskip-v4:
     core_size: 256
   ppo:  # found by runs on Pong alone
     update: lock
-    workers: 2  # more add staleness
     copies: 8
+    normalize_rewards: true
     net: &small
       torso: nips
       core_size: 256
-    algo: &passes
-      decoupled: true  # for the staleness of several workers
+    algo:
       rollout_steps: 128
       epochs: 3
-      minibatches: 32  # of 32 steps each; see normalize_over
+      minibatches: 16  # of 64 steps each; see normalize_over
       normalize_over: rollout
       gamma: 0.99
-      gae_lambda: 0.95
-      learning_rate: 2.5e-4
-      clip_range: 0.1
+      gae_lambda: 0.9
+      learning_rate: 1.0e-3
+      desired_kl: 0.03  # lowers the learning rate once the policy is sensitive to it
+      clip_range: 0.2
+      value_coefficient: 2.0  # the value loss trains the shared torso while advantages are still noise
       entropy: 0.003  # with 0.01 play stays too random
       entropy_schedule: linear
   appo:
@@ -31,7 +32,17 @@ ALE/*-v5 *NoFrameskip-v4:
     net: *small
     split:
       max_lag: 1000
-    algo: {<<: *passes, decoupled: false}
+    algo:
+      rollout_steps: 128
+      epochs: 3
+      minibatches: 32
+      normalize_over: rollout
+      gamma: 0.99
+      gae_lambda: 0.95
+      learning_rate: 2.5e-4
+      clip_range: 0.1
+      entropy: 0.003
+      entropy_schedule: linear
   impala:  # found on Pong, where it learns much more slowly without an LSTM
     copies: 4
     total_steps: 3_000_000
