@@ -19,7 +19,7 @@ from slipstream.envs.core.native_vector import FirstOfBatch
 from slipstream.envs.core.spaces import count_features, fits_cnn, is_image, list_leaf_paths
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.description import Description, describe
-from slipstream.envs.opening import Opening
+from slipstream.envs.recorded_steps import RecordedSteps
 from slipstream.envs.step_cost import MIN_TIMED_STEPS, StepCost
 from slipstream.nets import distributions
 from slipstream.nets.images import choose_default_torso
@@ -68,7 +68,7 @@ class RandomPlay:
         wrappers: the classes of the environment's wrappers.
         vector_size: see `Facts`.
         separate: it is a batch of single-agent environments that can be reset one by one.
-        opening: its first steps, for the test of shared state.
+        first_steps: recorded for the test of shared state.
     """
 
     description: Description
@@ -90,7 +90,7 @@ class RandomPlay:
     wrappers: tuple[type, ...] = ()
     vector_size: int = 0
     separate: bool = False
-    opening: Opening | None = None
+    first_steps: RecordedSteps | None = None
 
     @staticmethod
     def from_environment(env: Environment) -> RandomPlay:
@@ -189,7 +189,7 @@ def play(
     d = played.description
     small, grid = is_small(d), _locate_grid(d)
     played.features = _list_features(played.description)
-    played.opening = opening = Opening(env)
+    played.first_steps = first_steps = RecordedSteps(env)
     obs, mask = env.reset()
     origin = np.zeros(env.encoder.floats if played.features else 0)
     if played.features:  # from now on differences from the first observation, which float32 does not round away
@@ -205,7 +205,7 @@ def play(
     while played.steps < steps and len(played.returns) < episodes and not enough(played):
         action = recorded() if recorded else sample_random_actions(env.head, env.agents, rng, mask)
         step = played.cost.time_step(env, action)
-        opening.add_step(mask, action, step)
+        first_steps.add_step(mask, action, step)
         if small:
             before, seen = seen, _flatten_features(d, step.obs)
             if step.valid[0]:

@@ -19,7 +19,7 @@ from typing import cast
 import numpy as np
 
 from slipstream.envs.core.sync_vector import Kept
-from slipstream.envs.opening import Opening
+from slipstream.envs.recorded_steps import RecordedSteps
 from slipstream.envs.remote import Local, Remote
 from slipstream.rollout import Array, Environment
 
@@ -90,15 +90,15 @@ def _get_global_generators() -> object:
 class Repetition:
     """Shows with one reset of each copy that they are independent, as a simulator's resets may take long.
 
-    The environment repeats the opening of random play: a third alone, and the rest after the other copy was opened and
+    The environment repeats the first steps of random play: a third alone, and the rest after the other copy was opened and
     reset. A difference proves nothing; `find_shared_state` then decides.
     """
 
-    def __init__(self, env: Environment, opening: Opening | None, step_seconds: float) -> None:
+    def __init__(self, env: Environment, first_steps: RecordedSteps | None, step_seconds: float) -> None:
         """Make the steps before the other copy is opened."""
         self.count = _count_compared_steps(step_seconds)
-        long_enough = opening is not None and len(opening.steps) >= self.count + self.count // 2
-        self.same_steps = opening.repeat_steps(env) if opening and long_enough else iter(())
+        long_enough = first_steps is not None and len(first_steps.steps) >= self.count + self.count // 2
+        self.same_steps = first_steps.repeat_steps(env) if first_steps and long_enough else iter(())
         self.repeats_alone = len(list(islice(self.same_steps, self.count // 2))) == self.count // 2
         self.seems_unseeded = long_enough and not self.repeats_alone
 

@@ -23,7 +23,7 @@ ALE/*-v5 *NoFrameskip-v4:
       learning_rate: 1.0e-3
       desired_kl: 0.03  # lowers the learning rate once the policy is sensitive to it
       clip_range: 0.2
-      value_coefficient: 2.0  # the value loss trains the shared torso while advantages are still noise
+      value_coefficient: 2.0
       entropy: 0.003  # with 0.01 play stays too random
       entropy_schedule: linear
   appo:

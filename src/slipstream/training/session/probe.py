@@ -168,7 +168,7 @@ def compare_copies(
     unopened = "a second environment cannot be opened beside the first"
     note(untested)
     with ExitStack() as cleanup, suppress(RunFailed):  # training reports an environment that keeps raising
-        repetition = Repetition(env, played.opening, facts.step_seconds)
+        repetition = Repetition(env, played.first_steps, facts.step_seconds)
         try:
             note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
             other = Remote(make) if alone and run.backend == "process" else Local(make)

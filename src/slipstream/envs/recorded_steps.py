@@ -10,7 +10,7 @@ from slipstream.rollout import Array, Environment, Step
 MAX_STEPS = 36
 
 
-class Opening:
+class RecordedSteps:
     """The seeds, actions and outcomes of an environment's steps, from its next reset on."""
 
     def __init__(self, env: Environment) -> None:
