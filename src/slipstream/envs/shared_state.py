@@ -90,8 +90,8 @@ def _get_global_generators() -> object:
 class Repetition:
     """Shows with one reset of each copy that they are independent, as a simulator's resets may take long.
 
-    The environment repeats the first steps of random play: a third alone, and the rest after the other copy was opened and
-    reset. A difference proves nothing; `find_shared_state` then decides.
+    The environment repeats the first steps of random play: a third alone, and the rest after the other copy was opened
+    and reset. A difference proves nothing; `find_shared_state` then decides.
     """
 
     def __init__(self, env: Environment, first_steps: RecordedSteps | None, step_seconds: float) -> None:
