@@ -5,13 +5,16 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import gymnasium as gym
 import numpy as np
 import pytest
+from gymnasium.envs.registration import EnvSpec
 
 import slipstream as ss
 
@@ -34,7 +37,8 @@ class Game(gym.Wrapper):
         return super().step(action)
 
 
-ss.train(Game, exclusive=True, total_steps=600, show="none")
+gym.register("Game-v0", lambda: Game())
+ss.train(ENV, exclusive=True, total_steps=600, show="none")
 """
 
 
@@ -106,13 +110,24 @@ def test_it_is_never_open_twice(options: dict[str, Any], constructions: int | No
 
 @pytest.mark.slow
 def test_a_registered_environment_is_constructed_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(gym.registry, "Device-v0", gym.envs.registration.EnvSpec("Device-v0", Device))
+    monkeypatch.setitem(gym.registry, "Device-v0", EnvSpec("Device-v0", Device))
     train("Device-v0")
     assert read_events() == ["open", "close"]
 
 
-def test_a_script_keeps_the_globals_that_its_constructor_has_set() -> None:
-    subprocess.run([sys.executable, "-c", SCRIPT], check=True, timeout=120)
+def test_unrelated_registrations_need_not_reach_the_keeper(monkeypatch: pytest.MonkeyPatch) -> None:
+    module = ModuleType("not_importable")
+    exec("class Lost: pass", vars(module))
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    for spec in EnvSpec("Lost-v0", module.Lost), EnvSpec("Locked-v0", Device, kwargs={"lock": threading.Lock()}):
+        monkeypatch.setitem(gym.registry, spec.id, spec)
+    train()
+    assert read_events() == ["open", "close"]
+
+
+@pytest.mark.parametrize("env", ["Game", pytest.param("'Game-v0'", marks=pytest.mark.slow)])
+def test_a_script_keeps_the_globals_that_its_constructor_has_set(env: str) -> None:
+    subprocess.run([sys.executable, "-c", SCRIPT.replace("ENV", env)], check=True, timeout=120)
     assert read_events() == ["open"]
 
 

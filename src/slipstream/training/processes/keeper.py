@@ -48,7 +48,7 @@ class Keeper:
         directory = tempfile.TemporaryDirectory(prefix="slipstream-", ignore_cleanup_errors=True)
         self.file = Path(self.cleanup.enter_context(directory)) / "job"
         # A class that is unpickled again gets new globals and attributes, which its open instance may depend on.
-        code = objects.env, objects.torso, objects.controller, *objects.registered.values(), *objects.arguments.values()
+        code = objects.env, objects.torso, objects.controller, objects.registered, *objects.arguments.values()
         self.sent_once = [value for value in code if value is not None]
         started, closed = Future[ProcessPool](), threading.Event()
 
