@@ -96,4 +96,6 @@ def test_returns_and_losses_of_each_worker(tmp_path: Path) -> None:
         assert found["worker_returns"] == [2.0, None, 8.0]
         assert found["worker_losses"] == [None, 0.5, None]
         assert found["environment_share"] > 1
-        assert meter.poll()["worker_returns"] == [None, None, None]  # since the last look
+        assert meter.poll()["worker_returns"] == found["worker_returns"]
+        meter.end_interval()
+        assert meter.poll()["worker_returns"] == [None, None, None]

@@ -134,7 +134,7 @@ def _to_optional_bool(success: float) -> bool | None:
 
 
 class Meter:
-    """Turns rows into one flat dictionary a look; names are those of metrics.jsonl and TensorBoard."""
+    """Computes the metrics of an interval from the store's counters, named as in metrics.jsonl and TensorBoard."""
 
     def __init__(self, store: Store, window: int) -> None:
         self.store = store
@@ -145,7 +145,7 @@ class Meter:
         self.version, self.steps = store.progress()
 
     def poll(self) -> Json:
-        """Metrics of the time since the last poll."""
+        """Compute the metrics of the current interval, which lasts until `end_interval`."""
         store, now = self.store, time.perf_counter()
         rows, before, seconds = store.rows.copy(), self.rows, max(1e-9, now - self.last)
         actors = store.layout.actors
@@ -172,13 +172,11 @@ class Meter:
         if e.new_returns:
             out["return_interval"] = float(np.mean(e.new_returns))
             out["length_interval"] = float(np.mean(e.new_lengths))
-            e.new_returns.clear()
-            e.new_lengths.clear()
-        returns, e.new_of = e.new_of, {}
+        returns, named = e.new_of, store.all_named.copy()
         out |= {f"return_of_{name}": mean for name, mean in e.get_agent_returns().items()}
         if total[Counter.LEARNED]:
             out |= {name: float(total[c] / learned) for name, c in MEANS.items()}
-        out |= self._average_named_metrics()
+        out |= self._average_named_metrics((named - self.named).sum(0))
         if e.success_rate is not None:
             out["success_rate"] = e.success_rate
         out |= {name: float(delta[:actors, c].sum() / seconds / actors) for name, c in SHARES.items()}
@@ -207,14 +205,18 @@ class Meter:
         if not store.layout.learner:
             learned_by, loss = delta[:actors, Counter.LEARNED], delta[:actors, Counter.LOSS]
             out["worker_losses"] = [float(s / n) if n else None for s, n in zip(loss, learned_by, strict=True)]
-        self.rows, self.last, self.version, self.steps = rows, now, version, steps
+        self.polled = rows, named, now, version, steps
         return out
 
-    def _average_named_metrics(self) -> Json:
-        """Means of the dynamically named metrics since the last poll; `terms` are the loss's."""
-        store, now = self.store, self.store.all_named.copy()
-        sums, self.named = (now - self.named).sum(0), now
-        means = {n: float(s / count) for n, (s, count) in zip(list_names(store), sums.tolist(), strict=False) if count}
+    def end_interval(self) -> None:
+        """Let the next interval begin at the last poll."""
+        self.rows, self.named, self.last, self.version, self.steps = self.polled
+        self.episodes.new_returns, self.episodes.new_lengths, self.episodes.new_of = [], [], {}
+
+    def _average_named_metrics(self, sums: NDArray[np.float64]) -> Json:
+        """Compute the means of the dynamically named metrics from their sums and counts; `terms` are the loss's."""
+        names = list_names(self.store)
+        means = {name: total / count for name, (total, count) in zip(names, sums.tolist(), strict=False) if count}
         terms = [name for name in means if not name.startswith(INFO)]
         return {name.replace(INFO, "info_", 1): mean for name, mean in means.items()} | {"terms": terms}
 

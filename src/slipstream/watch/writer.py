@@ -36,10 +36,14 @@ class Writer:
         self.next_histograms = 0.0
         self.last = -1 if first_step is None else first_step - 1
 
+    def accepts(self, metrics: Json) -> bool:
+        """Whether metrics get a line: they need new steps, or an evaluation, which may follow the last step."""
+        new: int = metrics["steps"] - self.last
+        return new > 0 or (new == 0 and "evaluation_return" in metrics)
+
     def write(self, metrics: Json, store: Store) -> None:
         """Write one line, one point of each curve, and the histograms if they are due."""
-        new = metrics["steps"] - self.last  # x is global steps and never falls back
-        if new < 0 or (new == 0 and "evaluation_return" not in metrics):  # the last policy's comes after its last step
+        if not self.accepts(metrics):
             return
         self.last = metrics["steps"]
         clean = {k: None if isinstance(v, float) and not math.isfinite(v) else v for k, v in metrics.items()}

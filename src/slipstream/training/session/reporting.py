@@ -45,7 +45,7 @@ class Reporting:
         self.usage.measure_memory(self.context.supervisor.pool.list_pids())
 
     def measure(self) -> Json:
-        """The metrics of the time since the last call."""
+        """The metrics of the time since the last line of metrics.jsonl."""
         m, run, supervisor = self.context.meter.poll(), self.context.run, self.context.supervisor
         m["learning_rate"] = find_algorithm(run.algorithm).learning_rate(run.algo, m["steps"], run.total_steps)
         m["learning_rate"] *= get_rate_factor(run, self.context.store)
@@ -64,7 +64,9 @@ class Reporting:
         context.metrics = metrics
         shown = {"steps": context.collected_steps} if context.run.has_slow_steps and not last else {}
         context.view.show(metrics | shown, last)
-        self.writer.write(metrics, context.store)
+        if self.writer.accepts(metrics):
+            self.writer.write(metrics, context.store)
+            context.meter.end_interval()
         context.supervisor.log_worker_output()
         self._report_alarms(metrics)
         context.show_warnings()
