@@ -1,6 +1,6 @@
 """The Atari preset: Pong until a mean return of 18, and the Atari-5 estimate of the median human-normalized score.
 
-    python -m benchmarks.learning.atari pong --seeds 3   # some minutes each on two cores
+    python -m benchmarks.learning.atari pong --seeds 3   # about 5 minutes each on two cores
     python -m benchmarks.learning.atari workers          # Pong with eight workers under PPO, A3C and A2C
     python -m benchmarks.learning.atari five             # 30 to 50 minutes for each game
 
