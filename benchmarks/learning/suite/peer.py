@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Callable
 from typing import Any
 
 import gymnasium as gym
@@ -36,12 +37,14 @@ class MaskFromInfo(gym.Wrapper):
         return self.info["action_mask"]
 
 
-def build_model(name: str, seed: int) -> tuple[Any, Act]:
+def build_model(make: Callable[[], gym.Env], seed: int) -> tuple[Any, Act]:
     """Return an untrained model, and its deterministic policy in the task's own spaces."""
-    task, example = TASKS[name], TASKS[name].make()
-    space, seen, masked = example.action_space, example.observation_space, "action_mask" in example.reset(seed=0)[1]
+    example = make()
+    space, seen = example.action_space, example.observation_space
+    has_mask_in_info = "action_mask" in example.reset(seed=0)[1]
+    masked = has_mask_in_info or hasattr(example, "action_masks")
     if isinstance(seen, gym.spaces.Dict) and "desired_goal" in seen.spaces:
-        envs = VecNormalize(make_vec_env(task.make, 1, seed=seed), norm_reward=False)
+        envs = VecNormalize(make_vec_env(make, 1, seed=seed), norm_reward=False)
         options = {"gamma": 0.95, "learning_rate": 1e-3, "learning_starts": 600, "buffer_size": 100_000}
         model = SAC("MultiInputPolicy", envs, replay_buffer_class=HerReplayBuffer, seed=seed, **options)
         return model, lambda env, obs, mask: model.predict(envs.normalize_obs(obs), deterministic=True)[0]
@@ -55,9 +58,9 @@ def build_model(name: str, seed: int) -> tuple[Any, Act]:
     def make_env() -> gym.Env:
         unit = gym.spaces.Box(-limit, limit, space.shape or (1,)) if isinstance(space, gym.spaces.Box) else space
         # Its rollout buffer has the space's dtype, so integers would truncate the normalized observations.
-        floats = gym.wrappers.DtypeObservation(gym.wrappers.FlattenObservation(task.make()), np.float32)
+        floats = gym.wrappers.DtypeObservation(gym.wrappers.FlattenObservation(make()), np.float32)
         env = gym.wrappers.TransformAction(floats, convert_action, unit)
-        return MaskFromInfo(env) if masked else env
+        return MaskFromInfo(env) if has_mask_in_info else env
 
     def act(env: gym.Env, obs: Any, mask: Any) -> Any:
         features, masks = envs.normalize_obs(gym.spaces.flatten(seen, obs)), {"action_masks": mask} if masked else {}
@@ -76,7 +79,7 @@ def measure_peer(name: str, seed: int, seconds: float = 0.0) -> tuple[float, flo
     The learning rate is constant, so one run gives both. Imports, construction and evaluation are not timed.
     """
     torch.set_num_threads(1)  # faster than two with small networks
-    (model, act), used = build_model(name, seed), 0.0
+    (model, act), used = build_model(TASKS[name].make, seed), 0.0
     by_steps, by_time = None, None if seconds else math.nan
     while by_steps is None or by_time is None:
         begun = time.perf_counter()
