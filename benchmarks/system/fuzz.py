@@ -199,7 +199,7 @@ def logged_episodes(room: Path) -> Case:
         (kept := room / demonstrations.FILE).unlink(missing_ok=True)
 
         def read() -> None:
-            demonstrations.keep(str(path), room, encoder, decoder)
+            demonstrations.keep(demonstrations.load(str(path), encoder, decoder), room)
             demonstrations.Demonstrations(kept, decoder, 0.5, 3, 0.99, 1.0)
 
         return read

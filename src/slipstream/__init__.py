@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from slipstream.config.run import Run
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.training.callbacks import Episode, Progress
+    from slipstream.training.evaluation.comparison import Comparison
     from slipstream.training.evaluation.evaluate import evaluate
-    from slipstream.training.evaluation.intervals import Comparison
     from slipstream.training.evaluation.result import Evaluation
     from slipstream.training.evaluation.verdict import Verdict
     from slipstream.training.external.agent import Agent
@@ -43,7 +43,7 @@ _PLACES = {
     "Progress": "training.callbacks", "Episode": "training.callbacks",
     "load": "training.trained.loading", "Policy": "training.trained.policy",
     "evaluate": "training.evaluation.evaluate", "Evaluation": "training.evaluation.result",
-    "Verdict": "training.evaluation.verdict", "Comparison": "training.evaluation.intervals",
+    "Verdict": "training.evaluation.verdict", "Comparison": "training.evaluation.comparison",
     "check_env": "commands.check", "EnvCheck": "commands.check",
     "export": "commands.export.export", "Export": "commands.export.export",
     "replay": "commands.replay.execute", "Replay": "commands.replay.execute",

@@ -249,7 +249,7 @@ def test_interquartile_means_by_hand() -> None:
     assert compute_iqm(np.array([1.0, 2, 3, 100])) == 2.5
     assert compute_iqm(np.array([1.0, 2, 3, 4, 100])) == 3.0
     assert compute_iqm(np.array([1.0, 2, 6])) == 3.0  # a quarter of three is none
-    assert compute_iqm(np.arange(8.0).reshape(2, 4), axis=1).tolist() == [1.5, 5.5]
+    assert compute_iqm(np.arange(8.0).reshape(2, 4).T).tolist() == [1.5, 5.5]
 
 
 def test_intervals_are_the_bootstrap_of_scipy() -> None:

@@ -16,7 +16,8 @@ from slipstream.errors import ConfigError
 from slipstream.schedule import scheduled
 from slipstream.store import recording
 from slipstream.store.recording import ENTRY, HEADER, Recorder
-from slipstream.watch.iqm import bootstrap, compute_iqm
+from slipstream.watch.intervals import bootstrap_iqm
+from slipstream.watch.iqm import compute_iqm
 
 # -- schedules -------------------------------------------------------------------------------------
 
@@ -263,19 +264,19 @@ def test_interquartile_mean_is_the_mean_of_the_middle(x):
 
 
 def test_bootstrap_interval():
-    assert bootstrap(np.full(20, 7.0)) == (7.0, 7.0)
+    assert bootstrap_iqm(np.full(20, 7.0)) == (7.0, 7.0)
     x = np.random.default_rng(0).normal(10, 2, 100)
-    low, high = bootstrap(x)
+    low, high = bootstrap_iqm(x)
     assert low < compute_iqm(x) < high
-    assert bootstrap(x) == (low, high)  # the same numbers every time
+    assert bootstrap_iqm(x) == (low, high)  # the same numbers every time
     # the middle half of a normal has a standard error of about 1.1 sigma / sqrt(n)
     assert (high - low) / (2 * 1.96) == pytest.approx(1.1 * x.std() / 10, rel=0.25)
-    wide = bootstrap(x, level=0.99)
+    wide = bootstrap_iqm(x, level=0.99)
     assert wide[0] < low
     assert wide[1] > high
 
 
 def test_bootstrap_by_enumeration():
     """Two values: resamples are 00, 01, 10, 11 with equal chance, so the 95 % interval is [0, 1]."""
-    assert bootstrap(np.array([0.0, 1.0])) == (0.0, 1.0)
-    assert bootstrap(np.array([0.0, 1.0]), level=0.4) == (0.5, 0.5)
+    assert bootstrap_iqm(np.array([0.0, 1.0])) == (0.0, 1.0)
+    assert bootstrap_iqm(np.array([0.0, 1.0]), level=0.4) == (0.5, 0.5)

@@ -29,9 +29,10 @@ RELEASED = {
     "13d0cc3": DATA / "runs-format-2",
     "4956add": DATA / "runs-format-3",
     "08393bc": DATA / "runs-format-4",
+    "92be953e": DATA / "runs-0.5",
 }
 FOLDERS = [*RELEASED.values(), DATA / "runs-format-1" / "avx512"]
-RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if run.is_dir()]
+RUNS = [run for folder in FOLDERS for run in sorted(folder.iterdir()) if (run / "config.yaml").exists()]
 
 
 def copied(run: Path, place: Path) -> Path:
@@ -39,7 +40,7 @@ def copied(run: Path, place: Path) -> Path:
 
 
 def test_all_are_there() -> None:
-    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 5]
+    assert [sum(run.parent == folder for run in RUNS) for folder in FOLDERS] == [5, 4, 3, 3, 2, 5]
 
 
 def checkout(commit: str, place: Path) -> Path:
@@ -106,7 +107,7 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     assert stored.name in report([stored]).read_text()
 
 
-@pytest.mark.parametrize("file", sorted(DATA.glob("runs-format-*/*.safetensors")), ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", sorted(DATA.glob("runs-*/*.safetensors")), ids=lambda file: file.stem)
 def test_a_stored_policy_file_acts_as_its_run(file: Path, tmp_path: Path) -> None:
     stored = copied(file.with_suffix(""), tmp_path)
     assert ss.evaluate(file, episodes=3).returns == ss.evaluate(stored, episodes=3).returns
@@ -116,6 +117,25 @@ def test_a_stored_policy_file_acts_as_its_run(file: Path, tmp_path: Path) -> Non
 @pytest.mark.parametrize("name", ["car-counts", "pendulum-rounds"])
 def test_a_stored_run_of_the_kernels_replays(name: str, tmp_path: Path) -> None:
     assert ss.replay(copied(RELEASED["08393bc"] / name, tmp_path)).identical
+
+
+@pytest.mark.parametrize("name", ["pendulum-budget", "pendulum-clone"])
+def test_a_stored_verdict_is_read(name: str, tmp_path: Path) -> None:
+    stored = copied(RELEASED["92be953e"] / name, tmp_path)
+    then = json.loads((stored / "summary.json").read_text())["verdict"]
+    verdict = ss.Verdict.from_dict(then)
+    assert str(verdict).splitlines()[:2] == then["lines"][:2]
+    assert (ss.load(stored).checkpoint.name == "clone") == verdict.delivers_clone
+
+
+@pytest.mark.slow
+def test_an_interrupted_time_budget_resumes(tmp_path: Path) -> None:
+    stored = copied(RELEASED["92be953e"] / "unfinished" / "pendulum", tmp_path)
+    before = json.loads((stored / "budget.json").read_text())["attempts"]
+    result = ss.resume(stored, show="none")
+    assert [attempt["score"] for attempt in result.summary["attempts"][:4]] == [each["score"] for each in before[:4]]
+    assert len(result.summary["attempts"]) > 4
+    assert result.verdict.fresh
 
 
 def test_a_run_of_a_newer_format_is_rejected_in_one_line(tmp_path: Path) -> None:

@@ -52,12 +52,8 @@ def test_other_keys_and_bounds_are_named(tmp_path: Path, capsys: pytest.CaptureF
 def kept(place: Path, acted: Any, observed: Any = None, **arrays: Any) -> dict[str, np.ndarray]:
     log = {"obs": np.zeros((3, 1)), "action": [0, 1], "reward": [0, 1], "terminated": True, "length": 2} | arrays
     np.savez(place / "log.npz", **log)
-    demonstrations.keep(
-        str(place / "log.npz"),
-        place,
-        make_observation_encoder(observed or spaces.Box(0, 1)),
-        make_action_decoder(acted),
-    )
+    encoder = make_observation_encoder(observed or spaces.Box(0, 1))
+    demonstrations.keep(demonstrations.load(str(place / "log.npz"), encoder, make_action_decoder(acted)), place)
     return demonstrations.read(place / demonstrations.FILE)
 
 

@@ -15,6 +15,7 @@ from gymnasium import spaces
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
 from slipstream.errors import ConfigError
 from slipstream.experience.logs import csv_file
+from slipstream.experience.logs.data_frames import store_data_frame
 from slipstream.experience.logs.steps import LoggedSteps, read_steps
 
 HEADER = "obs_0,obs_1,action,reward"
@@ -83,6 +84,25 @@ def test_every_way_of_saving_gives_the_same_steps(tmp_path: Path, seed: int) -> 
 def test_a_fault_is_named(tmp_path: Path, text: str, cause: str) -> None:
     with pytest.raises(ConfigError, match=cause):
         read(tmp_path, text.encode())
+
+
+@pytest.mark.parametrize("units", ["°C,m3/h,-,EUR", "[K],[1/s],[1],", "(N),T,,kWh", "%,m/s²,1,$"])
+def test_a_row_of_units_is_skipped(tmp_path: Path, units: str) -> None:
+    text = f"{HEADER}\n{units}\n1,2,0,0.5\n3,4,1,0"
+    assert read(tmp_path, text.encode()).obs.tolist() == [[1, 2], [3, 4]]
+    pandas = pytest.importorskip("pandas")
+    spaces_of_log = make_observation_encoder(spaces.Box(0, 9, (2,))), make_action_decoder(spaces.Discrete(3))
+    for header in (0, [0, 1]):
+        file = store_data_frame(pandas.read_csv(io.StringIO(text), header=header))
+        assert read_steps(file, *spaces_of_log, "init", True).reward.tolist() == [0.5, 0]
+
+
+def test_next_observations_show_where_an_episode_of_arrays_ends(tmp_path: Path) -> None:
+    arrays = {"observations": [0, 1, 5, 6], "next_observations": [1, 2, 6, 7], "terminals": [0, 0, 0, 1]}
+    np.savez(tmp_path / "log.npz", actions=[[0], [1], [2], [0]], **arrays)
+    spaces_of_log = make_observation_encoder(spaces.Box(0, 9)), make_action_decoder(spaces.Discrete(3))
+    steps = read_steps(tmp_path / "log.npz", *spaces_of_log, "init", False)
+    assert (steps.ends.tolist(), steps.terminated.tolist()) == ([0, 1, 0, 1], [0, 0, 0, 1])
 
 
 def test_rows_are_ordered_and_a_gap_ends_an_episode(tmp_path: Path) -> None:

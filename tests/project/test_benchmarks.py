@@ -5,12 +5,14 @@ from __future__ import annotations
 import importlib
 import os
 import pkgutil
+from typing import Any
 
 import numpy as np
 import pytest
 
 import benchmarks
 from benchmarks.common import throughput
+from benchmarks.learning.demanding import scoring
 from benchmarks.micro import replay_buffer
 from slipstream.watch.budget import sum_phase_seconds
 
@@ -59,3 +61,15 @@ def test_every_benchmark_imports(name: str, monkeypatch: pytest.MonkeyPatch) -> 
         pytest.skip(f"needs {e.name}")
     finally:
         monkeypatch.undo()
+
+
+@pytest.mark.exhaustive(keep=4)
+@pytest.mark.parametrize("name", scoring.TASKS)
+def test_the_classical_method_of_a_demanding_task_beats_its_naive_rule(name: str) -> None:
+    def act(env: Any, obs: Any, mask: Any) -> Any:
+        action = env.reference(obs)
+        assert env.observation_space.contains(obs)
+        assert env.action_space.contains(np.asarray(action, env.action_space.dtype)[()])
+        return action
+
+    assert scoring.play_task(name, act, episodes=40).mean() > scoring.play_rule(name, "naive", 40).mean()

@@ -119,3 +119,95 @@ class Logged(Match):
         with self.file.open("ab") as file:
             file.write(b".")
         return super().step(action)
+
+
+class Room(gym.Env):
+    """Hold a temperature against a heat loss that is not observed; that takes a controller with an integral."""
+
+    observation_space = spaces.Box(-100, 100, (1,), np.float32)
+    action_space = spaces.Box(0, 10, (1,), np.float32)
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        self.error = self.time = 0
+        self.loss = self.np_random.uniform(1, 9)
+        return np.zeros(1, np.float32), {}
+
+    def step(self, action: Any) -> Any:
+        self.error = 0.95 * self.error + 0.5 * (self.loss - float(action[0]))
+        self.time += 1
+        return np.float32([self.error]), -abs(self.error), False, self.time == 20, {"power": float(action[0])}
+
+
+class PI:
+    def __init__(self, kp: float = 1.2, ki: float = 0.3) -> None:
+        self.kp = kp
+        self.ki = ki
+        self.reset()
+
+    def reset(self) -> None:
+        self.integral = 5.0
+
+    def step(self, obs: np.ndarray) -> np.ndarray:
+        self.integral = float(np.clip(self.integral + self.ki * obs[0], 0, 10))
+        return np.clip(self.integral + self.kp * obs, 0, 10)
+
+    __call__ = step
+
+
+class Brittle(Match):
+    """The action 1 pays. In a fraction of the episodes, its eighth use raises."""
+
+    def __init__(self, fraction: float = 0.3) -> None:
+        super().__init__()
+        self.fraction = fraction
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        result = super().reset(seed=seed)
+        self.uses = 0
+        self.is_bad = self.np_random.random() < self.fraction
+        return result
+
+    def pay(self, action: Any) -> float:
+        self.uses += action
+        if self.is_bad and self.uses == 8:
+            raise FloatingPointError("the solver has diverged")
+        return float(action)
+
+
+class Calendar(Match):
+    """Each reset moves on to the next of `days` days, whatever its seed. Later days pay more."""
+
+    def __init__(self, days: int = 365) -> None:
+        super().__init__()
+        self.days = days
+        self.day = -1
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        self.day = (self.day + 1) % self.days
+        return super().reset(seed=self.day)
+
+    def pay(self, action: Any) -> float:
+        return super().pay(action) * (1 + self.day / 10)
+
+
+class Unseeded(Match):
+    """Its episodes begin alike, and then depend on the system's entropy."""
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset()
+        self.np_random = np.random.default_rng()
+        self.obs = np.zeros(2, np.float32)
+        return self.obs, {}
+
+
+class Weather(Match):
+    """The return depends a little on the actions, and much on the weather."""
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        result = super().reset(seed=seed)
+        self.weather = self.np_random.normal(0, 10)
+        return result
+
+    def pay(self, action: Any) -> float:
+        return super().pay(action) + self.weather

@@ -15,7 +15,7 @@ import slipstream as ss
 if __name__ == "__main__":
     stored, out = map(Path, sys.argv[1:])
     found = {"source": ss.__file__}
-    for run in sorted(p for p in stored.iterdir() if p.is_dir()):
+    for run in sorted(p for p in stored.iterdir() if (p / "config.yaml").exists()):
         copy = shutil.copytree(run, out / f"stored-{run.name}")
         try:
             replays = ss.replay(copy).identical
@@ -25,5 +25,7 @@ if __name__ == "__main__":
         if not replays:  # this CPU, or these libraries, compute otherwise than those of the stored recording
             options = yaml.safe_load((run / "config.yaml").read_text())
             options.pop("format", None)
+            if options.get("teacher"):  # the stored run's controller was a lambda
+                options["init"] = lambda obs: [0.0]
             ss.train(options.pop("env"), run=out / run.name, show="none", **options)
     (out / "found.json").write_text(json.dumps(found))

@@ -59,6 +59,7 @@ def test_the_clone_is_delivered_if_rl_makes_it_worse(tmp_path: Path, monkeypatch
     ruinous = {"learning_rate": 0.5, "desired_kl": 0.0, "epochs": 40}
     result = train(Valve, tmp_path, init=open_valve, total_steps=1_500, algo=ruinous)
     assert result.verdict.delivers_clone
+    assert "resume" not in result.verdict.advice
     assert result.verdict.deterministic_mean < 9 < ss.evaluate(result, 32).mean
 
 
@@ -108,3 +109,40 @@ def test_a_table_gives_demonstrations(tmp_path: Path) -> None:
     kept = np.load(result.directory / "demonstrations.npz")
     assert kept["length"].tolist() == [9] * 5  # a table lacks the observation after a truncation
     assert kept["obs"] == pytest.approx(frame[["obs_0", "obs_1"]].to_numpy())
+
+
+def write_arrays(file: Path, scale: float = 1.0, **changes: Any) -> Path:
+    """Log 40 episodes of `name_sign` as offline RL does."""
+    obs = np.random.default_rng(0).uniform(-1, 1, (400, 2))
+    arrays = {"observations": scale * obs, "actions": obs[:, 0] > 0, "rewards": np.ones(400)}
+    np.savez(file, **arrays | {"timeouts": np.arange(400) % 10 == 9} | changes)
+    return file
+
+
+def test_arrays_of_offline_rl_are_cloned(tmp_path: Path) -> None:
+    assert ss.evaluate(train(Match, tmp_path, init=write_arrays(tmp_path / "steps.npz")), 32).mean > 9
+
+
+def test_demonstrations_choose_an_algorithm_that_takes_them(tmp_path: Path) -> None:
+    result = train(Match, tmp_path, replay={"demonstrations": str(write_arrays(tmp_path / "steps.npz"))})
+    assert result.summary["algorithm"] == "dqn"
+    assert np.load(result.directory / "demonstrations.npz")["length"].tolist() == [9] * 40
+
+
+@pytest.mark.parametrize("option", ["init", "replay.demonstrations"])
+def test_a_log_in_other_units_is_refused(tmp_path: Path, option: str) -> None:
+    log = str(write_arrays(tmp_path / "steps.npz", scale=50))
+    with pytest.raises(
+        ss.ConfigError, match=rf"{option}: 3\d\d of \d+ values of observation\[\d\] are outside .* -1 to 1"
+    ):
+        train(Match, tmp_path, **{option: log})
+
+
+def test_a_log_that_sometimes_overshoots_gets_a_warning(tmp_path: Path) -> None:
+    result = train(Match, tmp_path, init=write_arrays(tmp_path / "steps.npz", scale=1.05))
+    assert "are outside its space's -1 to 1" in (result.directory / "log.jsonl").read_text()
+
+
+def test_arrays_of_another_shape_are_named(tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=r"^init: .*actions has the shape \(399,\)"):
+        train(Match, tmp_path, init=write_arrays(tmp_path / "steps.npz", actions=np.zeros(399)))

@@ -9,12 +9,11 @@ from typing import Any
 
 import numpy as np
 import pytest
-from plants import Alternate, Idle, Logged, Match
+from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, Unseeded, Weather, name_sign
 
 import slipstream as ss
 from slipstream.commands import cli
 from slipstream.store import checkpoint
-from slipstream.training.evaluation.intervals import estimate_margin
 from slipstream.training.evaluation.trend import find_trend
 from slipstream.training.session import conclusion
 
@@ -39,8 +38,12 @@ def test_a_good_policy_beats_the_baselines_everywhere(tmp_path: Path, capsys: py
     assert [other.outcome for other in verdict.comparisons] == ["better", "better"]
     assert [other.mean for other in verdict.comparisons] == pytest.approx([5, 5], abs=1)
     assert str(verdict) in said
+    assert len(str(verdict).splitlines()) == 4
+    assert "baselines are weak; `--against" in said
+    assert "export" not in verdict.advice
+    assert ss.Verdict.from_dict(json.loads(json.dumps(verdict.to_dict()))) == verdict
     assert cli.run(["report", str(result.directory)]) == 0
-    assert str(verdict).splitlines()[1] in (result.directory / "report.html").read_text()
+    assert str(verdict).splitlines()[1].partition(" Such")[0] in (result.directory / "report.html").read_text()
 
 
 def test_a_policy_below_a_constant_action_is_named(tmp_path: Path) -> None:
@@ -68,7 +71,7 @@ def test_the_verdict_changes_no_weight(tmp_path: Path) -> None:
 
 
 def test_endless_episodes_are_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("slipstream.training.evaluation.judge.MAX_EPISODE_STEPS", 50)
+    monkeypatch.setattr("slipstream.training.evaluation.fresh_episodes.MAX_EPISODE_STEPS", 50)
     assert "cut at 50 steps" in str(train(Match, tmp_path, env_kwargs={"length": -1}, **UNTRAINED).verdict)
 
 
@@ -93,12 +96,6 @@ def test_a_loop_without_reset_is_warned(tmp_path: Path) -> None:
         list(map(policy.act, np.zeros((300, 2))))
 
 
-@pytest.mark.parametrize("episodes", [2, 5, 8, 50])
-def test_the_interval_covers_the_mean_in_95_of_100_cases(episodes: int) -> None:
-    samples = np.random.default_rng(0).normal(size=(4_000, episodes))
-    assert np.mean([abs(s.mean()) < estimate_margin(s.tolist()) for s in samples]) == pytest.approx(0.95, abs=0.012)
-
-
 @pytest.mark.parametrize(
     ("returns", "deviation", "trend"),
     [
@@ -106,10 +103,153 @@ def test_the_interval_covers_the_mean_in_95_of_100_cases(episodes: int) -> None:
         (range(8), 50, "level"),
         ([0, 5, 9, 9, 9, 9, 9, 9], 0, "level"),
         ([0, 5, 9, 9, 9, 9, 6, 5], 1, "falling"),
+        ([-700, -300, -90, -50, -30, -30, -20, -20], 5, "improving"),
         ([1], 1, "unknown"),
     ],
 )
 def test_the_trend_must_exceed_the_noise(tmp_path: Path, returns: Any, deviation: float, trend: str) -> None:
     lines = [{"steps": 100 * i, "episodes": 10 * i, "return_interval": r} for i, r in enumerate(returns, 1)]
     (tmp_path / "metrics.jsonl").write_text("\n".join(map(json.dumps, lines)))
-    assert find_trend(tmp_path, deviation) == trend
+    assert find_trend(tmp_path, deviation)[0] == trend
+
+
+def test_the_printed_means_agree_with_the_comparison(tmp_path: Path) -> None:
+    verdict = train(Weather, tmp_path, total_steps=6_000).verdict
+    for other in verdict.comparisons:
+        assert other.outcome == "better"
+        assert other.episodes < verdict.episodes
+        assert verdict.mean - other.mean == pytest.approx(other.difference, abs=0.5)
+
+
+def test_a_rule_is_compared_without_being_cloned(tmp_path: Path) -> None:
+    result = train(Room, tmp_path, against=PI(1.2, 0.3), **UNTRAINED)
+    rule = result.verdict.comparisons[0]
+    assert (rule.name, rule.outcome, rule.paired) == ("the controller PI", "worse", True)
+    assert rule.episodes >= 1_000
+    assert rule.mean == pytest.approx(ss.evaluate(PI, 300, env=Room).mean, rel=0.1)
+    assert "weak" not in str(result.verdict)
+    assert not (result.directory / "checkpoints" / "clone").exists()
+    lost = ss.resume(result.directory, total_steps=2_000, show="none").verdict
+    assert lost.unmeasured == ("the controller PI (only the program that began the run has PI)",)
+    other = ss.resume(result.directory, total_steps=3_000, show="none", against=lambda obs: 1 // 0).verdict
+    assert other.fresh
+    assert "raised ZeroDivisionError" in other.unmeasured[0]
+
+
+def test_the_export_is_offered_once_the_rule_is_beaten(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    weak = train(Match, tmp_path / "weak", algorithm="dqn", total_steps=300, verdict=False).directory
+    options = ["--total-steps", "6000", "--workers", "1", "--run", str(tmp_path / "run"), "--against", str(weak)]
+    assert cli.run(["train", "plants:Match", *options]) == 0
+    said = capsys.readouterr().out
+    assert f"better than the policy {weak}" in said
+    assert "slipstream export" in said
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ({"against": "plants:name_sing"}, "Did you mean plants:name_sign"),
+        ({"against": "runs/none"}, "against: .* no such run"),
+        ({"against": 3}, "against: 3 is not a controller"),
+        ({"against": name_sign, "verdict": False}, "against: with verdict: false"),
+    ],
+)
+def test_a_bad_rule_is_refused_before_training(tmp_path: Path, options: dict, cause: str) -> None:
+    with pytest.raises(ss.ConfigError, match=cause):
+        train(Match, tmp_path, **options)
+    assert not (tmp_path / "run").exists()
+
+
+def test_failed_episodes_are_reported_and_decide_against_better(tmp_path: Path) -> None:
+    result = train(
+        Brittle, tmp_path, total_steps=6_000, env_kwargs={"fraction": 0}, evaluate_env_kwargs={"fraction": 0.3}
+    )
+    verdict = result.verdict
+    assert verdict.failures.low < 0.3 < verdict.failures.high
+    assert "better" not in {other.outcome for other in verdict.comparisons}
+    assert "(fraction=0.3)" in str(verdict)
+    assert "FloatingPointError: the solver has diverged" in str(verdict)
+    assert verdict.advice.startswith("Do not use")
+
+
+def test_players_meet_the_same_days(tmp_path: Path) -> None:
+    verdict = train(Calendar, tmp_path, env_kwargs={"days": 40}, against=name_sign, **UNTRAINED).verdict
+    rule = verdict.comparisons[0]
+    assert (verdict.order, verdict.episodes, rule.episodes, rule.paired) == ("in order", 40, 40, True)
+    assert rule.mean == pytest.approx(10 + 39 / 2)
+    assert "repeated these" in str(verdict)
+
+
+def test_unseeded_episodes_are_not_paired(tmp_path: Path) -> None:
+    verdict = train(Unseeded, tmp_path, **UNTRAINED).verdict
+    assert (verdict.order, verdict.worst_seed) == ("unseeded", None)
+    assert not any(other.paired for other in verdict.comparisons)
+
+
+def test_one_series_is_one_episode(tmp_path: Path) -> None:
+    verdict = train(Calendar, tmp_path, env_kwargs={"days": 1}, total_steps=4_000).verdict
+    assert (verdict.episodes, verdict.margin) == (1, None)
+    assert "learned it by heart" in str(verdict)
+    assert "fresh" not in str(verdict)
+    assert "better" not in {other.outcome for other in verdict.comparisons}
+
+
+class Flood(Match):
+    """In training, one episode in 50 loses 1,000."""
+
+    def __init__(self, floods: bool = True) -> None:
+        super().__init__()
+        self.floods = floods
+
+    def pay(self, action: Any) -> float:
+        return super().pay(action) - 1_000 * (self.floods and self.obs[1] > 0.996)
+
+
+def test_a_catastrophe_of_training_brings_more_episodes_and_a_wider_interval(tmp_path: Path) -> None:
+    result = train(Flood, tmp_path, **UNTRAINED | {"total_steps": 5_000}, evaluate_env_kwargs={"floods": False})
+    verdict = result.verdict
+    assert verdict.episodes >= 1_000
+    assert verdict.catastrophe < -990 < 0 <= verdict.worst_return
+    assert verdict.mean - verdict.low == pytest.approx(3.7, abs=0.7)
+    assert ss.evaluate(result, 20, env_kwargs={"floods": False}).low < -100
+
+
+class Wearing(Match):
+    """After `life` steps it pays half, and for the other action."""
+
+    def __init__(self, life: float = np.inf) -> None:
+        super().__init__()
+        self.life = life
+
+    def pay(self, action: Any) -> float:
+        self.life -= 1
+        return super().pay(action) if self.life > 0 else (1 - super().pay(action)) / 2
+
+
+def test_a_better_checkpoint_is_named(tmp_path: Path) -> None:
+    options = {"env_kwargs": {"life": 1_000}, "evaluate_env_kwargs": {"life": 1e9}, "evaluate_every": 4_000}
+    hyper = {"entropy": 0.3, "entropy_schedule": "constant"}
+    verdict = train(Wearing, tmp_path, total_steps=30_000, copies=8, algo=hyper, **options).verdict
+    assert verdict.better_checkpoint.mean > 8 > verdict.mean
+    assert "checkpoints/best" in verdict.advice
+
+
+def test_fresh_episodes_far_above_those_of_training_are_named(tmp_path: Path) -> None:
+    class Curriculum(Match):
+        episodes = 0
+
+        def reset(self, **arguments: Any) -> Any:
+            self.episodes += 1
+            return super().reset(**arguments)
+
+        def pay(self, action: Any) -> float:
+            return super().pay(action) - (self.episodes > 120)
+
+    verdict = train(Curriculum, tmp_path, **UNTRAINED | {"total_steps": 12_000}, copies=8).verdict
+    assert f"far above the {verdict.training_mean:.2f}" in str(verdict)
+
+
+def test_a_target_that_luck_has_met_is_not_reached(tmp_path: Path) -> None:
+    result = train(Weather, tmp_path, **UNTRAINED | {"total_steps": 20_000}, target_return=60, target_window=2)
+    assert result.solved_at is not None
+    assert result.verdict.advice.startswith("The policy is below the target of 60.0")

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import re
 import sys
 import traceback
 import warnings
 from collections.abc import Iterator
 from contextlib import closing, redirect_stdout
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Unpack
 
 import gymnasium as gym
@@ -27,6 +28,7 @@ from slipstream.envs import random_play, registry, shared_state
 from slipstream.envs.core.spaces import find_bounded_components, list_leaves
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.random_play import RandomPlay
+from slipstream.envs.seeding import Seeding, check_seeding
 from slipstream.errors import ConfigError, SlipstreamError, abbreviate_value
 from slipstream.training.assembly.environment import build_request, make_environment
 from slipstream.training.session import probe
@@ -34,6 +36,8 @@ from slipstream.training.session.planning import make_plan, make_request
 from slipstream.training.session.precision import decide_precision
 
 RANDOM_PLAY_SECONDS = 2.0  # of the random play that the figures are of
+SEEDING_SECONDS = 0.1  # of each trajectory in the test of seeding
+MAX_SEEDING_STEPS = 2_000
 SLOW_STEPS_PER_SECOND = 500  # steps/s below which the environment is the bottleneck
 CONVENTIONS = (  # warnings of Gymnasium's checker that normalization makes needless, or that this check repeats
     "recommend using a symmetric",
@@ -194,9 +198,9 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
             remedy = "keep state in instance attributes, use env_index for ports and files, or give workers=1, copies=1"
             found.problems.append(Problem("error", facts.conflict, remedy))
         if not longer.failures:
-            seeding = shared_state.check_seeding(lambda: _record_fresh_episode(run, objects))
+            seeding = _test_seeding(run, objects, longer)
             found.problems += _check_seeding(seeding)
-            found.measured["seed_repeats_episode"] = seeding.repeats
+            found.measured["seed_repeats_episode"] = seeding.repeats and not seeding.in_order
     if (
         longer.description.team is None
         and not longer.description.two_players
@@ -206,9 +210,15 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck) -> Facts:
     return facts
 
 
-def _record_fresh_episode(run: Run, objects: UserObjects) -> bytes:
-    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True)
-    return random_play.record_trajectory(env, shared_state.MAX_COMPARED_STEPS)
+def _test_seeding(run: Run, objects: UserObjects, played: RandomPlay) -> Seeding:
+    affordable = SEEDING_SECONDS * played.steps / max(played.seconds, 1e-9)
+    steps = int(np.clip(affordable, shared_state.MAX_COMPARED_STEPS, MAX_SEEDING_STEPS))
+    seeding = check_seeding(
+        lambda: make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 5), training=True), steps
+    )
+    # The first steps of a long episode say nothing of its rest, and a game varies by its players.
+    is_game = played.description.two_players or played.description.turns
+    return replace(seeding, single=seeding.single and not is_game and min(played.lengths, default=math.inf) <= steps)
 
 
 def _play_longer(env: Any, played: RandomPlay, rng: np.random.Generator) -> RandomPlay:
@@ -305,11 +315,20 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         yield Problem("warning", text, "give a small total_steps, to which the defaults adapt, or more workers")
 
 
-def _check_seeding(found: shared_state.Seeding) -> Iterator[Problem]:
+def _check_seeding(found: Seeding) -> Iterator[Problem]:
     seeding = "call super().reset(seed=seed) in reset, and take every random number from self.np_random"
     if not found.repeats:
         text = "the same seed and actions gave another episode, so runs cannot be replayed bit for bit"
         yield Problem("warning", text, seeding)
+    elif found.in_order:
+        text = (
+            "the seed does not determine an episode: each new environment goes through the same episodes in order, "
+            "so parallel copies repeat each other"
+        )
+        yield Problem("warning", text, f"let the seed choose the data too: {seeding}")
+    elif found.single:
+        text = "every seed gave the same episode under the same actions, so a policy can learn it by heart"
+        yield Problem("warning", text, "sample the start or the data with self.np_random, unless the task has no other")
     elif found.global_generator:
         yield Problem(
             "warning", "it uses a global random generator, which all environments in a process share", seeding

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from slipstream.commands.arguments import RunPath
 from slipstream.commands.json_output import put
 from slipstream.commands.parsing import parse_options
 from slipstream.commands.train_options import Mapping
 from slipstream.training.evaluation import traffic_baselines
+from slipstream.training.evaluation.comparison import Comparison
+from slipstream.training.evaluation.estimate import describe_interval, describe_seed
 from slipstream.training.evaluation.evaluate import evaluate
-from slipstream.training.evaluation.intervals import Comparison
 from slipstream.training.evaluation.result import Evaluation, keep_evaluation
 from slipstream.watch.digits import format_figure
+from slipstream.watch.intervals import Interval
 
 MAX_SHOWN_INFOS = 20
 
@@ -77,15 +79,25 @@ def _format_returns(e: Evaluation) -> list[str]:
     how = "deterministic actions" if e.deterministic else "sampled actions"
     player = f"{how}, checkpoint {e.checkpoint} ({e.steps:,} steps)" if e.checkpoint else f"controller {e.run}"
     spread = {"mean": e.mean, "std": e.std, "min": e.minimum, "max": e.maximum}
-    lines = [
-        f"{e.episodes} episodes, {player}",
-        "return  " + "  ".join(f"{name} {format_figure(value, 2)}" for name, value in spread.items()),
+    lines = [f"{e.episodes} episodes, {player}"]
+    if e.env_kwargs:
+        lines.append("env     " + ", ".join(f"{name}={value}" for name, value in e.env_kwargs.items()))
+    lines.append("return  " + "  ".join(f"{name} {format_figure(value, 2)}" for name, value in spread.items()))
+    if interval := describe_interval(e.low, e.high):
+        if e.catastrophe is not None:
+            interval += f", which allows for rare returns as low as {format_figure(e.catastrophe)}"
+        lines.append(f"mean    {interval}")
+    lines += [
         f"IQM     {format_figure(e.iqm, 2)}  (95 % bootstrap interval {format_figure(e.iqm_low, 2)} "
         f"to {format_figure(e.iqm_high, 2)})",
         f"length  mean {e.length:.1f}",
     ]
-    if e.success_rate is not None:
-        lines.append(f"success {100 * e.success_rate:.1f} % of episodes")
+    if e.worst_seed is not None and e.counted > 1:
+        lines.append(f"worst   {format_figure(e.minimum, 2)}{describe_seed(e.worst_seed)}")
+    if e.successes is not None:
+        lines.append(f"success {100 * e.successes.fraction:.1f} % of episodes: {e.successes}")
+    if e.failures is not None and e.failures.count:
+        lines.append(f"failed  {e.failures}, first with {e.first_error}")
     lines += [f"of {name}  mean return {format_figure(mean, 2)}" for name, mean in e.agents.items()]
     if e.cut:
         lines.append(f"{e.cut} episodes were truncated at the step limit and count with their return so far")
@@ -103,15 +115,32 @@ def _format_info(e: Evaluation) -> list[str]:
         + "  ".join(f"{key} {format_figure(value, 2)}" for key, value in row.items())
         for name, row in rows.items()
     ]
-    return lines + ["--json has the other numbers of info"] * (len(e.info_ranges) > MAX_SHOWN_INFOS)
+    if len(e.info_ranges) > MAX_SHOWN_INFOS:
+        lines.append("--json has the other numbers of info")
+    return lines
 
 
 def _format_comparisons(e: Evaluation) -> list[str]:
     lines = [] if e.against is None else [str(e.against)]
+    lines += [_format_info_difference(name, row) for name, row in list(e.against_infos.items())[:MAX_SHOWN_INFOS]]
     if any("delay" in figures for figures in e.baselines.values()):
         return [*lines, traffic_baselines.format_table(e.baselines)]
-    for name, row in e.baselines.items():
-        margin = row.get("high", math.inf) - row["difference"]
-        cut = f"; its episodes were cut at {row['cut_at']:,} steps" if "cut_at" in row else ""
-        lines.append(f"{Comparison.from_margin(name, row['mean'], e.episodes, row['difference'], margin)}{cut}")
-    return lines
+    return lines + [_format_baseline(name, row, e.counted) for name, row in e.baselines.items()]
+
+
+def _format_info_difference(name: str, row: dict[str, float | None]) -> str:
+    mean, other, difference = (format_figure(row[key] or 0.0, 2) for key in ("mean", "other_mean", "difference"))
+    interval = describe_interval(row["low"], row["high"]) or "no interval"
+    return f"  info {name}, mean of an episode: {mean} against {other}, difference {difference}, {interval}"
+
+
+def _format_baseline(name: str, row: dict[str, float], episodes: int) -> str:
+    if "mean" not in row:
+        return f"{name}: the environment failed in all {row['failures']:.0f} episodes"
+    difference = Interval(row["difference"], row.get("low", -math.inf), row.get("high", math.inf))
+    comparison = Comparison.from_interval(name, row["mean"], episodes, difference)
+    comparison = replace(comparison, paired="unpaired" not in row, failures=int(row.get("failures", 0)))
+    if "withheld" in row:
+        comparison = comparison.withhold("episodes have failed or were all the same")
+    cut = f"; its episodes were cut at {row['cut_at']:,} steps" if "cut_at" in row else ""
+    return f"{comparison}{cut}"

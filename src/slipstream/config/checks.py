@@ -18,7 +18,7 @@ from slipstream.config.registry import (
     make_spec_absolute,
     parse_compression,
 )
-from slipstream.config.run import Run
+from slipstream.config.run import EXTERNAL, Run
 from slipstream.config.time_limits import parse_duration
 from slipstream.config.values import flatten_options
 from slipstream.errors import ConfigError, unknown
@@ -303,6 +303,7 @@ def check_run(run: Run) -> Run:
         if getattr(run, name) != "auto" and getattr(run, name) < low:
             raise ConfigError(f"{name}: {getattr(run, name)} is too small; the minimum is {low}")
     _check_evaluation(run)
+    _check_against(run)
     if parse_duration(run.time_budget) and (run.population > 1 or run.limits.max_seconds):
         raise ConfigError("time_budget: is incompatible with population and with limits.max_seconds; use one of them")
     if run.population > 1 and run.cluster:
@@ -377,6 +378,18 @@ def check_run(run: Run) -> Run:
     _check_hierarchy(one)
     one.pool.check(one.self_play)
     return run
+
+
+def _check_against(run: Run) -> None:
+    if not run.against:
+        return
+    if run.env == EXTERNAL:
+        raise ConfigError("against: only its own program can step an external environment, so no rule can play it")
+    if run.exclusive or run.verdict is False:
+        cause = "an exclusive environment" if run.exclusive else "verdict: false"
+        raise ConfigError(
+            f"against: with {cause} the verdict plays no episode; after training, use `slipstream eval RUN --against`"
+        )
 
 
 def check_resumed(old: Run, new: Run) -> None:

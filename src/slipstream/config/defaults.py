@@ -59,6 +59,11 @@ def rank_algorithms(facts: Facts, asked: Options) -> list[tuple[str, str, str]]:
     ranked.append(("ppo", "the default", ""))
     if foreign := find_foreign_options("ppo", asked):
         ranked.append(("a3c", f"since {foreign[0]} is given", ""))
+    if of_replay := [name for name in asked if name.startswith("replay.")]:
+        if facts.actions == "categorical":
+            ranked.append(("dqn", f"since {of_replay[0]} is given", ""))
+        elif facts.actions == "gaussian" and facts.bounded:
+            ranked.append(("sac", f"since {of_replay[0]} is given", recurrent))
     return [
         (name, reason, objection or "".join(f"it lacks {option}" for option in find_foreign_options(name, asked)[:1]))
         for name, reason, objection in ranked

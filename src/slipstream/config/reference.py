@@ -43,6 +43,7 @@ GROUPS = {  # of the options that are not nested; the rest of them are "general"
         "evaluate_target",
         "evaluate_patience",
         "verdict",
+        "against",
     ),
 }
 TITLES = {

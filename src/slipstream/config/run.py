@@ -114,6 +114,9 @@ class Run(Compatibility):
     verdict: bool | None = on_in_new_runs(documented=True)
     """Evaluate the final policy on fresh episodes, beside random play and constant actions; otherwise the verdict uses
     the training episodes. Default: yes, but never for an exclusive or external environment."""
+    against: str = field(default="", kw_only=True)
+    """Your own rule, with which the verdict compares the policy: a controller (`file.py:NAME`, or a function, class or
+    object in Python), a run or a policy file. Training does not use it."""
     normalize_observations: bool = False
     """Standardize observations by their running mean and standard deviation."""
     normalize_epsilon: float = field(default=0.0, kw_only=True)
@@ -376,6 +379,16 @@ class ModuleState:
     edited: tuple[str, ...] = ()  # modules whose files have changed since that process imported them
 
 
+@dataclass(frozen=True)
+class LocalValue:
+    """A value that stays in this process, so that it need not be picklable."""
+
+    value: Any = None
+
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        return LocalValue, ()
+
+
 @dataclass
 class UserObjects:
     """Python objects that YAML cannot hold; they override the names in the configuration.
@@ -387,12 +400,14 @@ class UserObjects:
         description: the environment's description, once it is known.
         reward_model: a closed copy of an environment that exists once, whose `compute_reward` learners call.
         first_index: `env_index` of the run's first environment.
+        spare_index: the first `env_index` that training has not used, for evaluations; 0: they use training's.
         stand_in: makes the `StandIn` of an external environment, while its program is training.
         opened: environments of the calling thread, which is itself the worker that steps them.
         module_state: the settings in the modules of the environment, as the calling process has them.
-        controller: the function or class that `init` was given.
+        controller: the function, class or object that `init` was given.
         clone: the files of a clone that was made before the run, by their paths in its directory.
         keeper: the process that holds an environment with `keep_open`, from random play until training.
+        against: the controller or the policy that `against` was given.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -405,6 +420,8 @@ class UserObjects:
     stand_in: Callable[[], Any] | None = None
     opened: Any = None
     module_state: ModuleState | None = None
-    controller: Callable[..., Any] | None = None
+    controller: Any = None
     clone: dict[str, bytes] = field(default_factory=dict)
     keeper: Any = None
+    spare_index: int = 0
+    against: LocalValue = field(default_factory=LocalValue)

@@ -1,4 +1,7 @@
-"""The user's controller: a function from an observation to an action, or a class with one instance for each episode."""
+"""The user's controller: a function from an observation to an action, a class or an object.
+
+Each episode has its own instance, so that parallel episodes share no state, such as an integral.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ from gymnasium import spaces
 
 from slipstream.envs import factories
 from slipstream.envs.columns import split_leaves
+from slipstream.envs.controller_copies import copy_controller, is_environment, list_owners
 from slipstream.envs.core.spaces import Actions, Space, is_integer_box, nest_values
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
 from slipstream.rollout import Array
@@ -30,13 +34,18 @@ def is_controller(thing: object) -> bool:
         place, _, name = thing.rpartition(":")
         dotted = all(part.isidentifier() for part in f"{place}.{name}".split("."))
         return thing.endswith(".py") or (not os.path.exists(thing) and (place.endswith(".py") or dotted))
-    return callable(thing)
+    is_ours = type(thing).__module__.startswith("slipstream.")  # a policy has a method `act` too
+    return callable(thing) or (hasattr(thing, "act") and not is_ours)
 
 
-def name_controller(controller: Controller) -> str:
+def name_controller(controller: object) -> str:
     """Return a short name for messages."""
     if isinstance(controller, str):
         return controller.rpartition(":")[2]
+    if isinstance(controller, functools.partial):
+        return name_controller(controller.func)
+    if inspect.ismethod(controller):
+        return f"{name_controller(controller.__self__)}.{controller.__name__}"
     return str(getattr(controller, "__name__", type(controller).__name__))  # a callable object has none
 
 
@@ -57,29 +66,84 @@ def import_controller(controller: Controller) -> Callable[..., Any]:
     place, _, name = (controller, "", "") if controller.endswith(".py") else controller.rpartition(":")
     if place.endswith(".py") and not Path(place).expanduser().is_file():
         raise ConfigError(f"controller: there is no file {place}")
+    if not place:
+        raise ConfigError(f"controller: only the program that began the run has {name}")
     module = factories.import_env_module(place, controller)
     with suppress(AttributeError):
-        target: object = functools.reduce(getattr, name.split("."), module)
-        if callable(target):
+        target: Any = functools.reduce(getattr, name.split("."), module)
+        if is_controller(target) and not isinstance(target, str):
             return target
     own = [key for key, value in vars(module).items() if callable(value) and inspect.getmodule(value) is module]
     hint = " or ".join(f"{place}:{key}" for key in nearest(name, own, cutoff=0.0))
     raise ConfigError(f"controller: {place} has no function or class {name!r}." + f" Did you mean {hint}?" * bool(hint))
 
 
+def is_copyable(controller: Controller) -> bool:
+    """Tell whether parallel episodes can each have their own instance of a controller."""
+    try:
+        if not (isinstance(controller, str) or _is_factory(controller)):
+            copy_controller(controller)
+    except Exception:  # such as a lock, a socket or the handle of a solver
+        return False
+    return True
+
+
+def _is_factory(controller: object) -> bool:
+    return inspect.isclass(controller.func if isinstance(controller, functools.partial) else controller)
+
+
+def make_episode_controller(controller: Any) -> Callable[..., Any]:  # any object with `act` will do
+    """Construct or copy a controller, call its `reset` if it has one, and return what computes its actions.
+
+    An object that cannot be copied is reset and used itself; `is_copyable` tells whether that is so.
+
+    Raises:
+        ConfigError: its constructor or its `reset` raises, or it has no method for actions.
+    """
+    name = name_controller(controller)
+    if _is_factory(controller):
+        try:
+            instance = controller()
+        except Exception as error:
+            raise ConfigError(f"controller: {name}() {_describe_error(error)}") from error
+        owners = [instance]
+    else:
+        try:
+            instance, owners = copy_controller(controller)
+        except Exception:
+            instance = controller
+            owners = list_owners(controller)
+    if not callable(instance) and not hasattr(instance, "act"):
+        raise ConfigError(f"controller: the class {name} needs a method __call__(self, obs) or act")
+    for owner in owners:
+        _reset_owner(owner, name)
+    function: Callable[..., Any] = instance if callable(instance) else instance.act
+    return function
+
+
+def _reset_owner(owner: Any, name: str) -> None:
+    """Call `reset()`, unless it starts an environment's episode or needs arguments."""
+    if not callable(getattr(owner, "reset", None)) or is_environment(owner):
+        return
+    try:
+        inspect.signature(owner.reset).bind()
+    except TypeError:
+        return
+    except ValueError:  # a compiled method may have no signature
+        pass
+    try:
+        owner.reset()
+    except Exception as error:
+        raise ConfigError(f"controller: the reset of {name} {_describe_error(error)}") from error
+
+
 class ControlledEpisode:
     """Asks a controller for the actions of one episode, and checks them."""
 
     def __init__(self, controller: Callable[..., Any], decoder: Actions) -> None:
-        self.name, self.decoder, self.function = name_controller(controller), decoder, controller
-        if inspect.isclass(controller):
-            try:
-                instance = controller()
-            except Exception as error:
-                raise ConfigError(f"controller: {self.name}() {_describe_error(error)}") from error
-            if not callable(instance) and not hasattr(instance, "act"):
-                raise ConfigError(f"controller: the class {self.name} needs a method __call__(self, obs) or act")
-            self.function = instance if callable(instance) else instance.act
+        self.name = name_controller(controller)
+        self.decoder = decoder
+        self.function = make_episode_controller(controller)
         self.takes_mask = False
         with suppress(ValueError, TypeError):  # a built-in function may have no signature
             self.takes_mask = "action_mask" in inspect.signature(self.function).parameters

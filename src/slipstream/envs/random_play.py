@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
-from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Any
 from zlib import crc32
@@ -137,7 +136,8 @@ def list_wrappers(env: object) -> tuple[type, ...]:
     return tuple(map(type, list_layers(env.envs[0] if hasattr(env, "envs") else getattr(env, "env", None))))
 
 
-def _list_features(described: Description) -> list[Feature]:
+def list_features(described: Description) -> list[Feature]:
+    """List the Boxes of a single agent's observations that are not images, as yet without statistics."""
     boxes, at = [], 0
     for path, leaf in list_leaf_paths(described.observation_space) if described.team is None else ():
         if described.images_apart and fits_cnn(leaf):
@@ -188,7 +188,7 @@ def play(
     played, rows = RandomPlay.from_environment(env), list[tuple[Any, ...]]()
     d = played.description
     small, grid = is_small(d), _locate_grid(d)
-    played.features = _list_features(played.description)
+    played.features = list_features(played.description)
     played.first_steps = first_steps = RecordedSteps(env)
     obs, mask = env.reset()
     origin = np.zeros(env.encoder.floats if played.features else 0)
@@ -266,13 +266,12 @@ def measure_step_cost(env: Environment, act: Callable[[Array, Array | None], Arr
 
 
 def record_trajectory(env: Environment, steps: int) -> bytes:
-    """Return the observations and rewards of random actions that are the same in every call; closes `env`."""
+    """Reset a batch, and return the observations and rewards of random actions that are the same in every call."""
     rng = np.random.default_rng(0)
-    with closing(env):
-        obs, mask = env.reset()
-        seen = [obs.tobytes()]
-        for _ in range(steps):
-            step = env.step(sample_random_actions(env.head, env.agents, rng, mask))
-            mask = step.mask
-            seen += [step.obs.tobytes(), step.reward.tobytes()]
+    obs, mask = env.reset()
+    seen = [obs.tobytes()]
+    for _ in range(steps):
+        step = env.step(sample_random_actions(env.head, env.agents, rng, mask))
+        mask = step.mask
+        seen += [step.obs.tobytes(), step.reward.tobytes()]
     return b"".join(seen)

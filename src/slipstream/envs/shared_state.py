@@ -8,10 +8,8 @@ changes of the observation has a known rate of false alarms.
 from __future__ import annotations
 
 import math
-import random
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from statistics import NormalDist
 from typing import cast
@@ -21,6 +19,7 @@ import numpy as np
 from slipstream.envs.core.sync_vector import Kept
 from slipstream.envs.recorded_steps import RecordedSteps
 from slipstream.envs.remote import Local, Remote
+from slipstream.envs.seeding import get_global_generators
 from slipstream.rollout import Array, Environment
 
 MIN_COMPARED_STEPS, MAX_COMPARED_STEPS, COMPARISON_SECONDS = 4, 24, 0.2
@@ -62,29 +61,6 @@ class Player:
 
 
 Neighbour = Local[Player] | Remote[Player]
-
-
-@dataclass(frozen=True)
-class Seeding:
-    """Whether a seed determines an episode.
-
-    Attributes:
-        repeats: the same seed and actions gave the same trajectory.
-        global_generator: the environment uses `random` or `numpy.random`, which all environments of a process share.
-    """
-
-    repeats: bool
-    global_generator: bool
-
-
-def check_seeding(record_episode: Callable[[], bytes]) -> Seeding:
-    """Compare two trajectories of the same seed."""
-    before = _get_global_generators()
-    return Seeding(record_episode() == record_episode(), before != _get_global_generators())
-
-
-def _get_global_generators() -> object:
-    return random.getstate(), repr(np.random.get_state())  # noqa: NPY002
 
 
 class Repetition:
@@ -130,14 +106,14 @@ def find_shared_state(
     deadline = time.monotonic() + seconds
     step_seconds = max(step_seconds, 1e-6)
     steps = _count_compared_steps(step_seconds)
-    generators = _get_global_generators()
+    generators = get_global_generators()
     alone = _record_trajectory(player, None, steps)
     for confirmed in range(CONFIRMATIONS):
         if seems_unseeded and not confirmed and _record_trajectory(player, None, steps) != alone:
             break
         if _record_trajectory(player, other, steps) == alone:
             return ""
-        if generators != _get_global_generators() or _record_trajectory(player, None, steps) != alone:
+        if generators != get_global_generators() or _record_trajectory(player, None, steps) != alone:
             break
         if time.monotonic() > deadline:  # one environment is the safe choice
             return SHARED

@@ -10,6 +10,7 @@ import json
 import os
 import re
 import shutil
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -320,6 +321,18 @@ def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
         return Loaded(path)
     loaded = load_newest(path)
     return read_policy(path / "checkpoints" / CLONE) if read_verdict(loaded).get("delivers_clone") else loaded
+
+
+def pack_returns(returns: Iterable[float]) -> str:
+    """Write the recent returns of training as one line of a checkpoint's state."""
+    return " ".join(f"{value:.7g}" for value in returns)
+
+
+def unpack_returns(state: Json) -> list[float]:
+    """Read the recent returns of training; an older checkpoint has only those of `target_window`."""
+    if "recent_returns" in state:
+        return [float(value) for value in state["recent_returns"].split()]
+    return list(state.get("returns", ()))
 
 
 def read_verdict(loaded: Loaded | SavedPolicy) -> Json:

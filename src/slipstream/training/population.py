@@ -33,7 +33,7 @@ from slipstream.system.files import replace_path
 from slipstream.training.assembly.environment import assign_env_indices
 from slipstream.training.assembly.user_objects import write_user_objects
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.evaluation.judge import Allowance
+from slipstream.training.evaluation.fresh_episodes import VerdictLimits
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.trials.runner import TrialRunner
@@ -153,7 +153,7 @@ class Population:
                 self._write()
         self._write()
         result = dataclasses.replace(self._build_result(ranked[0]), given=self.objects)
-        return add_verdict(result, Allowance(allot_seconds(result)), self.show)
+        return add_verdict(result, VerdictLimits(allot_seconds(result)), self.show)
 
     def _save_all(self) -> None:
         for config in self.directory.glob("*/**/config.yaml"):

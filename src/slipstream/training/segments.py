@@ -23,7 +23,7 @@ from slipstream.store import checkpoint
 from slipstream.training.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
-from slipstream.training.evaluation.judge import Allowance
+from slipstream.training.evaluation.fresh_episodes import VerdictLimits
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session.conclusion import add_verdict, allot_seconds
 from slipstream.training.session.context import Context
@@ -102,8 +102,8 @@ class Segments:
         result, limit = self.run(), self.session.context.run.limits.max_seconds or math.inf
         end = self.begun + limit + max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * limit) - START_SECONDS
         seconds = min(allot_seconds(result), end - time.monotonic())
-        allowance = Allowance(seconds, "the run was asked to stop" if self.callbacks.progress.ending else "")
-        return add_verdict(result, allowance, self.show, facts.returns if facts else ())
+        limits = VerdictLimits(seconds, "the run was asked to stop" if self.callbacks.progress.ending else "")
+        return add_verdict(result, limits, self.show, facts.returns if facts else ())
 
 
 def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:

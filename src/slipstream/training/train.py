@@ -35,7 +35,7 @@ from slipstream.training.processes.launcher import Launcher, reclaim
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session import requeue
 from slipstream.training.session.conclusion import TIME_FRACTION
-from slipstream.training.session.planning import describe_machine, find_access, make_plan, make_request
+from slipstream.training.session.planning import describe_machine, find_access, make_plan, make_request, name_opponent
 from slipstream.training.session.precision import decide_precision
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory
@@ -110,9 +110,13 @@ def train(
             changes = {
                 name: value for name, value in request.stated.items() if name not in ("time_budget", "init", *KWARGS)
             }
-            return finish(reopen(run, env, torso, changes, Segments(show, launcher, called)), notify)
-        done = requeue.get_finished_result(Path(run), changes, objects, request.env if env or request.base else None)
-        return done or finish(reopen(run, env, torso, changes, Segments(show, launcher, called)), notify)
+        elif done := requeue.get_finished_result(
+            Path(run), changes, objects, request.env if env or request.base else None
+        ):
+            return done
+        if objects.against.value is not None:  # its name may not find it
+            changes["against"] = objects.against.value
+        return finish(reopen(run, env, torso, changes, Segments(show, launcher, called)), notify)
     return finish(
         begin(
             env, run, torso, settings, show=show, options=options, launcher=launcher, callbacks=called, preset=preset
@@ -259,8 +263,12 @@ def reopen(
             f"{directory} is one policy or checkpoint, not a run; {run_of_it}"
             f"`slipstream train ENV --init {quote_shell_word(directory)}` starts a new run from it"
         )
+    given = UserObjects()
+    if "against" in settings:
+        settings["against"] = name_opponent(settings["against"], given)
     if (ledger := read_unfinished(directory)) is not None:
-        return Pending(_reopen_budget(directory, ledger, load_user_objects(run, env, torso), settings, segments))
+        objects = replace(load_user_objects(run, env, torso), against=given.against)
+        return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
     if not (directory / "population.json").exists():
         checkpoint.load_newest(directory)  # else there is nothing to continue from, whatever the options
     old = load_config(directory / "config.yaml")
@@ -273,6 +281,8 @@ def reopen(
         settings.setdefault("exclusive", False)
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
     objects = load_user_objects(run, env, torso, once)
+    if "against" in settings:
+        objects.against = given.against
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         size = objects.env.env.num_envs if isinstance(objects.env.env, VectorEnv) else 1
         settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}

@@ -19,6 +19,7 @@ from slipstream.store.named_numbers import INFO, list_names
 from slipstream.store.parameters import Store
 from slipstream.watch.budget import sum_phase_seconds
 
+RECENT_EPISODES = 2_000  # in which a verdict looks for catastrophes; they show one of 1 in 500 in 98 % of runs
 MEANS = {
     "loss": Counter.LOSS,
     "gradient_norm": Counter.GRADIENT_NORM,
@@ -55,6 +56,7 @@ class Episodes:
     window: int
     returns: deque[float] = field(default_factory=deque)
     lengths: deque[int] = field(default_factory=deque)
+    recent: deque[float] = field(default_factory=lambda: deque(maxlen=RECENT_EPISODES))  # returns
     count: int = 0
     lost: int = 0  # overwritten in a ring before this process looked
     heads: NDArray[np.int64] | None = None
@@ -99,6 +101,7 @@ class Episodes:
                     (float(total), int(length), int(steps), int(worker), _to_optional_bool(success), info)
                 )
             self.returns.append(total)
+            self.recent.append(total)
             self.lengths.append(int(length))
             self.new_returns.append(total)
             self.new_of.setdefault(int(worker), []).append(total)

@@ -51,14 +51,22 @@ class EndsEarly:
         )
 
 
+def is_far_below(lower: Sequence[float], higher: Sequence[float]) -> bool:
+    """Tell whether one series of returns is below another by many standard errors, and by much of their size."""
+    if min(len(lower), len(higher)) < 5:
+        return False
+    low = fmean(lower)
+    high = fmean(higher)
+    error = math.sqrt(max(pvariance(lower), pvariance(higher)) * (1 / len(lower) + 1 / len(higher)))
+    return high - low > max(MIN_GAP_ERRORS * error, MIN_GAP_FRACTION * max(abs(low), abs(high)))
+
+
 def explain_evaluation_gap(deterministic: Sequence[float], sampled: Sequence[float], loops: int) -> str | None:
     """The warning if evaluated returns are far below those of training; `loops` episodes were stuck."""
-    if min(len(deterministic), len(sampled)) < 5:
+    if not is_far_below(deterministic, sampled):
         return None
-    now, then = fmean(deterministic), fmean(sampled)
-    error = math.sqrt(max(map(pvariance, (deterministic, sampled))) * (1 / len(deterministic) + 1 / len(sampled)))
-    if not then - now > max(MIN_GAP_ERRORS * error, MIN_GAP_FRACTION * max(abs(now), abs(then))):
-        return None
+    now = fmean(deterministic)
+    then = fmean(sampled)
     stuck = f"; it was stuck in a loop in {loops} of {len(deterministic)} episodes" if loops else ""
     return (
         f"the deterministic policy returns {format_figure(now)}, far below the {format_figure(then)} "

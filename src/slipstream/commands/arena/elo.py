@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 from slipstream.config.values import Json
 from slipstream.rollout import Array
+from slipstream.watch.intervals import find_central_interval
 
 SCALE = 400 / np.log(10)
 PRIOR_DRAWS = 1.0  # virtual draws for each pair of players
@@ -47,7 +48,7 @@ def rate_players(pairs: NDArray[np.int64], anchor: int | None = None, seed: int 
         seed: of the resamples.
     """
     best = fit_ratings(*_tabulate_pairs(pairs), anchor)
-    low, high = np.quantile(fit_ratings(*_tabulate_pairs(_resample(pairs, seed)), anchor), [0.025, 0.975], axis=0)
+    low, high = find_central_interval(fit_ratings(*_tabulate_pairs(_resample(pairs, seed)), anchor))
     return [Rating(float(b), float(min(a, b)), float(max(b, c))) for a, b, c in zip(low, best, high, strict=True)]
 
 

@@ -27,7 +27,7 @@ def describe_machine() -> Json:
         match = re.search(r"^model name\s*:\s*(.+)$", Path("/proc/cpuinfo").read_text(encoding="utf-8"), re.MULTILINE)
         cpu = match.group(1) if match else cpu
     versions = {"slipstream": __version__, "python": platform.python_version()}
-    for package in ("torch", "gymnasium", "numpy", "scipy"):
+    for package in ("torch", "gymnasium", "numpy"):
         with suppress(PackageNotFoundError):
             versions[package] = version(package)
     return {"cpu": cpu, "cores": count_usable_cores(), "system": platform.platform(), "versions": versions}

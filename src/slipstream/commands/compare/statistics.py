@@ -2,7 +2,7 @@
 
 Statistics are those of Agarwal et al. 2021 (arXiv 2108.13264, "Deep RL at the edge of the statistical precipice"):
 the interquartile mean and its stratified-bootstrap 95 % interval. The strata are the tasks; a comparison has one
-environment, so the seeds of a cell are resampled within that cell. SciPy computes both.
+environment, so the seeds of a cell are resampled within that cell.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ from numpy.typing import NDArray
 
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.watch.intervals import bootstrap_iqm
+from slipstream.watch.iqm import compute_iqm
 
 Array = NDArray[np.float64]
 UNREACHED_COST = 1e30  # stands for a target that was not reached: large, yet finite, so that quantiles can interpolate
-RESAMPLES = 2000
 PHASES = ("collect", "gradient", "pull", "wait", "apply")
 MOVED = {"": "", "_down": "down", "_up": "up", "_trajectories": "trajectories"}  # what is moved: its short title
 TO_TARGET = {"steps": "environment steps", "seconds": "wall seconds", "updates": "updates"}
@@ -46,11 +47,10 @@ def require() -> None:
     """Check the dependencies before hours of runs.
 
     Raises:
-        ConfigError: SciPy or matplotlib is not installed.
+        ConfigError: matplotlib is not installed.
     """
-    lacking = [p for p in ("scipy", "matplotlib") if importlib.util.find_spec(p) is None]
-    if lacking:
-        raise ConfigError(f"compare: needs {' and '.join(lacking)}: pip install 'slipstream-rl[compare]'")
+    if importlib.util.find_spec("matplotlib") is None:
+        raise ConfigError("compare: needs matplotlib: pip install 'slipstream-rl[compare]'")
 
 
 @dataclass(frozen=True)
@@ -124,29 +124,9 @@ class Statistic:
     open_high: bool = False
 
 
-def compute_iqm(x: object, axis: int = -1) -> Any:
-    """Interquartile mean along an axis: the mean without the lowest and the highest quarter."""
-    from scipy import stats
-
-    return stats.trim_mean(x, 0.25, axis=axis)
-
-
 def bootstrap_interval(x: Array) -> tuple[Any, Any] | None:
     """95 % percentile-bootstrap interval of the IQM over axis 0 of `x` `[runs, ...]`; None for a single run."""
-    from scipy import stats
-
-    if len(x) < 2:
-        return None
-    resampled = stats.bootstrap(
-        (x,),
-        compute_iqm,
-        n_resamples=RESAMPLES,
-        vectorized=True,
-        axis=0,
-        method="percentile",
-        rng=np.random.default_rng(0),
-    ).confidence_interval
-    return resampled.low, resampled.high
+    return bootstrap_iqm(x) if len(x) > 1 else None
 
 
 def summarize_runs(values: Sequence[float], censored: Sequence[bool] = ()) -> Statistic | None:
@@ -195,4 +175,4 @@ def compute_iqm_curve(runs: Sequence[Measured], against: str, points: int = 100)
         return None
     grid = np.linspace(max(k[against][0] for k in known), max(k[against][-1] for k in known), points)
     returns = np.array([np.interp(grid, k[against], k["return"]) for k in known])
-    return grid, compute_iqm(returns, axis=0), bootstrap_interval(returns)
+    return grid, compute_iqm(returns), bootstrap_interval(returns)

@@ -19,6 +19,8 @@ from slipstream.errors import RunFailed
 from slipstream.nets import distributions
 from slipstream.rollout import Array
 from slipstream.training.assembly.architecture import is_value_based
+from slipstream.training.evaluation.episodes import ENDLESS, EpisodeLoop, Observer, play_episodes
+from slipstream.training.evaluation.players import PolicyPlayer
 from slipstream.training.trained.policy import Policy, open_environments
 
 COPIES = 4
@@ -35,31 +37,41 @@ class Experience:
     present: Array  # [T, B], False where an agent is absent
 
 
+class _Recorder(Observer):
+    """Keeps each batch of observations."""
+
+    def __init__(self) -> None:
+        self.obs: list[Array] = []
+        self.masks: list[Array | None] = []
+        self.starts: list[Array] = []
+        self.present: list[Array] = []
+
+    def see_state(self, loop: EpisodeLoop) -> None:
+        """See `Observer.see_state`."""
+        if not self.obs:  # so that the copies start their episodes at different steps
+            loop.limits -= np.arange(loop.env.copies) * (MAX_EPISODE_STEPS // loop.env.copies)
+        self.obs.append(loop.obs.copy())
+        self.masks.append(loop.mask)
+        self.starts.append(loop.starts.copy())
+        is_team = isinstance(loop.env, Agents)
+        self.present.append(loop.env.present.flatten() if is_team else np.ones(len(loop.obs), bool))
+
+
 def collect_experience(policy: Policy, objects: UserObjects, steps: int) -> Experience:
     """Collect at least `steps` observations with sampled actions, across resets."""
-    rows = open_environments(policy, policy.run, objects, COPIES)
-    seen, masks, starts, present = [], [], [], []
-    copies = rows.copies * rows.agents
-    begins, length = np.ones(copies, bool), np.arange(copies) // rows.agents * (MAX_EPISODE_STEPS // rows.copies)
-    with closing(rows):
-        policy.reset()
-        obs, mask = rows.reset()
-        for _ in range(max(-(-steps // copies), MAX_EPISODE_STEPS + 2 if rows.agents > 1 else 0)):
-            seen.append(obs.copy())
-            masks.append(mask)
-            starts.append(begins)
-            present.append(rows.present.reshape(-1).copy() if isinstance(rows, Agents) else np.ones(copies, bool))
-            step = rows.step(policy.choose(obs, False, mask))
-            obs, mask, begins = step.obs, step.mask, step.starts.copy()
-            length = np.where(begins, 0, length + 1)
-            for b in range(copies):
-                if begins[b]:
-                    policy.reset(b)
-                elif length[b] == MAX_EPISODE_STEPS:
-                    rows.replace(b)
-    known = next((m for m in masks if m is not None), None)  # the first one need not come with the reset
-    allowed = None if known is None else np.stack([np.ones_like(known) if m is None else m for m in masks])
-    return Experience(np.stack(seen), allowed, np.stack(starts), np.stack(present))
+    recorder = _Recorder()
+    with closing(open_environments(policy, policy.run, objects, COPIES)) as env:
+        length = math.ceil(steps / (env.copies * env.agents))
+        if env.agents > 1:
+            length = max(length, MAX_EPISODE_STEPS + 2)
+        player = PolicyPlayer(policy, deterministic=False)
+        quota = np.full(env.copies, ENDLESS)
+        list(play_episodes(player, env, quota, MAX_EPISODE_STEPS, [recorder], lambda: len(recorder.obs) >= length))
+    known = next((mask for mask in recorder.masks if mask is not None), None)  # the reset need not have one
+    allowed = None
+    if known is not None:
+        allowed = np.stack([np.ones_like(known) if mask is None else mask for mask in recorder.masks])
+    return Experience(np.stack(recorder.obs), allowed, np.stack(recorder.starts), np.stack(recorder.present))
 
 
 def select_agent_columns(e: Experience, subject: Subject, agents: int) -> Experience:

@@ -18,7 +18,8 @@ from slipstream.config.values import Json
 from slipstream.errors import SlipstreamError
 from slipstream.training.evaluation.traces import PLOT_FILE
 from slipstream.watch.budget import WHAT, budget
-from slipstream.watch.iqm import bootstrap, compute_iqm
+from slipstream.watch.intervals import bootstrap_iqm
+from slipstream.watch.iqm import compute_iqm
 
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]
@@ -162,7 +163,7 @@ def compute_iqm_band(curves: Sequence[tuple[Array, Array]]) -> tuple[Array, Arra
     """Grid, IQM over runs, and its 95 % interval (low, high); a run that has ended keeps its last value."""
     grid = np.linspace(max(x[0] for x, _ in curves), max(x[-1] for x, _ in curves), BAND_POINTS)
     values = np.array([np.interp(grid, x, y) for x, y in curves])
-    return grid, compute_iqm(values), *bootstrap(values, RESAMPLES)
+    return grid, compute_iqm(values), *bootstrap_iqm(values, RESAMPLES)
 
 
 # -- charts ------------------------------------------------------------------------------------------

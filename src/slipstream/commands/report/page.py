@@ -21,7 +21,7 @@ from slipstream.commands.report.family import draw_family_tree
 from slipstream.commands.report.run_files import RunFiles, group_runs, list_commands
 from slipstream.config.source_files import hide_folders
 from slipstream.config.values import Json
-from slipstream.training.evaluation.intervals import Comparison
+from slipstream.training.evaluation.comparison import Comparison
 
 HERE = Path(__file__).parent
 VIDEO_BYTES = 1_500_000  # a larger video is named, not embedded
@@ -269,7 +269,16 @@ def _list_attempts(left: RunFiles) -> str:
 def _show_evaluation_details(evaluation: Json) -> str:
     """Show a single run's paired comparison, and the extremes of `info` on both sides."""
     against, sides = evaluation.get("against"), {"": evaluation.get("info_ranges", {})}
-    text = f"<p>The policy is {e(str(Comparison(**against)))}.</p>" if against else ""
+    text = "".join(f"<p>Warning: {e(line)}.</p>" for line in str(evaluation.get("warning", "")).splitlines())
+    if against:
+        text += f"<p>The policy is {e(str(Comparison(**against)))}.</p>"
+    differences = [
+        [name, *(format_number(row[key]) for key in ("mean", "other_mean", "difference", "low", "high"))]
+        for name, row in evaluation.get("against_infos", {}).items()
+    ]
+    if against and differences:
+        head = ["info, mean of an episode", "policy", against["name"], "difference", "95 % from", "to"]
+        text += render_table(head, differences, "Differences in info")
     sides |= {f", of {against['name']}": evaluation["against_info_ranges"]} if against else {}
     rows = [
         [f"{name}{side}", *(format_number(ranges[name][key]) for key in ("min", "mean", "max"))]

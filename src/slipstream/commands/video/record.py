@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -22,11 +22,19 @@ from slipstream.envs.board_games.rows import Boards
 from slipstream.envs.core.sync_vector import Copies
 from slipstream.envs.multi_agent.rows import Agents
 from slipstream.errors import ConfigError, Interrupted, RunFailed
-from slipstream.rollout import Array
 from slipstream.system.desktop import has_display
+from slipstream.training.evaluation.episodes import (
+    EpisodeLoop,
+    Observer,
+    list_completed,
+    play_episodes,
+    require_completed,
+)
+from slipstream.training.evaluation.estimate import describe_seed
+from slipstream.training.evaluation.players import PolicyPlayer
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trained.loading import load
-from slipstream.training.trained.policy import Policy, get_artifact_path
+from slipstream.training.trained.policy import get_artifact_path
 
 
 @dataclass(frozen=True)
@@ -38,6 +46,7 @@ class Video:
         seeds: what the environment was reset with, for each episode.
         cut: episodes that did not end within the limit of steps and count as they stood.
         frames: one for the beginning of each episode and one for each step.
+        failures: further episodes, in which the environment has raised; the video shows them too.
     """
 
     file: str | None
@@ -51,6 +60,7 @@ class Video:
     frames: int
     fps: float
     deterministic: bool
+    failures: int = 0
 
     def to_dict(self) -> Json:
         """Return the fields as a JSON-compatible dict."""
@@ -107,34 +117,39 @@ def record_video(
     rows, asked = render.build(policy, "human" if live else "rgb_array", sequence)
     file = None if live else Path(out) if out else get_artifact_path(Path(run), policy, "videos", ".mp4")
     fps = fps or float(asked or 30)
-    drawn = rows if isinstance(rows, Boards) else rows.envs[0]
-    play = _Play(policy, rows, deterministic, max_steps)
-    if file is None:
-        with closing(rows), catch_stop_signals(_exit_on_second_signal) as stopped:
-            play.episodes(episodes, _check_shown, stopped)
-    else:
-        fps = min(fps, encoder.FASTEST_GIF) if file.suffix.lower() == ".gif" else fps
-        with (
-            closing(rows),
-            catch_stop_signals(_exit_on_second_signal) as stopped,
-            encoder.open_video(file, fps) as strip,
-        ):
-            play.episodes(episodes, lambda: strip.add(render.to_rgb_frame(drawn, policy.run.env)), stopped)
+    player = PolicyPlayer(policy, deterministic)
+    with ExitStack() as cleanup:
+        cleanup.callback(rows.close)
+        stopped = cleanup.enter_context(catch_stop_signals(_exit_on_second_signal))
+        camera = _Camera(_check_shown)
+        if file is not None:
+            fps = min(fps, encoder.FASTEST_GIF) if file.suffix.lower() == ".gif" else fps
+            strip = cleanup.enter_context(encoder.open_video(file, fps))
+            camera = _Camera(lambda: strip.add(render.to_rgb_frame(_get_rendered(rows), policy.run.env)))
+        with _explain_window_errors(policy.run.env):
+            played = list(play_episodes(player, rows, np.array([episodes]), max_steps, [camera], lambda: bool(stopped)))
     if stopped:
-        kept = f"; {file} has the {play.frames:,} frames until then" if file and play.frames else ""
+        kept = f"; {file} has the {camera.frames:,} frames until then" if file and camera.frames else ""
         raise Interrupted.by(stopped[0], kept)
+    require_completed(played, f"the video {file}" if file else "the policy")
+    completed = list_completed(played)
+    errors = [episode.error + describe_seed(episode.seed) for episode in played if episode.error]
+    if errors:
+        text = f"the environment failed in {len(errors)} of {episodes} episodes, first with {errors[0]}"
+        print(f"warning: {text}", file=sys.stderr)
     return Video(
         file=str(file) if file else None,
         checkpoint=policy.checkpoint.name,
         steps=policy.steps,
-        episodes=episodes,
-        returns=play.returns,
-        lengths=play.lengths,
-        seeds=play.seeds,
-        cut=play.cut,
-        frames=play.frames,
+        episodes=len(completed),
+        returns=[episode.total for episode in completed],
+        lengths=[episode.length for episode in completed],
+        seeds=[episode.seed for episode in completed if episode.seed is not None],
+        cut=sum(episode.cut for episode in completed),
+        frames=camera.frames,
         fps=fps,
         deterministic=deterministic,
+        failures=len(errors),
     )
 
 
@@ -157,55 +172,36 @@ def _check_shown() -> None:
         raise ConfigError(f"live: no window can be opened on the display {os.environ.get('DISPLAY')!r}")
 
 
-class _Play:
-    """Episodes of a policy on one copy, and the result of them."""
+class _Camera(Observer):
+    """Shows every state that the episodes pass through."""
 
-    def __init__(self, policy: Policy, rows: Copies | Agents | Boards, deterministic: bool, limit: int) -> None:
-        self.policy, self.rows, self.deterministic, self.limit = policy, rows, deterministic, limit
-        self.returns: list[float] = []
-        self.lengths: list[int] = []
-        self.seeds: list[int] = []
-        self.cut = self.frames = 0
+    def __init__(self, show: Callable[[], None]) -> None:
+        self.show = show
+        self.frames = 0
 
-    def episodes(self, count: int, show: Callable[[], None], stopped: list[str]) -> None:
-        """Play until `count` episodes have ended or a signal came; every state they pass through is shown."""
-        total, length = 0.0, 0
-        self.policy.reset()
-        obs, mask = self._begin()
-        while not stopped:
-            show()
-            self.frames += 1
-            if len(self.returns) == count:
-                return
-            side = float(self.rows.side[0]) if isinstance(self.rows, Boards) else 1.0  # the return is player 0's
-            step = self.rows.step(self.policy.choose(obs, self.deterministic, mask))
-            obs, mask = step.obs, step.mask
-            for b in np.flatnonzero(step.starts):
-                self.policy.reset(int(b))
-            if not step.valid.any():  # in this step the copy was reset
-                total, length = 0.0, 0
-                continue
-            total, length = total + side * float(step.reward.sum()), length + 1
-            ended = bool(self.rows.ended[0])
-            if ended or length >= self.limit:
-                together = self.rows.get_open_returns(0)[0][0] if isinstance(self.rows, Agents) else total
-                self.returns.append(together)
-                self.lengths.append(length)
-                self.seeds += [] if isinstance(self.rows, Boards) else [self.rows.seeds[0]]
-                self.cut += not ended
-                self.rows.replace(0)
+    def see_state(self, loop: EpisodeLoop) -> None:
+        """See `Observer.see_state`."""
+        self.show()
+        self.frames += 1
 
-    def _begin(self) -> tuple[Array, Array | None]:
-        name = self.policy.run.env
-        try:
-            return self.rows.reset()
-        except RunFailed as e:  # where a window is opened by the first reset
-            cause = e.__cause__
-            if isinstance(cause, gymnasium.error.DependencyNotInstalled):
-                raise render.make_render_error(name, cause) from None
-            if type(cause).__module__.startswith("pygame"):
-                raise ConfigError(f"live: {name} cannot open its window: {cause}") from None
-            raise
+
+def _get_rendered(rows: Copies | Agents | Boards) -> object:
+    """Return the object that renders; an environment that has raised is replaced by another."""
+    return rows if isinstance(rows, Boards) else rows.envs[0]
+
+
+@contextmanager
+def _explain_window_errors(name: str) -> Iterator[None]:
+    """Name the cause where the first reset cannot open its window."""
+    try:
+        yield
+    except RunFailed as error:
+        cause = error.__cause__
+        if isinstance(cause, gymnasium.error.DependencyNotInstalled):
+            raise render.make_render_error(name, cause) from None
+        if type(cause).__module__.startswith("pygame"):
+            raise ConfigError(f"live: {name} cannot open its window: {cause}") from None
+        raise
 
 
 def _exit_on_second_signal(signals: list[str]) -> None:

@@ -11,7 +11,7 @@ from slipstream.envs import gym, registry
 from slipstream.envs.description import describe
 from slipstream.errors import ConfigError
 from slipstream.rollout import Array
-from slipstream.training.assembly.environment import adapt_spaces, build_request
+from slipstream.training.assembly.environment import adapt_spaces, build_request, choose_env_indices
 from slipstream.training.trained.policy import Policy, check_spaces
 
 
@@ -21,7 +21,8 @@ def build(policy: Policy, mode: str, seeds: np.random.SeedSequence) -> registry.
     Raises:
         ConfigError: it does not render so, or what renders is another environment than the policy's.
     """
-    rows, fps = registry.render(build_request(policy.run, policy.objects, 1, seeds), mode)
+    asked = build_request(policy.run, policy.objects, 1, seeds)
+    rows, fps = registry.render(choose_env_indices(asked, policy.run, policy.objects, 0), mode)
     adapt_spaces(policy.run, rows)
     if not policy.description.fits(describe(rows)):
         rows.close()

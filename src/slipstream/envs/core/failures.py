@@ -29,11 +29,19 @@ class Failures:
 
     Attributes:
         steps: that have succeeded; the batch counts them.
+        listener: gets the copy, the seed and the error of each failed episode. It accounts for them, so only an
+            environment that cannot be recreated and reset reaches the limit.
     """
 
     def __init__(self) -> None:
         self.steps = self.steps_before = self.in_a_row = 0
         self.recent, self.when = 0.0, time.monotonic()
+        self.listener: Callable[[int, int, Exception], None] | None = None
+
+    def forget(self) -> None:
+        """Forgive the failures so far, as the environment has recovered."""
+        self.recent = 0.0
+        self.steps_before = self.steps - 1  # its reset counts as work
 
     def absorb_failure(self, error: Exception, limit: int) -> bool:
         """Count a failure; if it is within the limit, wait as long as a simulator may need to restart.

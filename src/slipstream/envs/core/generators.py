@@ -39,8 +39,13 @@ def seed_copies(seeds: np.random.SeedSequence, envs: Iterable[object]) -> None:
     _reseed([layer for env in envs for layer in list_layers(env)], _make_seed_source(seeds, 1))
 
 
+def list_generators(roots: list[object]) -> list[np.random.Generator | np.random.RandomState | random.Random]:
+    """List the random generators among some objects and their attributes, each once."""
+    return list({id(each): each for root in roots for each in _find_generators(root, MAX_DEPTH, set())}.values())
+
+
 def _reseed(roots: list[object], source: np.random.Generator) -> None:
-    for generator in {id(each): each for root in roots for each in _find_generators(root, MAX_DEPTH, set())}.values():
+    for generator in list_generators(roots):
         seed = int(source.integers(2**32)) ^ int(generator.random() * 2**32)  # the user's own seed still counts
         if isinstance(generator, np.random.Generator):
             generator.bit_generator.state = type(generator.bit_generator)(seed).state

@@ -194,6 +194,7 @@ class FirstOfBatch:
         self.replace, self.save, self.restore, self.close = batch.replace, batch.save, batch.restore, batch.close
         self.mask: Array | None = None
         self.infos = batch.infos
+        self.recent = batch.recent
 
     @property
     def encoder(self) -> Observations:

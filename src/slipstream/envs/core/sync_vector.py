@@ -112,6 +112,7 @@ def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
     where = f"copy {b}, episode step {step}"
     rows.restarts += 1
     borrowed = instances.BORROWED in getattr(instances.unwrap_environment(rows.envs[b]), "__dict__", ())
+    was_in_episode = rows.envs[b] is not None  # else its constructor has raised
     close(rows.envs[b])
     KEPT.close()
     rows.envs[b] = None
@@ -120,11 +121,15 @@ def replace_failed_environment(rows: Kept, b: int, error: Exception) -> None:
         text = f"environment failed {rows.restarts} times; last in {where}:\n{trace}{OTHER_THREAD if moved else ''}"
         raise RunFailed(text) from error
     rows.failures.append(f"{where}, environment recreated: {trace}")
+    if rows.recent.listener is not None and was_in_episode:
+        rows.recent.listener(b, rows.seeds[b], error)
     try:
         rows.envs[b] = open_envs.make_for_row(rows.build, b)
         rows._begin(b)
     except Exception as e:
         replace_failed_environment(rows, b, e)
+    if rows.recent.listener is not None:
+        rows.recent.forget()
 
 
 def get_open_episodes(rows: Kept) -> Saved | None:

@@ -46,6 +46,7 @@ class Traffic(Agents):
         features: `[agents, features]`, what each observes: a view into the rows.
         there: how many agents there have been in the episode.
         figures: `Simulation.summarize_episode` of the episode that ended last.
+        next_seed: SUMO's seed of the next episode, in the place of a random one.
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class Traffic(Agents):
         self.baselines = kind.baselines
         self.tuned: dict[str, Callable[[int], None]] = {}
         self.figures: dict[str, float] = {}
+        self.next_seed: int | None = None
         kind.join(self)
 
     def _open(self, c: int) -> None:
@@ -96,11 +98,19 @@ class Traffic(Agents):
         if len(self.histories[c]) <= MAX_REEXECUTED_STEPS:
             self.histories[c].append(raw.copy())
 
+    def _begin(self, c: int) -> None:
+        if self.next_seed is None:
+            super()._begin(c)
+            return
+        self.seeds[c] = self.next_seed
+        self.histories[c] = []
+        self.next_seed = None
+        self._open(c)
+
     def begin(self, seed: int) -> tuple[Array, Array | None]:
         """As `reset`, with SUMO's seed given."""
-        self.seeds[0], self.histories[0] = seed, []
-        self._open(0)
-        return self._copy_rows()
+        self.next_seed = seed
+        return self.reset()
 
     def baseline(self, name: str, seed: int) -> dict[str, float]:
         """Play an episode under one of the `baselines`, and summarize it. The next step begins a new episode.

@@ -25,6 +25,7 @@ SEPARATOR = "\0"  # between the cells of a column, which is kept as one text to 
 SUMMARIES = {"total", "totals", "grand total", "subtotal", "sum", "mean", "average"}
 TRUE, FALSE = ("true", "yes", "y", "t", "wahr", "vrai"), ("false", "no", "n", "f", "falsch", "faux")
 WORDS = dict.fromkeys(TRUE, "1") | dict.fromkeys(FALSE, "0")
+NUMBER = re.compile(r"""[-+\u2212\[\]='"\s.,]*(\d[-+\d\s.,'\u2019eE\]"]*|nan|inf)""", re.IGNORECASE)
 # A mark that cannot separate thousands: it has other than three digits after it, or a zero or four digits before it.
 DECIMAL = r"[{0}](?!\d\d\d(?![\deE]))\d|(?<![\d.,])0?[{0}]\d|\d{{4}}[{0}]\d|[{1}]\d{{3}}[{0}]\d"
 
@@ -40,7 +41,10 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
     text = _decode_text(file.read_bytes())
     delimiter, titles, header = _find_header(text, expected)
     places = expected.locate(header)
-    rows, chunks, lines = _read_rows(text, delimiter, titles, header, set(places.values())), [], list[int]()
+    rows = _read_rows(text, delimiter, titles, header, set(places.values()))
+    rows = _skip_units(rows, [index for name, index in places.items() if name not in expected.texts])
+    chunks = []
+    lines: list[int] = []
     while chunk := list(itertools.islice(rows, CHUNK_ROWS)):
         lines += [line for line, _ in chunk]
         chunks.append([SEPARATOR.join([row[index] for _, row in chunk]) for index in places.values()])
@@ -114,6 +118,24 @@ def _read_rows(
             yield titles + reader.line_num, row
     except csv.Error as error:
         raise ConfigError(f"line {titles + reader.line_num:,} is not valid CSV ({error})") from None
+
+
+def _skip_units(rows: Iterator[tuple[int, list[str]]], numeric: list[int]) -> Iterator[tuple[int, list[str]]]:
+    """Leave out a row of units directly below the header."""
+    first = list(itertools.islice(rows, 1))
+    if first and are_units([first[0][1][index] for index in numeric]):
+        return rows
+    return itertools.chain(first, rows)
+
+
+def are_units(cells: list[str]) -> bool:
+    """Tell whether the cells of numeric columns hold units, such as `m/s`, `[K]`, `-` or `1`, instead of values."""
+    filled = [cell.strip() for cell in cells if cell.strip()]
+    texts = [cell for cell in filled if not NUMBER.fullmatch(cell)]
+    ones = [cell for cell in filled if cell in ("1", "[1]")]
+    if len(texts) + len(ones) < len(filled) or len(ones) >= len(texts):
+        return False
+    return not all(text.casefold() in WORDS for text in texts)
 
 
 def _find_decimal_mark(cells: dict[str, str]) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import numpy as np
 
 from slipstream.errors import ConfigError
 from slipstream.experience.logs.column_names import ExpectedColumns
+from slipstream.experience.logs.csv_file import are_units
 from slipstream.rollout import Array
 
 FILE = "DataFrame"
@@ -26,6 +28,10 @@ def store_data_frame(frame: Any) -> Path:  # pandas is optional, and has no type
     """Write the columns and the named index levels to a file that lasts as long as this program."""
     frame = frame.dropna(how="all")
     frame = frame.reset_index([name for name in frame.index.names if name is not None and name not in frame.columns])
+    if frame.columns.nlevels == 2:  # names, and units below them
+        frame = frame.set_axis(frame.columns.get_level_values(0), axis=1)
+    if len(frame) > 1 and _begins_with_units(frame):
+        frame = frame.iloc[1:]
     columns = []
     for _, column in frame.items():  # noqa: PERF102 - a DataFrame's values are its rows
         try:
@@ -37,6 +43,16 @@ def store_data_frame(frame: Any) -> Path:  # pandas is optional, and has no type
     with (file := Path(room.name) / FILE).open("wb") as stream:
         np.savez(stream, *columns, names=np.array([str(name) for name in frame.columns], str))
     return file
+
+
+def _begins_with_units(frame: Any) -> bool:
+    """Tell whether the first row has units in the columns whose other rows are numbers."""
+    cells = []
+    for index in np.flatnonzero(frame.iloc[0].notna()):
+        with suppress(ValueError, TypeError):
+            frame.iloc[1:, index].to_numpy(np.float64, na_value=np.nan)
+            cells.append(str(frame.iloc[0, index]))
+    return are_units(cells)
 
 
 def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array], Array]:

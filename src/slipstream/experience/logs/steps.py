@@ -12,7 +12,7 @@ from gymnasium import spaces
 from slipstream.envs.columns import join_columns, name_columns
 from slipstream.envs.core.spaces import Actions, Observations, find_bounded_components, is_text, list_leaves
 from slipstream.errors import ConfigError, explain_read_errors, format_one_line
-from slipstream.experience.logs import csv_file, data_frames
+from slipstream.experience.logs import array_file, csv_file, data_frames
 from slipstream.experience.logs.column_names import ExpectedColumns
 from slipstream.rollout import Array
 
@@ -41,7 +41,9 @@ class LoggedSteps:
 
 
 def is_table(name: str) -> bool:
-    """Tell whether a path names a CSV file or a stored DataFrame."""
+    """Tell whether a path names a file with one row for each step: CSV, a stored DataFrame, or arrays."""
+    if name.lower().endswith(".npz"):
+        return array_file.has_rows_of_steps(Path(name))
     return name.lower().endswith(SUFFIXES) or Path(name).name == data_frames.FILE
 
 
@@ -66,7 +68,11 @@ def _read_steps(file: Path, encoder: Observations, decoder: Actions, rewards: bo
     kinds = (is_text(leaf) for leaf in list_leaves(encoder.space) for _ in range(math.prod(leaf.shape or ())))
     texts = ("episode", *(name for name, text in zip(observations, kinds, strict=True) if text))
     expected = ExpectedColumns((*observations, *actions, *["reward"] * rewards), ("episode", "step", *FLAGS), texts)
-    read, unit = (data_frames.read_columns, "row") if file.name == data_frames.FILE else (csv_file.read_columns, "line")
+    read, unit = csv_file.read_columns, "line"
+    if file.name == data_frames.FILE:
+        read, unit = data_frames.read_columns, "row"
+    elif file.suffix.lower() == ".npz":
+        read, unit = array_file.read_columns, "row"
     columns, lines = read(file, expected)
     for name in [name for name in columns if name not in texts]:
         columns[name] = np.nan_to_num(columns[name]) if name in FLAGS else columns[name]

@@ -67,20 +67,19 @@ class Episodes:
             raise ConfigError(f"save: cannot write {file}: {e.strerror}") from None
 
 
-def keep(source: str, directory: Path, encoder: Observations, decoder: Actions) -> None:
-    """Copy a run's demonstrations into its directory, unless it has them already.
+def keep(arrays: dict[str, Array], directory: Path) -> None:
+    """Write what `load` has returned into a run's directory."""
+    episodes = Episodes()
+    episodes.done = {name: [arrays[name]] for name in FIELDS}
+    episodes.save(directory / FILE)
+
+
+def load(source: str, encoder: Observations, decoder: Actions) -> dict[str, Array]:
+    """Return the `FIELDS` of a table, an .npz file or a Minari dataset.
 
     Raises:
         ConfigError: there are none, or they are of another environment.
     """
-    if not (directory / FILE).exists():
-        arrays, episodes = load(source, encoder, decoder), Episodes()
-        episodes.done = {name: [arrays[name]] for name in FIELDS}
-        episodes.save(directory / FILE)
-
-
-def load(source: str, encoder: Observations, decoder: Actions) -> dict[str, Array]:
-    """Return the `FIELDS` of a table, an .npz file or a Minari dataset; raises as `keep`."""
     if Path(source).is_dir():
         raise ConfigError(
             f"{FIELD}: {source} is a directory; `slipstream eval {source} --save FILE.npz` writes episodes of a run"

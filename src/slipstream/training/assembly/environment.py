@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,6 +12,7 @@ from gymnasium import spaces
 
 from slipstream.config import arguments
 from slipstream.config.contracts import Critics
+from slipstream.config.files import load_config
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
@@ -99,6 +100,8 @@ def make_environment(
         raise ConfigError(
             f"copies: {run.copies}: a worker has one simulation of {family.name}; more --workers simulate more"
         )
+    if not training:
+        asked = choose_env_indices(asked, run, objects, first)
     made: Environment = objects.opened or registry.make(asked)
     if run.revised_adapters and isinstance(asked.env, instances.Instance) and not asked.env.borrowed:
         generators.seed_copies(sequence, list_single_environments(made))
@@ -147,6 +150,37 @@ def assign_env_indices(run: Run) -> dict[str, int]:
     evaluation = learners + run.processes.hub_kinds.count("learner")
     video = evaluation + (min(EVALUATION_COPIES, run.evaluate_episodes) if run.evaluate_every else 0)
     return {"learners": learners, "evaluation": evaluation, "video": video, "end": video + bool(run.watch.video_every)}
+
+
+def find_spare_index(run: Run, directory: Path) -> int:
+    """Return the first `env_index` that neither a run nor the other runs in its directory have used."""
+    runs = [run]
+    for file in directory.glob("attempts/*/config.yaml"):
+        with suppress(ConfigError):
+            runs.append(load_config(file))
+    with suppress(ConfigError):
+        runs.append(load_config(directory / "config.yaml"))  # that of a population
+    return max(assign_env_indices(each)["end"] * each.population for each in runs)
+
+
+def choose_env_indices(asked: registry.Request, run: Run, objects: UserObjects, first: int) -> registry.Request:
+    """Give an evaluation the spare `env_index`, so that it overwrites no file that training has named by its own.
+
+    An index may also name one of a few simulators. So an environment that waits keeps training's indices, and so does
+    one that cannot be made and reset with the highest spare one.
+    """
+    if not objects.spare_index or run.waits or asked.exclusive or not registry.takes_index(asked.env):
+        return asked
+    spare = replace(asked, first_index=objects.spare_index + first)
+    last = spare.first_index + asked.copies - 1
+    try:
+        with closing(
+            registry.make(replace(asked, first_index=last, copies=1, failures=0, seeds=np.random.SeedSequence(0)))
+        ) as env:
+            env.reset()
+    except Exception:  # the user's code may refuse an index in any way
+        return asked
+    return spare
 
 
 def adapt_spaces(run: Run, env: Any) -> None:

@@ -44,6 +44,7 @@ from slipstream.envs.turn_based.rows import Turns, count_players
 from slipstream.envs.wrappers.hierarchy import Levels
 from slipstream.errors import ConfigError, explain_read_errors, format_one_line
 from slipstream.experience import inference_client
+from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.buffer import count_buffer_bytes as memory_size
 from slipstream.experience.replay_buffer.buffer import describe
@@ -51,6 +52,7 @@ from slipstream.experience.rollout_queue import count_slot_bytes
 from slipstream.nets.kernels.definitions import find_edited_update_path
 from slipstream.nets.kernels.library import Library
 from slipstream.rollout import Environment
+from slipstream.store import checkpoint
 from slipstream.store.layout import Layout
 from slipstream.store.optimizer import get_state_layout
 from slipstream.training.assembly import compute_path, low_level_policy
@@ -109,6 +111,8 @@ def _build_layout(
         warnings += list_space_changes(before, description.describe(env)) if before is not None else []
         if directory is not None and not (directory / source.FILE).exists():
             trained.write(directory / source.FILE)
+    if run.teacher == "log" and directory is not None and not checkpoint.list_checkpoints(directory):
+        warnings += check_observations(checkpoint.read_part(directory / source.EXAMPLES_FILE)[1]["obs"], env, "init")
     if run.hierarchy.lower:
         level = low_level_policy.read(run, directory)
         low_level_policy.copy_into_weights(level, places, weights, run.hierarchy.lower)
@@ -165,8 +169,10 @@ def _build_layout(
     if run.has_replay:
         if run.replay.demonstrations:
             check_demonstrations(run, env)
-            if directory is not None:
-                demonstrations.keep(run.replay.demonstrations, directory, described.encoder, described.decoder)
+            if directory is not None and not (directory / demonstrations.FILE).exists():
+                arrays = demonstrations.load(run.replay.demonstrations, described.encoder, described.decoder)
+                parts["ignored"] += check_observations(arrays["obs"], env, demonstrations.FIELD)
+                demonstrations.keep(arrays, directory)
         row, stack = describe_buffer_row(run, env, policy)
         rows = run.replay_rows // env.agents
         if rows < run.least_rows:

@@ -164,6 +164,7 @@ def load_user_objects(
         env or known.env, torso or known.torso, registrations.list_user_registrations(), dict(known.arguments)
     )
     made.controller = known.controller
+    made.against = known.against
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):

@@ -20,10 +20,12 @@ from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.envs.description import Description, describe
 from slipstream.envs.remote import Local, Remote
 from slipstream.errors import ConfigError
+from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import is_table, read_steps
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.rollout import Array
 from slipstream.training.assembly.environment import make_environment, seed_worker
+from slipstream.training.evaluation.episodes import ENDLESS, EpisodeLoop, list_returns
 from slipstream.training.evaluation.players import ControllerPlayer
 
 if TYPE_CHECKING:
@@ -47,7 +49,10 @@ def read_logged_actions(run: Run, env: Description) -> tuple[Array, Array, Array
         log = read_steps(Path(run.init), env.encoder, env.decoder, "init", rewards=False)
         obs, action, starts = log.obs, log.action, np.roll(log.ends, 1)
     else:
-        arrays = demonstrations.load(run.init, env.encoder, env.decoder)
+        try:
+            arrays = demonstrations.load(run.init, env.encoder, env.decoder)
+        except ConfigError as error:
+            raise ConfigError(str(error).replace(demonstrations.FIELD, "init", 1)) from None
         ends = np.cumsum(arrays["length"].astype(int))
         obs, action = np.delete(arrays["obs"], ends + np.arange(len(ends)), 0), arrays["action"]
         starts = np.isin(np.arange(len(obs)), [0, *ends])
@@ -69,33 +74,31 @@ class LabelledEnvironment:
 
     def __init__(self, run: Run, objects: UserObjects, index: int) -> None:
         seed_worker(run, objects, sequence := derive_seeds(run, Role.CLONING, 2, index))
-        self.env, self.total = make_environment(run, objects, 1, sequence, training=True, first=index), 0.0
+        self.env = make_environment(run, objects, 1, sequence, training=True, first=index)
         try:
             self.controller = ControllerPlayer(get_controller(run, objects), self.env, np.random.default_rng(sequence))
         except ConfigError:
             self.close()
             raise
+        self.loop = EpisodeLoop(self.controller, self.env, np.array([ENDLESS]), ENDLESS)
 
     def begin(self) -> tuple[Description, LabelledState]:
         """Reset it."""
-        return describe(self.env), self._label_state(*self.env.reset(), True, None)
+        self.loop.begin()
+        return describe(self.env), self._label_state(None)
 
     def advance(self, action: Array | None) -> LabelledState:
         """Execute a raw action, or else the controller's."""
         if action is not None:
             self.controller.values.set_next_action(0, None)
-        step, total = self.env.step(self.label if action is None else action), None
-        self.total += float(step.reward[0])
-        if (step.terminated[0] or step.truncated[0]) and (step.lost is None or not step.lost[0]):
-            step, total = step if step.starts[0] else self.env.step(self.label), self.total
-        return self._label_state(step.obs, step.mask, bool(step.starts[0]), total)
+        returns = list_returns(self.loop.advance(self.label if action is None else action))
+        if not self.loop.begun[0]:
+            self.loop.advance(self.label)
+        return self._label_state(returns[0] if returns else None)
 
-    def _label_state(self, obs: Array, mask: Array | None, starts: bool, total: float | None) -> LabelledState:
-        if starts:
-            self.controller.reset()
-            self.total = 0.0
-        self.label: Array = self.controller.choose(obs, mask, np.ones(1, bool))
-        return LabelledState(obs, mask, self.label, starts, total)
+    def _label_state(self, total: float | None) -> LabelledState:
+        self.label: Array = self.loop.choose()
+        return LabelledState(self.loop.obs, self.loop.mask, self.label, bool(self.loop.starts[0]), total)
 
     def close(self) -> None:
         """Close the environment."""
@@ -111,7 +114,8 @@ def clone_teacher(run: Run, objects: UserObjects) -> Generator[dict[str, bytes],
     if run.teacher == "log":
         with closing(make_environment(run, objects, 1, derive_seeds(run, Role.CLONING, 2), training=True)) as env:
             described = describe(env)
-        obs, action, starts = read_logged_actions(run, described)
+            obs, action, starts = read_logged_actions(run, described)
+            check_observations(obs, env, "init")
         examples = Examples(obs, np.ones((len(obs), described.head.choices), bool), starts, action)
         yield Clone(run, objects, described).finish(examples, {})
         return

@@ -10,7 +10,7 @@ from gymnasium import spaces
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.columns import flatten_value
-from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller
+from slipstream.envs.controllers import ControlledEpisode, Controller, import_controller, is_copyable, name_controller
 from slipstream.envs.description import Description, describe
 from slipstream.envs.own_values import OwnValues
 from slipstream.envs.random_play import sample_random_actions
@@ -18,6 +18,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets import distributions
 from slipstream.rollout import Array, Environment
 from slipstream.store.checkpoint import SavedPolicy
+from slipstream.training.trained.loading import load
 from slipstream.training.trained.policy import Policy, check_spaces
 
 RANDOM_PLAY = "random play"
@@ -65,8 +66,12 @@ class StoredPolicy:
     saved: SavedPolicy
     deterministic: bool
 
+    def make_policy(self) -> Policy:
+        """Build the policy in this process."""
+        return Policy(self.run, self.objects, self.saved)
+
     def __call__(self, env: Environment, rng: np.random.Generator) -> Player:
-        policy = Policy(self.run, self.objects, self.saved)
+        policy = self.make_policy()
         policy.rng = rng
         check_spaces(policy, env)
         return PolicyPlayer(policy, self.deterministic)
@@ -118,10 +123,14 @@ class ControllerPlayer(Player):
 
     def __init__(self, controller: Controller, env: Environment, rng: np.random.Generator) -> None:
         super().__init__(env, rng)
-        described = describe(env)
-        if described.team is not None or described.two_players:
-            raise ConfigError("controller: needs a single-agent environment; games have `slipstream arena`")
-        self.controller, self.decoder, self.values = import_controller(controller), described.decoder, OwnValues(env)
+        self.decoder = _describe_single_agent(env, "controller").decoder
+        self.controller = import_controller(controller)
+        if env.copies > 1 and not is_copyable(self.controller):
+            raise ConfigError(
+                f"controller: {name_controller(controller)} cannot be copied for each of {env.copies} parallel "
+                "episodes; give its class, or a partial of its class"
+            )
+        self.values = OwnValues(env)
         self.episodes: dict[int, ControlledEpisode] = {}
 
     def reset(self, row: int | None = None) -> None:
@@ -138,3 +147,39 @@ class ControllerPlayer(Player):
             action, raw[row] = self.episodes[row].act(self.values.get_observation(row, obs), allowed)
             self.values.set_next_action(row, action)
         return raw
+
+
+class ForeignPolicyPlayer(Player):
+    """The policy of another run, which may encode observations and actions in another way than the batch does."""
+
+    def __init__(self, source: StoredPolicy | str, env: Environment, rng: np.random.Generator) -> None:
+        """`source` has the weights, or is the path of a run or of a policy file."""
+        super().__init__(env, rng)
+        described = _describe_single_agent(env, "against")
+        self.decoder = described.decoder
+        self.policy = load(source) if isinstance(source, str) else source.make_policy()
+        self.deterministic = self.policy.deterministic if isinstance(source, str) else source.deterministic
+        self.policy.rng = rng
+        own = self.policy.description
+        if (own.observation_space, own.action_space) != (described.observation_space, described.action_space):
+            raise ConfigError(f"against: the environment has {described}, but the policy was trained with {own}")
+        self.values = OwnValues(env)
+
+    def reset(self, row: int | None = None) -> None:
+        """See `Player.reset`."""
+        self.policy.reset(row)
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        """See `Player.choose`."""
+        own = self.policy.description
+        encoded = np.zeros((len(obs), *own.shape), own.dtype)
+        for row in np.flatnonzero(acting).tolist():
+            encoded[row] = own.encoder.encode(self.values.get_observation(row, obs))
+        return self.decoder.encode(own.decoder.decode(self.policy.choose(encoded, self.deterministic, mask)))
+
+
+def _describe_single_agent(env: Environment, option: str) -> Description:
+    described = describe(env)
+    if described.team is not None or described.two_players:
+        raise ConfigError(f"{option}: needs a single-agent environment; games have `slipstream arena`")
+    return described

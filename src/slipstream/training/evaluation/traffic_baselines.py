@@ -10,9 +10,9 @@ import numpy as np
 
 from slipstream.config.run import Hierarchy, Run, UserObjects
 from slipstream.errors import ConfigError
-from slipstream.training.evaluation.contestants import Contestant, Schedule
-from slipstream.training.evaluation.episodes import PlayedEpisode
+from slipstream.training.evaluation.episodes import ENDLESS, PlayedEpisode, play_episodes, require_completed
 from slipstream.training.evaluation.players import PolicyPlayer
+from slipstream.training.evaluation.streams import PlayerSetup, Schedule
 from slipstream.training.trained.loading import make_untrained_policy
 from slipstream.training.trained.policy import Policy, open_environments
 
@@ -26,14 +26,14 @@ COLUMNS = {  # heading and format
 }
 
 
-def play_with_baselines(side: Contestant, schedule: Schedule) -> tuple[list[PlayedEpisode], dict[str, Figures]]:
+def play_with_baselines(side: PlayerSetup, schedule: Schedule) -> tuple[list[PlayedEpisode], dict[str, Figures]]:
     """Play a policy's episodes, and return them with the figures of every controller on the same traffic."""
     assert isinstance(side.player, PolicyPlayer)
     played, simulated = [], []
     with closing(side.open_environment(1, outputs=schedule.outputs)) as env:
         for episode in side.play_batch(env, schedule):
             played.append(episode)
-            if not episode.cut:
+            if not (episode.cut or episode.error):
                 simulated.append((vars(env)["seeds"][0], vars(env)["figures"]))
     return played, compare(side.player.policy, side.run, side.objects, simulated, side.player.deterministic)
 
@@ -57,11 +57,9 @@ def compare(
 
 
 def _run_episode(policy: Policy, rows: Any, seed: int, deterministic: bool) -> Figures:
-    policy.reset()
-    obs, mask = rows.begin(seed)
-    while not rows.ended[0]:
-        step = rows.step(policy.choose(obs, deterministic, mask))
-        obs, mask, policy.starts = step.obs, step.mask, step.starts
+    rows.next_seed = seed
+    episodes = play_episodes(PolicyPlayer(policy, deterministic), rows, np.ones(1, int), ENDLESS)
+    require_completed(list(episodes), "the untrained policy")
     return dict(rows.figures)
 
 

@@ -12,28 +12,42 @@ import numpy as np
 
 Trend = Literal["improving", "level", "falling", "unknown"]
 MIN_EPISODES = 5  # in each quarter
-MIN_CHANGE = 0.03  # of the whole range of the return
+MIN_STANDARD_ERRORS = 3.0  # more than the usual 2, as the episodes of one policy version are not independent
+ROUNDING = 1e-6  # of a return
 
 
-def find_trend(directory: Path, deviation: float) -> Trend:
-    """Compare the last quarter of the steps with the quarter before; `deviation` is that of an episode's return."""
-    intervals, counted = [], 0
+def find_trend(directory: Path, deviation: float) -> tuple[Trend, tuple[float, ...]]:
+    """Compare the last quarter of the steps with the quarter before, and return the mean return of both too.
+
+    `deviation` is that of an episode's return.
+    """
+    intervals = _read_intervals(directory)
+    if not intervals:
+        return "unknown", ()
+    steps, returns, episodes = np.array(intervals).T
+    middles = (steps + np.append(0, steps[:-1])) / 2 / max(1, steps[-1])
+    earlier = episodes * ((middles > 0.5) & (middles <= 0.75))
+    last = episodes * (middles > 0.75)
+    if min(earlier.sum(), last.sum()) < MIN_EPISODES:
+        return "unknown", ()
+    before = float(np.average(returns, weights=earlier))
+    after = float(np.average(returns, weights=last))
+    error = deviation * math.sqrt(1 / earlier.sum() + 1 / last.sum())
+    if abs(after - before) <= max(MIN_STANDARD_ERRORS * error, ROUNDING * abs(after)):
+        return "level", (before, after)
+    return "improving" if after > before else "falling", (before, after)
+
+
+def _read_intervals(directory: Path) -> list[tuple[int, float, int]]:
+    """Read the steps, the mean return and the number of episodes of each interval of the metrics."""
+    intervals = []
+    counted = 0
     with suppress(OSError), (directory / "metrics.jsonl").open("rb") as lines:
         for line in lines:
             with suppress(ValueError, LookupError, TypeError):  # a line without an episode, or one that is cut off
                 metrics = json.loads(line)
-                new = max(0, metrics["episodes"] - counted)
-                intervals.append((metrics["steps"], float(metrics["return_interval"]), new))
+                mean = float(metrics["return_interval"])
+                if math.isfinite(mean):
+                    intervals.append((metrics["steps"], mean, max(0, metrics["episodes"] - counted)))
                 counted = metrics["episodes"]
-    if not intervals:
-        return "unknown"
-    steps, returns, episodes = np.array(intervals).T
-    middles = (steps + np.append(0, steps[:-1])) / 2 / max(1, steps[-1])
-    earlier, last = episodes * ((middles > 0.5) & (middles <= 0.75)), episodes * (middles > 0.75)
-    if min(earlier.sum(), last.sum()) < MIN_EPISODES:
-        return "unknown"
-    change = np.average(returns, weights=last) - np.average(returns, weights=earlier)
-    noise = 2 * deviation * math.sqrt(1 / earlier.sum() + 1 / last.sum())
-    if not abs(change) > max(noise, MIN_CHANGE * np.ptp(returns), 1e-6 * np.abs(returns).max()):
-        return "level"
-    return "improving" if change > 0 else "falling"
+    return intervals

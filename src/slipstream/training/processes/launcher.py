@@ -38,7 +38,7 @@ from slipstream.system.resources import list_allowed_cores, list_limits
 from slipstream.training.processes.jobs import execute_job, leave_error
 
 NEEDS_TORCH = signals.INTERRUPT
-JOB_MODULES = ("slipstream.training.evaluation.survey",)  # of higher layers, whose jobs must start quickly
+JOB_MODULES = ("slipstream.training.evaluation.rounds",)  # of higher layers, whose jobs must start quickly
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
 
 

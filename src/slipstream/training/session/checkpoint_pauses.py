@@ -138,6 +138,7 @@ class Checkpointing:
             "weights_checksum": compute_checksum(slot.weights),
             "episodes": episodes.count,
             "returns": list(episodes.returns),
+            "recent_returns": checkpoint.pack_returns(episodes.recent),
             "lengths": list(episodes.lengths),
             "solved_at": episodes.solved_at,
         }

@@ -7,36 +7,44 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from slipstream.config.files import write_file
+from slipstream.config.files import load_config, write_file
 from slipstream.errors import Interrupted
-from slipstream.store.checkpoint import CLONE
-from slipstream.training.evaluation.judge import Allowance, Judge
+from slipstream.training.evaluation.finished_run import FinishedRun
+from slipstream.training.evaluation.fresh_episodes import VerdictLimits
+from slipstream.training.evaluation.judge import pass_verdict
 from slipstream.training.session.result import Result
 from slipstream.training.session.stop_signals import catch_stop_signals
 
 TIME_FRACTION = 0.1
-SHORT_RUN_SECONDS, MIN_JUDGED_STEPS = 1.0, 10_000  # a tenth of a run of a few seconds would measure nothing
+SHORT_RUN_SECONDS = 1.0  # a tenth of a run of a few seconds would measure nothing
+MIN_JUDGED_STEPS = 10_000  # a shorter run is a trial of the set-up
+RULE_SECONDS = 3.0  # a good rule is close to the policy, so that comparison needs more episodes
 ANNOUNCED_SECONDS = 3.0
 
 
 def allot_seconds(result: Result) -> float:
     """Return the time that a run's verdict may take."""
-    cloned = (result.directory / "checkpoints" / CLONE).exists()  # which has taken seconds, too
-    judged = cloned or round(result.steps_per_second * result.seconds) >= MIN_JUDGED_STEPS
-    return max(TIME_FRACTION * result.seconds, SHORT_RUN_SECONDS * judged)
+    run = load_config(result.directory / "config.yaml")
+    least = 0.0
+    if run.against or run.teacher == "controller":
+        least = RULE_SECONDS
+    elif run.teacher or round(result.steps_per_second * result.seconds) >= MIN_JUDGED_STEPS:
+        least = SHORT_RUN_SECONDS
+    return max(TIME_FRACTION * result.seconds, least)
 
 
-def add_verdict(result: Result, allowance: Allowance, show: str, random_returns: Sequence[float] = ()) -> Result:
+def add_verdict(result: Result, limits: VerdictLimits, show: str, random_returns: Sequence[float] = ()) -> Result:
     """Judge a finished run, and return its result with the verdict.
 
     Raises:
         Interrupted: a signal has cut the evaluation short; the verdict has the episodes until then.
     """
-    judge, shown = Judge(result.directory, result.given, result.summary, random_returns), show in ("auto", "plain")
-    if shown and allowance.seconds > ANNOUNCED_SECONDS and not (allowance.refusal or judge.find_refusal()):
-        print(f"evaluating the policy, for at most {allowance.seconds:.0f} s", flush=True)
+    finished = FinishedRun(result.directory, result.given, result.summary, random_returns)
+    shown = show in ("auto", "plain")
+    if shown and limits.seconds > ANNOUNCED_SECONDS and not (limits.refusal or finished.find_refusal()):
+        print(f"evaluating the policy, for at most {limits.seconds:.0f} s", flush=True)
     with catch_stop_signals() as signals:
-        verdict = judge.pass_verdict(replace(allowance, should_stop=lambda: bool(signals)))
+        verdict = pass_verdict(finished, replace(limits, should_stop=lambda: bool(signals)))
     summary = result.summary | {"verdict": verdict.to_dict()}
     with suppress(OSError):
         write_file(result.directory / "summary.json", json.dumps(summary, indent=1).encode())

@@ -17,6 +17,7 @@ from slipstream.store import checkpoint
 from slipstream.store.checkpoint import SavedPolicy
 from slipstream.system.processes import lower_priority
 from slipstream.training.assembly.environment import assign_env_indices, seed_worker
+from slipstream.training.evaluation.estimate import Rate, fails_more_often
 from slipstream.training.evaluation.evaluate import compare_with_training, measure
 from slipstream.training.evaluation.result import Evaluation
 from slipstream.training.processes.process_pool import Ended
@@ -37,6 +38,16 @@ def evaluate(run: Run, objects: UserObjects, policy: Path, into: Path) -> None:
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 1))
     evaluation = measure(Policy(run, objects, checkpoint.read_policy(policy)), options, run.evaluate_episodes)
     checkpoint.write_file(into, json.dumps(evaluation.to_dict()).encode())
+
+
+def _is_better(result: Json, best: Json) -> bool:
+    """Compare two evaluations by their failures first, as their means are of the other episodes."""
+    if best.get("failures"):  # one that an earlier version has stored has none
+        own = Rate(**result["failures"])
+        other = Rate(**best["failures"])
+        if fails_more_often(own, other) or fails_more_often(other, own):
+            return own.fraction < other.fraction
+    return bool(result["mean"] > best["mean"])
 
 
 class PeriodicEvaluation(Service):
@@ -131,12 +142,14 @@ class PeriodicEvaluation(Service):
         if result["success_rate"] is not None:
             self.pending[-1]["evaluation_success_rate"] = result["success_rate"]
         best = context.best_evaluation
-        if best is None or result["mean"] > best["mean"]:
+        if best is None or _is_better(result, best):
             context.best_evaluation, self.worse, note = result, 0, "the best so far"
             self._keep(policy, result)
         else:
             self.worse, note = self.worse + 1, f"best: {format_figure(best['mean'])}"
         figures = f"{format_figure(result['mean'])} over {result['episodes']} episodes"
+        if result["failures"]["count"]:
+            figures += f", and {result['failures']['count']} more failed, first with {result['first_error']}"
         context.view.say(f"evaluation at step {result['steps']:,}: {figures} ({note})")
         self._compare_with_training(result)
         return result
@@ -160,7 +173,8 @@ class PeriodicEvaluation(Service):
 
     def _stop_reason(self) -> str | None:
         run, best = self.context.run, self.context.best_evaluation
-        if best is not None and run.evaluate_target is not None and best["mean"] >= run.evaluate_target:
+        is_clean = best is not None and not best.get("first_error")
+        if best is not None and is_clean and run.evaluate_target is not None and best["mean"] >= run.evaluate_target:
             return f"an evaluation reached {format_figure(best['mean'])} (evaluate_target {run.evaluate_target:g})"
         if run.evaluate_patience and self.worse >= run.evaluate_patience:
             return f"{self.worse} evaluations were no better than that at step {best['steps'] if best else 0:,}"

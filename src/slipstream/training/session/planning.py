@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from gymnasium.vector import VectorEnv
 
@@ -16,21 +18,29 @@ from slipstream.config.machine import choose_device, count_usable_cores, measure
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
 from slipstream.config.resolver import draft_run, is_derived, resolve
-from slipstream.config.run import Run, UserObjects
+from slipstream.config.run import LocalValue, Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
-from slipstream.envs.controllers import import_controller, is_controller, make_name_absolute, name_controller
+from slipstream.envs.controllers import (
+    import_controller,
+    is_controller,
+    make_episode_controller,
+    make_name_absolute,
+    name_controller,
+)
 from slipstream.envs.core import instances, registrations
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.experience.logs.data_frames import is_data_frame, store_data_frame
 from slipstream.experience.logs.steps import is_table
 from slipstream.nets.kernels import library
+from slipstream.store import checkpoint, policy_file
 from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
 from slipstream.training.session.prepare import WORKER_MIB
+from slipstream.training.trained.policy import Policy
 
 Examine = Callable[[Run, UserObjects], Facts]
 
@@ -47,6 +57,8 @@ def make_request(
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.base.env_kwargs if request.base else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
+    if "against" in request.stated:
+        request = request.with_arguments({"against": name_opponent(request.stated["against"], objects)})
     return request if objects.env is None else replace(request, env=registry.get_env_name(objects.env)), objects
 
 
@@ -120,9 +132,9 @@ def _inherit_options(request: Request, objects: UserObjects) -> Json:
 
 def _name_init(init: object, objects: UserObjects) -> str:
     """Return the name by which any process finds what `init` was given; a controller is added to `objects`."""
-    if callable(init):
+    if not isinstance(init, str) and is_controller(init):
         objects.controller = init
-        return registrations.locate_definition(init)[0] or name_controller(init)
+        return _locate_controller(init)
     if isinstance(init, str) and is_controller(init):
         import_controller(init)
         return make_name_absolute(init)
@@ -132,6 +144,41 @@ def _name_init(init: object, objects: UserObjects) -> str:
             "of a policy"
         )
     return str(Path(init).expanduser().absolute())
+
+
+def name_opponent(against: object, objects: UserObjects) -> str:
+    """Check what `against` was given, and return its name in the configuration; an object is added to `objects`.
+
+    Raises:
+        ConfigError: it is no controller and no policy, or cannot be loaded.
+    """
+    if against is None or against == "":
+        return ""
+    if isinstance(against, Policy):
+        objects.against = LocalValue(against)
+        return str(against.checkpoint.absolute())
+    if isinstance(against, str) and is_controller(against):
+        make_episode_controller(import_controller(against))
+        return make_name_absolute(against)
+    if isinstance(against, str | os.PathLike):
+        path = Path(against).expanduser().absolute()
+        try:
+            policy_file.read(path) if policy_file.is_policy_file(path) else checkpoint.read_stored_policy(path)
+        except ConfigError as error:
+            raise ConfigError(f"against: {error}; give a run, a policy file, or a controller as FILE.py:NAME") from None
+        return str(path)
+    if not is_controller(against):
+        raise ConfigError(f"against: {abbreviate_value(against)} is not a controller, a run, a policy or a policy file")
+    make_episode_controller(against)
+    objects.against = LocalValue(against)
+    return _locate_controller(against)
+
+
+def _locate_controller(controller: Any) -> str:
+    """Return the import path of a function or class; an object and its methods have only a name."""
+    if inspect.isfunction(controller) or inspect.isclass(controller):
+        return registrations.locate_definition(controller)[0] or name_controller(controller)
+    return name_controller(controller)
 
 
 def _prepare_options(options: Json, objects: UserObjects) -> Json:

@@ -127,6 +127,7 @@ def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
     else:
         episodes.solved_at = state["solved_at"]
         episodes.returns.extend(state["returns"][-episodes.window :])
+        episodes.recent.extend(checkpoint.unpack_returns(state))
         episodes.lengths.extend(state["lengths"][-episodes.window :])
     if not quiet:
         context.view.say(f"resuming at step {state['steps']:,} from {loaded.path}")

@@ -20,15 +20,18 @@ from slipstream.config.plan import Plan
 from slipstream.config.portfolio import list_candidates, load_portfolio
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.time_limits import estimate_speed
+from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, TIME_TOLERANCE, estimate_speed
 from slipstream.config.values import Json
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, Interrupted, RunFailed, quote_shell_word
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
 from slipstream.training.callbacks import Callbacks
-from slipstream.training.evaluation.judge import MAX_EPISODE_STEPS, Allowance, Judge
-from slipstream.training.session.conclusion import add_verdict
+from slipstream.training.evaluation.estimate import Rate, fails_more_often
+from slipstream.training.evaluation.finished_run import FinishedRun
+from slipstream.training.evaluation.fresh_episodes import MAX_EPISODE_STEPS, VerdictLimits
+from slipstream.training.evaluation.judge import pass_verdict
+from slipstream.training.session.conclusion import TIME_FRACTION, add_verdict
 from slipstream.training.session.precision import decide_precision
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.time_budget.delivery import deliver, write_command
@@ -43,7 +46,8 @@ from slipstream.watch import terminal
 from slipstream.watch.digits import format_figure
 
 PORTFOLIO_FRACTION, MAX_ATTEMPT_FRACTION = 0.55, 0.25  # of the time
-MIN_VERDICT_FRACTION, MAX_VERDICT_FRACTION, VERDICT_EPISODES = 0.03, 0.08, 300
+MIN_VERDICT_FRACTION, MAX_VERDICT_FRACTION, VERDICT_EPISODES = 0.03, 0.08, 1_000
+VERDICT_START_SECONDS = 2.0  # for its workers to start and to stop
 ASSUMED_MARGIN = 0.25  # of a score from too few episodes for an interval
 VALIDATION_FRACTION = 0.08  # of an attempt's time
 MAX_OVERRUN = 1.4  # times an attempt's time, where it is slower than its pilot run
@@ -254,6 +258,8 @@ class TimeBudget:
             self._write_ledger()
             if not single:
                 score = "no episode" if attempt.score is None else format_figure(attempt.score)
+                if attempt.failed_episodes:
+                    score += f" ({attempt.failed_episodes} of {attempt.episodes} episodes failed)"
                 outcome = f"{score} in validation after {attempt.steps:,} steps{', the best so far' * is_best}"
                 self.view.say(f"attempt {attempt.number}, {attempt.name}: {outcome}")
 
@@ -328,14 +334,19 @@ class TimeBudget:
         return from_summary(summary, self.objects)
 
     def _validate(self, attempt: Attempt, result: Result, seconds: float) -> None:
-        allowance = Allowance(
+        limits = VerdictLimits(
             seconds + self.ledger.overhead / 2,
             validation=True,
             max_steps=self.ledger.max_steps,
             cores=1,
             should_stop=self.runner.stopping.is_set,
         )
-        verdict = Judge(result.directory, self.objects, result.summary).pass_verdict(allowance)
+        verdict = pass_verdict(FinishedRun(result.directory, self.objects, result.summary), limits)
+        if verdict.failures is not None:
+            attempt.failed_episodes = verdict.failures.count
+            attempt.episodes = verdict.failures.total
+        elif verdict.first_error:  # every episode has failed
+            return
         attempt.score, attempt.margin = (
             verdict.mean,
             ASSUMED_MARGIN * abs(verdict.mean or 0) if verdict.margin is None else verdict.margin,
@@ -348,6 +359,10 @@ class TimeBudget:
         best = self.ledger.attempts[self.ledger.best - 1]
         if attempt.score is None or best.score is None:
             return attempt.score is not None
+        if attempt.episodes and best.episodes:  # the scores are of the episodes that have not failed
+            own, other = (Rate.from_count(each.failed_episodes, each.episodes) for each in (attempt, best))
+            if fails_more_often(own, other) or fails_more_often(other, own):
+                return own.fraction < other.fraction
         if attempt.last:
             return attempt.score >= best.score - math.hypot(attempt.margin, best.margin) / 2
         return (attempt.score, best.number) > (best.score, attempt.number)
@@ -360,17 +375,26 @@ class TimeBudget:
         summary |= {"run": str(self.directory), "best_attempt": best.number, "command": command}
         summary["attempts"] = [vars(attempt) for attempt in ledger.attempts if attempt.done]
         self.view.say(f"\nattempt {best.number}, {best.name}, is delivered. This trains it again:\n  {command}")
-        seconds = min(0.1 * ledger.seconds, self.begun + ledger.seconds - time.monotonic() + 1.0)
+        seconds = self._allot_verdict_seconds()
         random_returns = self.plan.facts.returns if self.plan.facts else ()
         result = add_verdict(
             from_summary(summary, self.objects),
-            Allowance(seconds, parallel_runs=ledger.slots, episode_factor=10),
+            VerdictLimits(seconds, parallel_runs=ledger.slots, reserved=True),
             self.show,
             random_returns,
         )
         ledger.finished = True
         self._write_ledger()
         return result
+
+    def _allot_verdict_seconds(self) -> float:
+        """Training that has ended late takes its delay from the budget's tolerance, and not from the verdict."""
+        budget = self.ledger.seconds
+        end = self.begun + budget
+        left = end - time.monotonic()
+        tolerance = max(MIN_TOLERANCE_SECONDS, TIME_TOLERANCE * budget) - VERDICT_START_SECONDS
+        reserved = min(end - self.end_of_training, left + tolerance)
+        return min(TIME_FRACTION * budget, max(left + 1.0, reserved))
 
     def _poll(self) -> None:
         now = time.monotonic()

@@ -61,6 +61,7 @@ def write_command(plan: Plan, options: Json, attempt: Path, objects: UserObjects
             and not (objects.arguments or trained.teacher)
         )
     options.pop("time_budget", None)
+    options.pop("against", None)
     options = options if plain else {"config": str(attempt / "config.yaml")}
     if objects.env is not None or objects.torso is not None or objects.controller is not None:
         keywords = [f"{name}={value!r}" for name, value in nest_options(options).items()] + ["torso=..."] * bool(

@@ -30,6 +30,7 @@ class Attempt:
         last: it has all cores, and the rest of the time.
         score, margin: the mean return of its validation episodes, and half the width of its 95 % interval.
         failure: why it has no policy.
+        episodes, failed_episodes: all of its validation episodes, and those in which the environment has raised.
     """
 
     number: int
@@ -44,6 +45,8 @@ class Attempt:
     score: float | None = None
     margin: float = 0.0
     failure: str = ""
+    episodes: int = 0
+    failed_episodes: int = 0
 
 
 @dataclass

@@ -22,7 +22,7 @@ from slipstream.nets.pieces import lay_out_parameters
 from slipstream.store import checkpoint, policy_file
 from slipstream.store.run_lock import find_trainer
 from slipstream.training.assembly import store_contents
-from slipstream.training.assembly.environment import assign_env_indices
+from slipstream.training.assembly.environment import assign_env_indices, find_spare_index
 from slipstream.training.assembly.policy_contents import restore_run
 from slipstream.training.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.training.trained.policy import Policy
@@ -72,6 +72,8 @@ def load(
             objects,
             first_index=assign_env_indices(options)["video" if Path(run).name == checkpoint.VIDEO_POLICY else "end"],
         )
+    else:
+        objects.spare_index = find_spare_index(options, checkpoint.find_run_directory(Path(run)))
     return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
 
 
@@ -81,6 +83,8 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
     if any(isinstance(value, External) for value in run.env_kwargs.values()):
         raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
     run = override_env_kwargs(run, objects, path, env_kwargs)
+    if not file.usage.waits:
+        objects.spare_index = file.usage.environments
     pieces, size = lay_out_parameters((name, array.shape) for name, array in file.weights.items())
     weights = np.zeros(size, np.float32)
     for piece in pieces:

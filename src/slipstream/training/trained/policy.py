@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import re
 import sys
@@ -49,6 +50,7 @@ class Policy:
         self.file: PolicyFile | None = None  # what it was loaded from, if that was a policy file
         self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
         self.training_returns: list[float] = loaded.state.get("returns", [])  # the last ones, of a checkpoint
+        self._recent_returns = checkpoint.unpack_returns(loaded.state)
         # a run of an older format has not stored it
         self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
         self.env: Any = self.description if self.description.team is None else self.description.make_stand_in()
@@ -75,6 +77,19 @@ class Policy:
     def deterministic(self) -> bool:
         """Whether it is deterministic by default: not under hidden information, nor if the verdict is against it."""
         return not self.usage.samples and (is_value_based(self.run) or not self.description.mixed_strategies)
+
+    def __deepcopy__(self, memo: dict[int, object]) -> Policy:
+        """Build the network again, as compiled kernels hold the addresses of its arrays."""
+        made = Policy(self.run, self.objects, self.snapshot())
+        for name in ("file", "usage", "training_returns", "_recent_returns"):
+            setattr(made, name, vars(self)[name])
+        made.rng, made.state, made.starts = copy.deepcopy((self.rng, self.state, self.starts), memo)
+        return made
+
+    @property
+    def earlier_returns(self) -> list[list[float]]:
+        """The recent returns of training, among which an evaluation looks for catastrophes."""
+        return [self._recent_returns]
 
     def count_simulators(self, objects: UserObjects | None = None) -> int:
         """Count the environments of training if they are scarce, as they wait or take an `env_index`; else return 0."""

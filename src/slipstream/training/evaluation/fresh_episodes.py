@@ -1,0 +1,163 @@
+"""Chooses the players of a verdict, sizes their rounds, and plays them.
+
+All players first play a few episodes. Then the delivered policy and the user's rules go on alone, if more episodes are
+worth their time.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+
+import numpy as np
+
+from slipstream.config.machine import count_usable_cores
+from slipstream.envs import registry
+from slipstream.envs.controllers import is_copyable
+from slipstream.store.checkpoint import SavedPolicy
+from slipstream.system.processes import START_SECONDS
+from slipstream.training.assembly.architecture import is_value_based
+from slipstream.training.assembly.environment import find_spare_index
+from slipstream.training.assembly.user_objects import find_unsendable
+from slipstream.training.evaluation import players
+from slipstream.training.evaluation.finished_run import FinishedRun
+from slipstream.training.evaluation.rounds import TEST_SEEDS, VALIDATION_SEEDS, Played, Quota, Rounds
+
+DETERMINISTIC = "deterministic"
+SAMPLED = "sampled"
+CLONE = "clone"
+POLICY_EPISODES = 100
+BASELINE_EPISODES = 32  # random play and constant actions are far from a useful policy
+MANY_EPISODES = 1_000  # these show a catastrophe that happens once in 300 with a probability of 96 %
+MAX_COPIES = 16  # a larger round would lose more to the deadline than batching gains
+MAX_PROCESSES = 64
+MAX_EPISODE_STEPS = 100_000
+MIN_SECONDS = 0.3  # less would not even start the workers
+MAX_TESTED_STEPS = 200  # of the test whether a seed determines an episode
+MIN_ROUNDS_FOR_TEST = 6  # the test resets each environment twice, which fewer rounds cannot afford
+
+
+@dataclass(frozen=True)
+class VerdictLimits:
+    """The resources that a verdict may use.
+
+    Attributes:
+        seconds: the limit of wall time.
+        refusal: why no fresh episode is to be played at all.
+        validation: only the policy is measured, on other seeds than those of a verdict.
+        max_steps: truncates an episode; 0: by what the time allows.
+        cores: 0: all.
+        parallel_runs: like this one, whose environments were open at the same time.
+        reserved: the time is set aside anyway, so the policy plays `MANY_EPISODES`.
+    """
+
+    seconds: float
+    refusal: str = ""
+    validation: bool = False
+    max_steps: int = 0
+    cores: int = 0
+    parallel_runs: int = 1
+    reserved: bool = False
+    should_stop: Callable[[], bool] = lambda: False
+
+
+def list_quotas(finished: FinishedRun, validation: bool) -> dict[str, Quota]:
+    """List the players of the first rounds, the most important first."""
+    run = finished.run
+    episodes = MANY_EPISODES if validation else POLICY_EPISODES
+
+    def make_quota(saved: SavedPolicy, deterministic: bool = True) -> Quota:
+        return Quota(players.StoredPolicy(run, finished.objects, saved, deterministic), episodes, traced=True)
+
+    quotas = {DETERMINISTIC: make_quota(finished.final_policy)}
+    if finished.clone is not None:
+        quotas[CLONE] = make_quota(finished.clone)
+    if not validation:
+        quotas |= {name: Quota(rule.make, episodes, traced=True) for name, rule in finished.rules.items()}
+    if not (run.teacher and is_value_based(run)):  # whose samples are epsilon-greedy
+        quotas[SAMPLED] = make_quota(finished.final_policy, deterministic=False)
+    if validation:
+        return quotas
+    quotas |= {name: make_quota(saved) for name, saved in finished.kept_policies.items()}
+    if not run.init:  # random actions may harm what is being fine-tuned
+        assert finished.env is not None
+        quotas[players.RANDOM_PLAY] = Quota(players.Player, BASELINE_EPISODES)
+        for name, action in players.list_constant_actions(finished.env).items():
+            quotas[name] = Quota(partial(players.ConstantPlayer, action), BASELINE_EPISODES)
+    return quotas
+
+
+def plan_rounds(finished: FinishedRun, limits: VerdictLimits, quotas: dict[str, Quota]) -> Rounds | None:
+    """Size the rounds by the cost of training's steps; None if the time does not allow one episode."""
+    assert finished.env is not None
+    run = replace(finished.run, env_kwargs=finished.run.env_kwargs | finished.run.evaluate_env_kwargs)
+    objects = replace(finished.objects, spare_index=find_spare_index(run, finished.directory))
+    lengths = finished.state["lengths"]
+    usual_length = float(np.mean(lengths or 0))
+    step_seconds = max(1e-6, finished.summary.get("step_seconds", 0.0) * finished.env.agents)
+    affordable_steps = limits.seconds / step_seconds  # of one process
+    if limits.seconds < MIN_SECONDS or affordable_steps < usual_length:
+        return None
+    environments = run.worker_count * run.copies * limits.parallel_runs  # no more are opened than in training
+    rules = [finished.rules[name] for name in quotas if name in finished.rules]
+    if any(rule.controller and not is_copyable(rule.controller) for rule in rules):
+        environments = 1
+    if find_unsendable(objects, rules=rules):
+        run = replace(run, backend="thread")
+    processes = _count_processes(run.backend, bool(run.waits), limits.cores, environments)
+    steps_of_player = affordable_steps / len(quotas) / 2
+    wanted_copies = steps_of_player / usual_length if usual_length else 4 / processes
+    copies = int(np.clip(wanted_copies, 1, min(run.copies, environments // processes, MAX_COPIES)))
+    max_steps = min(MAX_EPISODE_STEPS, max(2 * max(lengths, default=1), int(steps_of_player / copies)))
+    max_steps = limits.max_steps or max_steps
+    tested_steps = 0
+    is_users_code = registry.find_family(objects.env or run.env).wraps
+    if is_users_code and affordable_steps >= MIN_ROUNDS_FOR_TEST * copies * usual_length:
+        tested_steps = int(np.clip(steps_of_player / copies / 4, 1, min(max_steps, MAX_TESTED_STEPS)))
+    return Rounds(
+        run,
+        objects,
+        processes,
+        copies,
+        max_steps,
+        deadline=time.monotonic() + limits.seconds + START_SECONDS * (run.backend == "process"),
+        should_stop=limits.should_stop,
+        tested_steps=tested_steps,
+        seed_key=VALIDATION_SEEDS if limits.validation else TEST_SEEDS,
+    )
+
+
+def _count_processes(backend: str, waits: bool, cores: int, environments: int) -> int:
+    if waits:  # a simulator that waits needs no core
+        return min(environments, MAX_PROCESSES)
+    if backend == "thread":
+        return 1
+    return min(environments, cores or count_usable_cores(), MAX_PROCESSES)
+
+
+def play_first_rounds(rounds: Rounds, quotas: dict[str, Quota]) -> Played:
+    """Play every player's quota; raises SlipstreamError if the environment or the policy fails."""
+    played = rounds.play(quotas)
+    return rounds.play_apart(quotas) if played.order == "in order" else played
+
+
+def play_further_rounds(rounds: Rounds, quotas: dict[str, Quota], played: Played) -> None:
+    """Add episodes of these players to `played`, up to `MANY_EPISODES`; raises as `play_first_rounds`."""
+    is_complete = all(len(played.episodes.get(name, ())) >= quota.episodes for name, quota in quotas.items())
+    if not is_complete or rounds.deadline - time.monotonic() < MIN_SECONDS or rounds.should_stop():
+        return
+    further = {name: replace(quota, episodes=MANY_EPISODES) for name, quota in quotas.items()}
+    if played.order == "in order":  # a new environment begins with the first episode again
+        again = rounds.play_apart(further)
+        count = min(len(again.episodes.get(name, ())) for name in quotas)
+        if count > POLICY_EPISODES:
+            played.episodes |= {name: again.episodes[name][:count] for name in quotas}
+        return
+    first_round = math.ceil(POLICY_EPISODES / (rounds.processes * rounds.copies))
+    more = replace(rounds, tested_steps=0).play(further, first_round)
+    played.errors |= more.errors
+    for name in quotas:
+        played.episodes[name] += more.episodes.get(name, [])

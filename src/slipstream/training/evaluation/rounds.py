@@ -1,0 +1,231 @@
+"""Plays several players on the same seeds within a time limit, in worker processes.
+
+The players take turns in rounds. In a round each environment plays one episode, and only whole rounds count, so the
+time limit does not favour the episodes that end first. An environment that goes through its episodes in order would
+give each player other ones; there each player gets a new environment instead.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Literal, NamedTuple
+
+import numpy as np
+
+from slipstream.config.run import Run, UserObjects
+from slipstream.config.seeding import Role, derive_seeds
+from slipstream.envs.description import describe
+from slipstream.envs.seeding import reseed
+from slipstream.errors import ConfigError
+from slipstream.rollout import Environment
+from slipstream.training.assembly.environment import make_environment, seed_worker
+from slipstream.training.evaluation.episodes import PlayedEpisode, play_episodes, stop_at
+from slipstream.training.evaluation.jobs import run_jobs
+from slipstream.training.evaluation.observers import Details
+from slipstream.training.evaluation.players import MakePlayer, Player
+from slipstream.training.evaluation.repeats import play_one_seed_twice
+from slipstream.training.evaluation.traces import MAX_PLOTTED_STEPS
+
+TEST_SEEDS = 8  # spawn keys under `Role.EVALUATION`
+VALIDATION_SEEDS = 9
+WORKER_SEEDS = 2**20  # below those, beyond the index of any worker: global generators and sampled actions
+Order = Literal["seeded", "in order", "unseeded"]
+
+
+@dataclass(frozen=True)
+class Quota:
+    """A player, the episodes that are wanted of it, and whether its first one is traced."""
+
+    make: MakePlayer
+    episodes: int
+    traced: bool = False
+
+
+@dataclass
+class Played:
+    """The episodes of each player that has finished a round.
+
+    Attributes:
+        errors: why a player could not play, as a controller that raises.
+        order: what decides an episode: its seed, the episodes before it, or neither.
+    """
+
+    episodes: dict[str, list[PlayedEpisode]] = field(default_factory=dict)
+    errors: dict[str, str] = field(default_factory=dict)
+    order: Order = "seeded"
+
+
+class Round(NamedTuple):
+    """One worker's part of a round."""
+
+    player: str
+    number: int
+    episodes: list[PlayedEpisode]
+
+
+class PlayerError(NamedTuple):
+    """A player that has raised."""
+
+    player: str
+    text: str
+
+
+class SeedTest(NamedTuple):
+    """The result of `play_one_seed_twice` in one worker."""
+
+    first: list[int]
+    second: list[int]
+
+
+Reports = Generator[Round | PlayerError | SeedTest, None, None]
+
+
+@dataclass(frozen=True)
+class Rounds:
+    """`processes` workers with `copies` environments each.
+
+    Attributes:
+        max_steps: truncates an episode.
+        deadline: a time of `time.monotonic`.
+        tested_steps: the steps with which the first player tests whether a seed determines an episode; 0: no test.
+    """
+
+    run: Run
+    objects: UserObjects
+    processes: int
+    copies: int
+    max_steps: int
+    deadline: float
+    should_stop: Callable[[], bool]
+    tested_steps: int = 0
+    seed_key: int = TEST_SEEDS
+
+    def play(self, quotas: dict[str, Quota], first_round: int = 0) -> Played:
+        """Play in turns; the first player has priority. An environment that is found to be in order ends it at once.
+
+        Raises:
+            SlipstreamError: the environment or the first player has failed.
+        """
+        jobs = [partial(self._detach()._play_in_turns, quotas, first_round, index) for index in range(self.processes)]
+        return self._collect(jobs, self.processes)
+
+    def play_apart(self, quotas: dict[str, Quota]) -> Played:
+        """Give each player one new environment, and its share of the time; raises as `play`."""
+        names = list(quotas)
+        shares = [names[index :: self.processes] for index in range(min(self.processes, len(names)))]
+        jobs = [
+            partial(self._detach()._play_one_by_one, {name: quotas[name] for name in share}, index)
+            for index, share in enumerate(shares)
+        ]
+        return replace(self._collect(jobs, 1), order="in order")
+
+    def _detach(self) -> Rounds:
+        """Leave out what cannot be sent to a worker."""
+        return replace(self, should_stop=bool)
+
+    def _collect(self, jobs: list[partial[Reports]], parts_of_round: int) -> Played:
+        played = Played()
+        tests: list[SeedTest] = []
+        parts: dict[tuple[int, str], list[list[PlayedEpisode]]] = {}
+
+        def should_stop() -> bool:
+            return self.should_stop() or time.monotonic() > self.deadline or played.order == "in order"
+
+        for report in run_jobs(jobs, self.run.backend == "thread", should_stop):
+            if isinstance(report, Round):
+                parts.setdefault((report.number, report.player), []).append(report.episodes)
+            elif isinstance(report, PlayerError):
+                played.errors.setdefault(report.player, report.text)
+            else:
+                tests.append(report)
+                if len(tests) == len(jobs):
+                    played.order = _classify_order(tests)
+        for (_, name), of_round in sorted(parts.items()):
+            if len(of_round) == parts_of_round and name not in played.errors:
+                episodes = [episode for part in of_round for episode in part]
+                played.episodes.setdefault(name, []).extend(sorted(episodes, key=lambda episode: episode.key))
+        return played
+
+    def _derive_seeds(self, *key: int) -> np.random.SeedSequence:
+        return derive_seeds(self.run, Role.EVALUATION, self.seed_key, *key)
+
+    def _open_environment(self, copies: int, seeds: np.random.SeedSequence, first: int) -> closing[Environment]:
+        seed_worker(self.run, self.objects, seeds)
+        return closing(make_environment(self.run, self.objects, copies, seeds, first=first))
+
+    def _play_in_turns(self, quotas: dict[str, Quota], first_round: int, index: int) -> Reports:
+        seeds = self._derive_seeds(WORKER_SEEDS, index, first_round)
+        with self._open_environment(self.copies, seeds, index * self.copies) as env:
+            rng = np.random.default_rng(seeds)
+            leader = next(iter(quotas))
+            players = {leader: quotas[leader].make(env, rng)}
+            if self.tested_steps:
+                yield SeedTest(*play_one_seed_twice(players[leader], env, self.tested_steps))
+            rounds = {name: math.ceil(quota.episodes / (env.copies * self.processes)) for name, quota in quotas.items()}
+            for number in range(first_round, max(rounds.values())):
+                for name, quota in quotas.items():
+                    if number >= rounds[name]:
+                        continue
+                    try:
+                        if name not in players:
+                            players[name] = quota.make(env, rng)
+                        episodes = self._play_round(players[name], env, index, number, quota.traced, self.deadline)
+                    except ConfigError as error:
+                        if name == leader:
+                            raise
+                        rounds[name] = 0
+                        yield PlayerError(name, str(error))
+                        continue
+                    if not episodes:
+                        return
+                    yield Round(name, number, episodes)
+
+    def _play_one_by_one(self, quotas: dict[str, Quota], index: int) -> Reports:
+        left = sum(quota.episodes for quota in quotas.values())
+        for name, quota in quotas.items():
+            now = time.monotonic()
+            deadline = now + (self.deadline - now) * quota.episodes / left
+            left -= quota.episodes
+            try:
+                yield from self._play_alone(name, quota, index, deadline)
+            except ConfigError as error:
+                yield PlayerError(name, str(error))
+
+    def _play_alone(self, name: str, quota: Quota, index: int, deadline: float) -> Iterator[Round]:
+        seeds = self._derive_seeds(WORKER_SEEDS)
+        with self._open_environment(1, seeds, index) as env:
+            player = quota.make(env, np.random.default_rng(seeds))
+            for number in range(quota.episodes):
+                if not (episodes := self._play_round(player, env, 0, number, quota.traced, deadline)):
+                    return
+                yield Round(name, number, episodes)
+
+    def _play_round(
+        self, player: Player, env: Environment, index: int, number: int, traced: bool, deadline: float
+    ) -> list[PlayedEpisode]:
+        """Play one episode in each copy; the list is empty if the time ends first."""
+        details = Details()
+        if traced and not (number or index or describe(env).images):
+            details = Details(trace_first=MAX_PLOTTED_STEPS)
+        observers = details.make_observers(env)
+        reseed(env, self._derive_seeds(index, number))
+        quota = np.ones(env.copies, int)
+        episodes = list(play_episodes(player, env, quota, self.max_steps, observers, stop_at(deadline)))
+        for episode in episodes:
+            episode.key = episode.origin = (number, index * env.copies + episode.key[1])
+            episode.last_info = {}
+        return episodes if len(episodes) == env.copies else []
+
+
+def _classify_order(tests: list[SeedTest]) -> Order:
+    if all(test.first == test.second for test in tests):
+        return "seeded"
+    new_environments = [checksum for test in tests for checksum in test.first]
+    if len(new_environments) > 1 and len(set(new_environments)) == 1:
+        return "in order"
+    return "unseeded"
