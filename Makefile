@@ -1,24 +1,28 @@
 # make demo: train CartPole until solved and evaluate it.  make test: lint, types and tests.  make docs: the manual.
 PYTHON ?= python3
+# A requirement such as `torch` or `torch==2.13.0`. Without one, the newest build without CUDA is preferred.
+TORCH ?=
 # Without bytecode caches, each of the tests' many processes would compile its imports.
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
 EXTRAS := box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
-ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' sh .ci/environment.sh
+ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test test-untimed test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment
+.PHONY: demo test guarantees test-untimed test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
 
 $(VENV)/.core: $(shell $(ENVIRONMENT) usable || echo new-environment) pyproject.toml setup.py \
   $(wildcard src/slipstream/nets/kernels/c/*)
-	@$(BIN)/python -c "import torch" 2>/dev/null || $(ENVIRONMENT) install torch==2.13.0
+	@$(BIN)/python -c "import torch" 2>/dev/null || $(ENVIRONMENT) torch
+	@echo "Installing Slipstream and its other dependencies, and compiling its kernels"
 	@$(ENVIRONMENT) install -e .
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.core
+	@echo "Installing what the tests need: dev $(EXTRAS)"
 	@$(ENVIRONMENT) extras $(EXTRAS)
 	@touch $@
 
@@ -50,6 +54,13 @@ test: $(VENV)/.dev browser
 
 test-untimed:
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "not slow and not quiet"
+
+# The slow tests of guarantees and promises: kills, resuming, replay, stored runs, releases and Ray.
+guarantees: export OPENBLAS_NUM_THREADS := 1
+guarantees: export OMP_NUM_THREADS := 1
+guarantees: $(VENV)/.dev
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "slow and guarantee and not quiet"
+	$(PYTEST) -n 2 --dist worksteal -m "slow and guarantee and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .
@@ -95,7 +106,8 @@ test-lowest:
 JAX := .venv-jax
 test-jax: $(VENV)/.core
 	test -x $(JAX)/bin/python || $(PYTHON) -m venv $(JAX)
-	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python torch==2.13.0 \
+	VENV='$(JAX)' TORCH='$(TORCH)' sh .ci/environment.sh torch
+	UV_FIND_LINKS="$${UV_FIND_LINKS-$$PIP_FIND_LINKS}" $(BIN)/uv pip install -q --python $(JAX)/bin/python \
 	  -e '.[jax,video]' pytest pytest-timeout hypothesis lbforaging rware highway-env gym shimmy
 	$(JAX)/bin/python -m pytest tests/envs/test_jax_envs.py tests/envs/test_tuple_agents.py tests/envs/test_foreign_conventions.py
 

@@ -39,6 +39,7 @@ nav:
   - Your own problem:
       - guides/custom-environments.md
       - guides/time-budget.md
+      - guides/verdict.md
       - guides/controllers.md
       - guides/external-simulators.md
       - guides/environments.md

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 from glob import glob
 
 from setuptools import Extension, setup
@@ -15,6 +16,7 @@ SOURCE = "src/slipstream/nets/kernels/c"
 FLAGS = ["-O3", "-g0", "-ffp-contract=off", "-fno-math-errno", "-fno-trapping-math"]
 # The folder of the python.exe to build for. The variable lets MinGW build a wheel on Linux.
 WINDOWS_PYTHON = sys.base_prefix if sys.platform == "win32" else os.environ.get("SLIPSTREAM_WINDOWS_PYTHON")
+FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))  # such a Python loads no abi3 module
 
 
 class BuildForWindows(build_ext):
@@ -27,7 +29,11 @@ class BuildForWindows(build_ext):
         compiler = os.environ.get("CC") or shutil.which("gcc") or "clang"
         # GCC does not align the stack for AVX on Windows (its bug 54412).
         flags = FLAGS if "clang" in compiler else [*FLAGS, "-Wa,-muse-unaligned-vector-move"]
-        python = [f"-I{WINDOWS_PYTHON}/include", "-DMS_WIN64", f"{WINDOWS_PYTHON}/libs/python3.lib"]
+        python = [f"-I{WINDOWS_PYTHON}/include", "-DMS_WIN64", f"-L{WINDOWS_PYTHON}/libs"]
+        if FREE_THREADED:
+            python += ["-DPy_GIL_DISABLED=1", f"{WINDOWS_PYTHON}/libs/python3{sys.version_info.minor}t.lib"]
+        else:
+            python.append(f"{WINDOWS_PYTHON}/libs/python3.lib")
         target = self.get_ext_fullpath(kernels.name)
         os.makedirs(os.path.dirname(target), exist_ok=True)
         try:
@@ -45,10 +51,10 @@ kernels = Extension(
     extra_compile_args=FLAGS,
     libraries=["m"],
     optional=True,
-    py_limited_api=True,
+    py_limited_api=not FREE_THREADED,
 )
 setup(
     ext_modules=[kernels],
     cmdclass={"build_ext": BuildForWindows} if WINDOWS_PYTHON else {},
-    options={"bdist_wheel": {"py_limited_api": "cp311"}},
+    options={} if FREE_THREADED else {"bdist_wheel": {"py_limited_api": "cp311"}},
 )

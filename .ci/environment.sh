@@ -2,10 +2,11 @@
 # The Makefile's virtual environment. VENV is its directory, and PYTHON the interpreter that creates it.
 #   environment.sh usable              exit 0 if it has a supported Python and pip
 #   environment.sh create              create it, repair it, or replace it
+#   environment.sh torch               install $TORCH, or else torch without CUDA where that can be had
 #   environment.sh install ARGUMENTS   as `pip install`
 #   environment.sh extras NAME ...     the project with `dev`, and with each of these extras that can be installed
 set -eu
-: "${VENV:=.venv}" "${PYTHON:=python3}"
+: "${VENV:=.venv}" "${PYTHON:=python3}" "${TORCH:=}" "${TORCH_INDEX:=https://download.pytorch.org/whl/cpu}"
 python=$VENV/bin/python
 
 is_supported() { "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
@@ -36,6 +37,44 @@ uv_install() {
 # uv takes seconds where pip takes minutes, but ignores pip's configuration; so pip is the fallback.
 install() { uv_install "$@" 2>/dev/null || pip_install "$@"; }
 
+is_reachable() {
+  "$python" -c 'import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10)' "$1" 2>/dev/null
+}
+# A mirror or a folder of wheels in pip's configuration may have one.
+find_cpu_build() {
+  "$python" -m pip index versions torch 2>/dev/null | tr ', ' '\n\n' | grep -m1 '^[0-9.]*+cpu$'
+}
+# Without -q, so that the user sees each download and its size.
+download() {
+  [ -x "$VENV/bin/uv" ] || pip_install uv || true
+  UV_FIND_LINKS="${UV_FIND_LINKS-${PIP_FIND_LINKS-}}" "$VENV/bin/uv" pip install --python "$python" "$@" ||
+    "$python" -m pip install --disable-pip-version-check "$@"
+}
+
+install_torch() {
+  if [ -n "$TORCH" ]; then
+    echo "Installing $TORCH"
+    download "$TORCH"
+    return
+  fi
+  if [ "$(uname)" != Linux ]; then # only there does the default build bring CUDA
+    echo "Installing torch"
+    download torch
+    return
+  fi
+  if is_reachable "$TORCH_INDEX/torch/"; then
+    echo "Installing torch without CUDA (about 200 MB) from $TORCH_INDEX. For a GPU: make clean demo TORCH=torch"
+    download torch --index-url "$TORCH_INDEX" && return
+  fi
+  if version=$(find_cpu_build); then
+    echo "Installing torch $version, which has no CUDA, from the sources that pip is configured with"
+    download "torch==$version" && return
+  fi
+  echo "No torch without CUDA could be had from $TORCH_INDEX."
+  echo "Installing the default build instead, which downloads about 3 GB of CUDA libraries."
+  download torch
+}
+
 extras() {
   uv_install -e ".[dev,$(echo "$*" | tr ' ' ,)]" 2>/dev/null && return
   install -e '.[dev]'
@@ -53,6 +92,7 @@ command=$1
 shift
 case $command in
   usable) is_usable ;;
+  torch) install_torch ;;
   create | install | extras) "$command" "$@" ;;
   *) fail "environment.sh: unknown command $command" ;;
 esac

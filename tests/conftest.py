@@ -31,6 +31,13 @@ settings.register_profile(
 settings.load_profile("suite")
 
 
+# By name, so that no new test of these kinds is forgotten. Others have the marker `guarantee`.
+GUARANTEE = re.compile(
+    r"test_(deterministic_replay|server_faults|worker_faults|resume|stop|stored_runs|public|cluster|full_disks)\.py"
+    r"|::\w*(kill|resum|replay(?!_buffer)|interrupt|torn|_ray_|released|format_\d)"
+)
+
+
 def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
     """Mark all but `keep` evenly spread cases of each `exhaustive` test as slow."""
     tests: dict[tuple[str, int], list[pytest.Item]] = {}
@@ -47,6 +54,9 @@ def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Ray's tests first and in one process: at the end the others would wait for them, and two Rays for each other."""
     mark_exhaustive_cases(items)
+    for item in items:
+        if GUARANTEE.search(item.nodeid):
+            item.add_marker("guarantee")
     items.sort(key=lambda item: item.path.name not in ("test_cluster.py", "test_federated.py"))
 
 

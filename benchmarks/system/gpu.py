@@ -18,7 +18,7 @@ from itertools import pairwise
 import slipstream as ss
 from benchmarks.common.figures import about, median_and_range
 from benchmarks.system.lockstep import compare_updates
-from slipstream.config.machine import choose_device
+from slipstream.config.devices import find_gpu
 from slipstream.nets.device import find_device
 
 MAX_ERROR = 0.05  # a GPU's convolutions round to TF32, and Adam magnifies the rounding of tiny gradients
@@ -86,7 +86,7 @@ def main() -> None:
     parser.add_argument("--parts", nargs="+", choices=["results", "speed"], default=["results", "speed"])
     parser.add_argument("--env", default="ALE/Pong-v5")
     parser.add_argument("--algorithm", default="ppo", help="of the part speed")
-    parser.add_argument("--device", default=choose_device())
+    parser.add_argument("--device", default=find_gpu())
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=25.0, help="of each training")
     arguments = parser.parse_args()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import errno
+import re
 import reprlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -68,12 +69,24 @@ LIMITS = {
     errno.ENOMEM: "more memory than there is, or than this process may have (`ulimit -v`, or the container's limit)",
 }
 """What the system has run out of, by error number; a smaller run or a higher limit helps."""
+GPU_IS_FULL = re.compile(r"(CUDA|HIP|MPS)[\w :]* (out of memory|CUBLAS_STATUS_ALLOC_FAILED)")
 
 
 def limit_of(error: BaseException) -> str | None:
     """The sentence for an error by which the system says that a limit is reached; None for any other."""
+    if type(error).__name__ == "OutOfMemoryError" or (
+        isinstance(error, RuntimeError) and GPU_IS_FULL.match(str(error))
+    ):
+        return (
+            f"the GPU is out of memory ({format_one_line(error, 200)}); use smaller minibatches (algo.minibatches or "
+            "replay.batch), a smaller network, or --device cpu"
+        )
     number = error.errno if isinstance(error, OSError) else None
-    if isinstance(error, MemoryError) or "failed to map segment" in str(error):  # a library that could not be loaded
+    if (
+        isinstance(error, MemoryError)
+        or "failed to map segment" in str(error)
+        or (isinstance(error, RuntimeError) and "DefaultCPUAllocator" in str(error))
+    ):  # a library that could not be loaded
         number = errno.ENOMEM
     elif isinstance(error, RuntimeError) and "start new thread" in str(error):
         number = errno.EAGAIN

@@ -1,3 +1,3 @@
 """The version of the package."""
 
-__version__ = "0.5.0.dev0"
+__version__ = "0.6.0.dev0"

@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from export_formats import TORCH_FORMAT
 from own_envs import Reach, Target
 
 import slipstream as ss
@@ -82,7 +83,7 @@ def test_it_learns_is_replayed_exported_and_fine_tuned(tmp_path: Path) -> None:
     for w in ss.load(run).network.weights:
         torch.testing.assert_close(w.norm(dim=1), torch.ones_like(w[:, 0]))
     assert ss.replay(run.directory).identical
-    for kind in ("numpy", "torchscript"):
+    for kind in ("numpy", TORCH_FORMAT):
         ss.export(run, kind)  # it verifies actions and values
     file = ss.load(run).save(tmp_path / "policy.safetensors")
     tuned = ss.train(Target, env_kwargs=KWARGS, init=file, total_steps=64, run=tmp_path / "tuned", show="none")

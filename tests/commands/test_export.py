@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from export_formats import TORCH_FORMAT
 from random_runs import Arm, Choice, Parts, run_of
 
 import slipstream as ss
@@ -23,7 +24,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.distributions import Head
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-WITHOUT_EXTRA = ["torchscript", "torch.export", "numpy"]
+WITHOUT_EXTRA = [TORCH_FORMAT, "torch.export", "numpy"]
 
 
 CRITICS = {"env_kwargs": {"max_episode_steps": 20}, "net": {"activation": "silu"}, "replay": {"capacity": 10_000}}
@@ -33,10 +34,10 @@ CASES: dict[str, tuple[str, Any, dict[str, Any], list[str]]] = {
     "silu": ("CartPole-v1", None, {"net": {"activation": "silu"}}, ["numpy"]),
     "td3": ("Pendulum-v1", None, {**CRITICS, "algorithm": "td3"}, WITHOUT_EXTRA),
     "tqc": ("Pendulum-v1", None, {**CRITICS, "algorithm": "tqc", "algo": {"layer_norm": True}}, ["numpy"]),
-    "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, ["torchscript", "torch.export"]),
-    "masks": ("Choice", Choice, {"algorithm": "dqn", "algo": {"quantiles": 4}}, ["torchscript"]),
-    "half bounded": ("Arm", Arm, {"normalize_observations": True}, ["numpy", "torchscript"]),
-    "images": ("slipstream/Catch-v0", None, {"net": {"torso": "a3c", "core": "lstm"}}, ["torchscript"]),
+    "parts": ("Parts", Parts, {"net": {"core": "lstm"}}, [TORCH_FORMAT, "torch.export"]),
+    "masks": ("Choice", Choice, {"algorithm": "dqn", "algo": {"quantiles": 4}}, [TORCH_FORMAT]),
+    "half bounded": ("Arm", Arm, {"normalize_observations": True}, ["numpy", TORCH_FORMAT]),
+    "images": ("slipstream/Catch-v0", None, {"net": {"torso": "a3c", "core": "lstm"}}, [TORCH_FORMAT]),
 }
 
 
@@ -75,7 +76,7 @@ def test_onnx_supports_recurrent_policies_masks_and_images(tmp_path: Path) -> No
 
 def test_what_is_too_different_is_not_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run = run_of(tmp_path / "run", "CartPole-v1")
-    command = ["export", str(run), "--format", "torchscript", "--out", str(tmp_path / "out" / "policy.pt"), "--json"]
+    command = ["export", str(run), "--format", TORCH_FORMAT, "--out", str(tmp_path / "out" / "policy.pt"), "--json"]
     assert cli.run([*command, "--tolerance", "0"]) == 1
     said = capsys.readouterr()
     assert "differs from the original by" in said.err
@@ -106,7 +107,7 @@ def test_a_wrong_choice_is_found() -> None:
 )
 def test_numpy_says_what_it_cannot_take(env: str, maker: Any, net: dict[str, str], why: str, tmp_path: Path) -> None:
     run = run_of(tmp_path / "run", env, maker, net=net)
-    with pytest.raises(ConfigError, match=f"format: numpy takes .*{why}.*onnx, torch.export and torchscript do"):
+    with pytest.raises(ConfigError, match=f"format: numpy takes .*{why}.*onnx and torch.export do"):
         ss.export(run, "numpy", env=maker)
     assert not list((run / "exports").iterdir())
 
@@ -153,8 +154,8 @@ def test_the_example_in_numpy_acts_as_the_policy_does(case: str, tmp_path: Path)
 @pytest.mark.parametrize(
     ("env", "settings", "kind", "files"),
     [
-        ("simple_spread_v4", {"agent_id": True, "net": {"critic": "central"}}, "torchscript", 1),
-        ("simple_spread_v4", {"net": {"core": "lstm"}, "policies": "per-agent"}, "torchscript", 3),
+        ("simple_spread_v4", {"agent_id": True, "net": {"critic": "central"}}, TORCH_FORMAT, 1),
+        ("simple_spread_v4", {"net": {"core": "lstm"}, "policies": "per-agent"}, TORCH_FORMAT, 3),
         ("simple_speaker_listener_v4", {"policies": "per-agent", "normalize_observations": True}, "numpy", 2),
         ("simple_adversary_v3", {"policies": "per-kind", "env_kwargs": {"continuous_actions": True}}, "numpy", 2),
     ],
@@ -180,3 +181,9 @@ def test_onnx_has_the_opset_that_is_asked_for(tmp_path: Path) -> None:
     for kind, opset in (("onnx", 9), ("onnx", 99), ("numpy", 15)):
         with pytest.raises(ss.ConfigError, match="opset"):
             ss.export(run, kind, opset=opset)
+
+
+def test_a_torch_without_torchscript_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(torch.jit, "trace", raising=False)
+    with pytest.raises(ConfigError, match=r"has no TorchScript \(.pt\). Use torch.export \(.pt2\)"):
+        ss.export(run_of(tmp_path / "run", "CartPole-v1", None), out=tmp_path / "policy.pt")

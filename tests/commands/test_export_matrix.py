@@ -10,13 +10,14 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 import pytest
+from export_formats import TORCH_FORMAT
 from gymnasium import spaces
 
 import slipstream as ss
 
 VECTOR, CHOICE, VALVE = spaces.Box(-1, 1, (3,)), spaces.Discrete(3), spaces.Box(0, 9, (2,))
 SCREEN = spaces.Box(0, 255, (40, 40, 3), np.uint8)
-GENERAL = ("policy", "onnx", "torchscript", "torch.export")
+GENERAL = {"policy", "onnx", TORCH_FORMAT, "torch.export"}
 NETWORKS = {  # observations, actions, options, and the further formats that take it
     "codes": (spaces.Box(0, 9, (5, 5, 1), np.uint8), CHOICE, {"net": {"torso": "codes"}}, ()),
     "small CNN": (spaces.Box(0, 255, (7, 7, 3), np.uint8), CHOICE, {}, ()),
@@ -49,7 +50,7 @@ def test_a_network_in_every_format(tmp_path: Path, name: str) -> None:
     observations, actions, options, further = NETWORKS[name]
     short = {"total_steps": 16, "workers": 1, "copies": 2, "algo": {"rollout_steps": 8}, "backend": "thread"}
     run = ss.train(partial(Noise, observations, actions), run=tmp_path, show="none", **short, **options)
-    for kind in (*GENERAL, *further):
+    for kind in (*sorted(GENERAL), *further):
         assert ss.export(run, kind).difference < 1e-3
     for kind in {"numpy", "c"} - set(further):
         with pytest.raises(ss.ConfigError, match=f"format: {kind} takes"):

@@ -10,6 +10,7 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 import pytest
+from export_formats import TORCH_FORMAT
 
 import slipstream as ss
 from slipstream.commands import cli
@@ -103,7 +104,7 @@ def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None
     pytest.importorskip("imageio_ffmpeg")
     video = ss.record_video(run, 2, env=Band, out=tmp_path / "v.gif")
     assert (video.returns, video.lengths, video.frames) == ([32.0, 32.0], [6, 6], 14)
-    assert len(ss.export(run, "torchscript", env=Band).files) == len(ss.load(run).env.names)
+    assert len(ss.export(run, TORCH_FORMAT, env=Band).files) == len(ss.load(run).env.names)
     with pytest.raises(ss.ConfigError, match="policies: 'shared' differs from the run's 'per-agent'"):
         ss.resume(run, env=Band, policies="shared", total_steps=2000)
 

@@ -11,6 +11,7 @@ import gymnasium as gym
 import numpy as np
 import pytest
 import torch
+from export_formats import TORCH_FORMAT
 from plans import plan_for
 
 import slipstream as ss
@@ -180,7 +181,7 @@ def test_a_box_of_integers_is_learned_exported_and_fine_tuned_without_random_act
     source = ss.train(Valve, total_steps=15_000, workers=1, show="none")
     action = ss.load(source).act(np.float32([0.5]))
     assert (action.tolist(), action.dtype) == ([6], np.int16)
-    for kind in ("numpy", "torchscript", "c"):
+    for kind in ("numpy", TORCH_FORMAT, "c"):
         ss.export(source, kind, env=Valve)  # it verifies the actions
     log = str(Path("actions.txt").absolute())
     tuned = ss.train(Valve, env_kwargs={"log": log}, init=source.directory, total_steps=1_000, workers=1, show="none")

@@ -7,6 +7,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from export_formats import TORCH_FORMAT
 from own_envs import Corridor, Target
 from plans import plan_for
 
@@ -48,7 +49,7 @@ def test_learning_does_not_depend_on_units(algorithm: str, discrete: bool, tmp_p
     if algorithm in ("", "a3c", "nstep_q"):  # with a separate learner, returns also depend on the timing
         assert returns[0] == pytest.approx(returns[1], abs=0.1)
     if not algorithm:  # float64 observations reach the exported policy as they are
-        assert [ss.export(run, kind).inputs[0]["dtype"] for kind in ("numpy", "torchscript")] == ["float64"] * 2
+        assert [ss.export(run, kind).inputs[0]["dtype"] for kind in ("numpy", TORCH_FORMAT)] == ["float64"] * 2
 
 
 def derived(facts: Facts, **settings: Any) -> Run:

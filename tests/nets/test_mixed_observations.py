@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from export_formats import TORCH_FORMAT
 from goal_envs import Reach
 from gymnasium import spaces
 
@@ -149,7 +150,7 @@ def test_runs_are_resumed_replayed_and_exported(env: Any, options: dict[str, Any
     ss.resume(run, total_steps=run.steps + 30, env=env, show="none")
     assert ss.replay(tmp_path / "r", env=env).identical
     assert ss.evaluate(tmp_path / "r", episodes=2, env=env).returns
-    made = ss.export(tmp_path / "r", "torchscript", env=env)
+    made = ss.export(tmp_path / "r", TORCH_FORMAT, env=env)
     assert made.difference <= 1e-5
     assert [i["name"] for i in made.inputs][:6] == [f"observation.{key}" for key in SPACE.spaces]
     assert made.inputs[1] == {"name": "observation.camera", "shape": (40, 40, 3), "dtype": "uint8"}

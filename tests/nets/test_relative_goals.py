@@ -10,6 +10,7 @@ import helpers
 import numpy as np
 import pytest
 import torch
+from export_formats import TORCH_FORMAT
 from goal_envs import Reach
 
 import slipstream as ss
@@ -72,7 +73,7 @@ def test_a_run_is_replayed_and_exported(tmp_path: Path) -> None:
     run = tmp_path / "run"
     ss.train(Reach, run=run, algorithm="td3", workers=1, total_steps=200, net=net, replay=replay, show="none")
     assert ss.replay(run, env=Reach).identical
-    assert ss.export(run, "torchscript", env=Reach).difference <= 1e-5
+    assert ss.export(run, TORCH_FORMAT, env=Reach).difference <= 1e-5
 
 
 @pytest.mark.parametrize(("env", "options"), [("Pendulum-v1", {}), (Reach, {"hierarchy": {"every": 5}})])

@@ -257,7 +257,7 @@ def test_the_tutorial_runs_and_prints_such_lines(
         ": no problems",
         "episode return ",
         "  wait ",
-        "of thermostat",
+        "of PI",
         "paired episodes",
         "final temperature",
     ):

@@ -13,6 +13,7 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 import pytest
+from export_formats import TORCH_FORMAT
 from gymnasium import spaces
 from helpers import collector
 
@@ -77,7 +78,7 @@ def test_threads_train_a_normal_run(options: dict[str, Any], tmp_path: Path) -> 
         list(pool.map(lambda seed: drive(agent, Cue(), seed), range(3)))
         assert play(agent, Cue()) == 5
     assert ss.evaluate(agent.result, Cue, episodes=10).mean == 5
-    assert ss.export(tmp_path, "torchscript" if "net" in options else "numpy").observations >= 1000
+    assert ss.export(tmp_path, TORCH_FORMAT if "net" in options else "numpy").observations >= 1000
     for command in (ss.evaluate, lambda run: ss.resume(run, total_steps=9_000)):
         with pytest.raises(ss.ConfigError, match="owns its loop"):
             command(agent.result)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import harness
@@ -17,15 +18,17 @@ from simulated_gpu import SITE, SimulatedGpu
 import slipstream as ss
 from benchmarks.system.lockstep import Lockstep, compare_updates
 from slipstream.algos import ppo
+from slipstream.commands import doctor
+from slipstream.config.devices import Gpu, find_gpu
 from slipstream.config.facts import Facts
-from slipstream.config.machine import choose_device
 from slipstream.config.resolver import resolve_again
 from slipstream.nets import transfers
+from slipstream.nets.device import list_devices
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.transfers import download, upload
 from slipstream.store.counters import Counter
 
-REAL = choose_device()
+REAL = find_gpu() if len(list_devices()) > 1 else "cpu"
 QUIET = {"show": "none", "verdict": False, "watch.tensorboard": False}
 SMALL = {"net.hidden": (16, 16), "replay.batch": 16, "replay.start": 64, "replay.capacity": 5_000}
 PPO = {"algorithm": "ppo", "algo.epochs": 2, "algo.minibatches": 3, "algo.rollout_steps": 40, "copies": 4}
@@ -220,6 +223,104 @@ def test_a_device_has_one_learner_and_actors_on_the_other_cores(cores, actors):
 def test_auto_takes_the_gpu_and_keeps_the_algorithm(device):
     run = plan_for("mine", {"device": "auto", "total_steps": 5_000}, Facts("gaussian", expensive=True)).run
     assert (run.device, run.algorithm) == (device, "xqc")
+
+
+@pytest.mark.parametrize(
+    ("options", "facts", "pays"),
+    [
+        ({}, Facts("categorical", features=4), False),
+        ({"algorithm": "dqn"}, Facts("categorical", features=4), False),
+        ({"net.hidden": (512, 512)}, Facts("categorical", features=4), True),
+        ({"algorithm": "sac", "net.hidden": (256, 256)}, Facts("gaussian", features=17), True),
+        ({}, Facts("categorical", images=True, features=7056), True),
+    ],
+)
+def test_auto_takes_the_gpu_only_for_a_large_network(options, facts, pays, monkeypatch):
+    monkeypatch.setattr("slipstream.config.devices.examine_gpus", lambda: [Gpu("cuda:0", "card", "")])
+    assert plan_for("mine", {"device": "auto", **options}, facts).run.device == ("cuda" if pays else "cpu")
+
+
+OLD_DRIVER = """
+import torch
+
+def refuse():
+    raise RuntimeError("The NVIDIA driver on your system is too old (found version 12080).")
+
+torch.cuda.device_count = lambda: 1
+torch.cuda._lazy_init = refuse
+"""
+
+
+def test_a_card_with_an_old_driver_is_no_gpu(tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(OLD_DRIVER)
+    monkeypatch.syspath_prepend(tmp_path)
+    plan = plan_for("mine", {"device": "auto"}, Facts("categorical", images=True, features=7056))
+    assert plan.run.device == "cpu"
+    assert "driver on your system is too old" in plan.layout_notes[-1]
+    (report,) = (check for check in doctor.examine() if check["name"] == "GPU")
+    assert not report["ok"]
+    assert "too old" in report["text"]
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
+    monkeypatch.setattr(torch.cuda, "_lazy_init", lambda: exec(OLD_DRIVER.partition("torch.cuda")[0] + "refuse()", {}))
+    with pytest.raises(ss.ConfigError, match=r"'cuda' does not compute .*too old"):
+        ss.train("CartPole-v1", device="cuda", backend="thread", run=tmp_path / "r", **PPO, **QUIET)
+
+
+class Faulty(torch.nn.Module):
+    out_features = 8
+
+    def __init__(self, shape, fault):
+        super().__init__()
+        self.layer = torch.nn.Linear(shape[0], 8)
+        self.fault = fault
+
+    def forward(self, x):
+        if self.training and self.fault == "memory":
+            raise torch.cuda.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB")
+        if self.training and self.fault == "weights":
+            self.layer.weight.data = self.layer.weight.data.clamp(-1, 1)
+        if self.training and self.fault == "gradient":
+            self.zero_grad()
+        return self.layer(x)
+
+
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [("memory", "the GPU is out of memory"), ("weights", "memory of torso.layer.weight"), ("gradient", "zero_grad")],
+)
+def test_a_full_gpu_and_a_parameter_that_leaves_its_vector_end_the_run_at_once(fault, message, tmp_path):
+    options = {"backend": "thread", "workers": 1, "total_steps": 900, **PPO, **QUIET}
+    with pytest.raises(ss.SlipstreamError, match=message):
+        ss.train("CartPole-v1", torso=partial(Faulty, fault=fault), run=tmp_path / "r", **options)
+    assert not any("replaced (" in log.read_text() for log in tmp_path.rglob("log.jsonl"))
+
+
+class MovingGru(torch.nn.GRU):
+    """It moves its weights on a device, as cuDNN does."""
+
+    def flatten_parameters(self):
+        for weight in self._flat_weights if not self.weight_ih_l0.is_cpu else ():
+            weight.data = weight.data.clone()
+
+
+class Recurrent(torch.nn.Module):
+    out_features = 8
+
+    def __init__(self, shape):
+        super().__init__()
+        self.gru = MovingGru(shape[0], 8)
+
+    def forward(self, x):
+        self.gru.flatten_parameters()
+        return self.gru(x[None])[0][0]
+
+
+def test_an_rnn_that_flattens_its_parameters_is_trained(device, tmp_path):
+    options = {"backend": "thread", "workers": 1, "torso": Recurrent, "device": device, **PPO, **QUIET}
+    result = ss.train("CartPole-v1", total_steps=400, run=tmp_path / "r", **options)
+    initial = ss.train("CartPole-v1", total_steps=0, run=tmp_path / "initial", **options)
+    before, after = (ss.load(run).network.torso.gru.weight_ih_l0 for run in (initial, result))
+    assert not torch.equal(before, after)
 
 
 class Projected(torch.nn.Module):

@@ -20,6 +20,7 @@ from slipstream.config.files import load_config
 from slipstream.config.run import UserObjects
 from slipstream.config.time_limits import MIN_TOLERANCE_SECONDS, parse_duration
 from slipstream.training.time_budget import budget
+from slipstream.training.time_budget.delivery import deliver
 from slipstream.training.time_budget.pilot import fly_pilot
 from slipstream.training.trials.runner import TrialRunner
 from slipstream.training.trials.trial import Trial
@@ -99,6 +100,41 @@ def test_all_attempts_start_from_one_clone(tmp_path: Path) -> None:
     assert len(clones) > len(set(clones)) == 1
     assert [other.name for other in result.verdict.comparisons] == ["the controller name_sign"]
     assert result.verdict.mean > 9
+
+
+def write_attempt(place: Path, steps: int) -> Path:
+    (place / "checkpoints" / str(steps)).mkdir(parents=True)
+    for name in ("config.yaml", "metrics.jsonl", f"checkpoints/{steps}/state.json"):
+        (place / name).write_text(str(steps))
+    return place
+
+
+@pytest.mark.parametrize(("kept_open", "delivered"), [("metrics.jsonl", "2"), ("checkpoints", "1")])
+def test_an_open_file_leaves_one_whole_attempt(
+    kept_open: str, delivered: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def replace_as_windows(source: Path, target: Path, real=os.replace) -> None:
+        if run / kept_open in (source, target):
+            raise PermissionError(13, "Access is denied")
+        real(source, target)
+
+    (run := tmp_path / "run").mkdir()
+    assert deliver(write_attempt(tmp_path / "first", 1), run) == []
+    monkeypatch.setattr(os, "replace", replace_as_windows)
+    assert deliver(write_attempt(tmp_path / "second", 2), run) == ([] if delivered == "2" else [kept_open])
+    assert {file.read_text() for file in run.rglob("*.*")} == {delivered}
+
+
+def test_a_budget_whose_policy_cannot_be_delivered_returns_its_attempt(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "deliver", lambda *_: ["checkpoints"])
+    result = ss.train(Match, time_budget=60, total_steps=500, verdict=False, run=tmp_path, show="none")
+    assert result.directory == tmp_path / "attempts" / "1"
+    assert ss.load(result).steps == result.steps
+    monkeypatch.undo()
+    assert ss.load(ss.resume(tmp_path, show="none").directory).steps == result.steps
+    assert (tmp_path / "checkpoints").exists()
 
 
 def test_an_error_in_one_trial_stops_the_others() -> None:

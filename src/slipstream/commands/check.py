@@ -164,6 +164,9 @@ def check_env(
     else:
         run = check_run(plan.run)
         outcome.config = run_to_dict(run)
+        for text in plan.warnings:
+            if "MiB" in text:
+                outcome.problems.append(Problem("warning", *text.rsplit("; ", 1)))
         outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
         outcome.sources = {name: {"source": o.source.value, "reason": o.reason} for name, o in plan.origins.items()}
     outcome.problems.sort(key=lambda problem: problem.severity != "error")

@@ -8,6 +8,7 @@ import shutil
 import sys
 from importlib.metadata import PackageNotFoundError, version
 
+from slipstream.config.devices import examine_gpus
 from slipstream.config.machine import count_usable_cores, is_installed
 from slipstream.config.values import Json
 from slipstream.system.shared_memory import list_segment_directories
@@ -76,7 +77,9 @@ def _check_versions() -> Json:
 
 def _check_cores() -> Json:
     cores, host = count_usable_cores(), os.cpu_count()
-    text = f"{cores} usable" + (f" of the host's {host} (affinity and cgroup limits)" if host != cores else "")
+    text = f"{cores} usable" + (
+        f" of the host's {host} (affinity, cgroup limits and efficiency cores)" if host != cores else ""
+    )
     return {"name": "cores", "ok": True, "text": text, "needed": True}
 
 
@@ -105,12 +108,14 @@ def _check_kernels() -> Json:
 
 
 def _check_gpu() -> Json:
-    import torch
-
-    names = [torch.cuda.get_device_name(i) for i in range(torch.cuda.device_count())]
-    names += ["Apple's MPS"] * torch.backends.mps.is_available()
-    text = f"{', '.join(names)}: --device auto" if names else "none that torch can use; learning is on the CPU"
-    return {"name": "GPU", "ok": bool(names), "text": text, "needed": False}
+    gpus = examine_gpus()
+    texts = [f"{gpu.model} does not compute ({gpu.problem})" for gpu in gpus if gpu.problem]
+    working = [gpu.model for gpu in gpus if not gpu.problem]
+    if working:
+        texts.append(f"{', '.join(working)}: --device auto takes a GPU for a large network")
+    else:
+        texts.append("none that torch can use; learning is on the CPU")
+    return {"name": "GPU", "ok": bool(working), "text": "; ".join(texts), "needed": False}
 
 
 def _check_shared_memory() -> Json:

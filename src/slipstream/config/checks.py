@@ -5,8 +5,9 @@ from __future__ import annotations
 import dataclasses
 import re
 
+from slipstream.config.devices import find_gpu
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.machine import choose_device, count_usable_cores, detect_native_bfloat16
+from slipstream.config.machine import count_usable_cores, detect_native_bfloat16
 from slipstream.config.options import GOSSIP_OPTIONS, QUEUE_OPTIONS, SERVER_OPTIONS, Replay, Rule, Split
 from slipstream.config.presets import find_preset, find_variant
 from slipstream.config.registry import (
@@ -321,8 +322,8 @@ def check_run(run: Run) -> Run:
         raise ConfigError(f"normalize_epsilon: {run.normalize_epsilon} is negative or NaN")
     if not re.fullmatch(r"cpu|auto|mps|cuda(:(0|[1-9]\d*))?", run.device):
         raise unknown("device", run.device, ["cpu", "cuda", "cuda:0", "mps", "auto"])
-    if run.device == "auto":
-        run = dataclasses.replace(run, device=choose_device())
+    if run.device == "auto":  # a plan or a stored run, which know the network's size, has decided it before
+        run = dataclasses.replace(run, device=find_gpu())
     run.watch.check()
     for name, value in [*vars(run.limits).items(), *vars(run.watch).items()]:
         if not isinstance(value, str) and not value >= 0:

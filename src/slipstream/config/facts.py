@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -17,11 +18,13 @@ class Machine:
     Attributes:
         missing_kernels: why there are no compiled kernels; empty if there are.
         compiles: tells whether the kernels cover the options of a run.
+        free_mib: the memory that a run may take.
     """
 
     cores: int
     missing_kernels: str
     compiles: Callable[[Run], bool]
+    free_mib: float = math.inf
 
 
 @dataclass(frozen=True)
@@ -77,6 +80,8 @@ class Facts:
         most_copies: in one process, where its family has a limit.
         lockstep: the length of all episodes of random play, or its steps if none ended; 0 if lengths vary.
         vector_size: `num_envs` of an environment that is already vectorized; 0 for a single one.
+        copy_mib: the memory of one more environment in a process.
+        process_mib: the further memory of a process's first environment, such as the data in its module.
     """
 
     actions: str
@@ -110,6 +115,8 @@ class Facts:
     penalizes_termination: bool = False
     step_seconds: float = 0.0
     unmeasured: dict[str, str] = field(default_factory=dict)
+    copy_mib: float = 0.0
+    process_mib: float = 0.0
 
     @property
     def game(self) -> bool:

@@ -13,7 +13,7 @@ from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
-from slipstream.system.resources import list_allowed_cores
+from slipstream.system.resources import count_performance_cores, list_allowed_cores
 
 # The environment variables of every worker: parallelism comes from processes, not threads.
 SINGLE_THREADED = {
@@ -120,8 +120,12 @@ def _read_slurm_memory() -> int:
 
 
 def count_usable_cores() -> int:
-    """Cores this process may use: the least of its affinity, its cgroups' quotas and SLURM's grant, at least 1."""
+    """Cores this process may use: the least of its affinity, its cgroups' quotas and SLURM's grant, at least 1.
+
+    Efficiency cores do not count where the system tells them apart, as every round would wait for them.
+    """
     cores = len(list_allowed_cores())
+    cores = min(cores, count_performance_cores() or cores)
     granted = os.environ.get("SLURM_CPUS_PER_TASK") or os.environ.get("SLURM_CPUS_ON_NODE", "")
     cores = min(cores, int(granted)) if granted.isdecimal() else cores
     return max(1, min([cores, *(math.floor(q) for q in _read_cgroup_quotas())]))
@@ -195,16 +199,3 @@ def detect_native_bfloat16() -> tuple[str, ...] | None:
         return None
     words = {w for line in text.splitlines() if line.lower().startswith(("flags", "features")) for w in line.split()}
     return tuple(f for f in BFLOAT16 if f in words) if words else None
-
-
-def list_devices() -> list[str]:
-    """List the devices that torch can use. This creates no CUDA context, so the process may still fork."""
-    import torch
-
-    gpus = [f"cuda:{index}" for index in range(torch.cuda.device_count())]
-    return ["cpu", *gpus, *["mps"] * torch.backends.mps.is_available()]
-
-
-def choose_device() -> str:
-    """Return what `device: auto` stands for: the first GPU, or else the CPU."""
-    return list_devices()[:2][-1].partition(":")[0]

@@ -17,6 +17,7 @@ from slipstream.config.checks import check_run
 from slipstream.config.cloning import choose_cloning_options
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
+from slipstream.config.memory import fit_into_memory
 from slipstream.config.options import Split
 from slipstream.config.plan import Origin, Plan, Source, list_values
 from slipstream.config.presets import find_derived_preset, find_preset, find_preset_for_options, has_preset
@@ -360,7 +361,13 @@ def _has_light_network(plan: Plan, facts: Facts) -> bool:
 def _divide_batch(plan: Plan, division: BatchPlan) -> Plan:
     """Divide the batch among the workers that help on the machine, or on each population member's part of it."""
     cores = max(1, plan.machine.cores // max(1, plan.run.population))
-    run, notes = division.for_cores(cores)
+    warnings: list[str] = []
+    if plan.facts is None or plan.facts.vector_size:
+        run, notes = division.for_cores(cores)
+    else:
+        free_mib = plan.machine.free_mib / max(1, plan.run.population)
+        run, notes, warnings = fit_into_memory(division, cores, plan.facts, free_mib)
+    plan = replace(plan, warnings=(*plan.warnings, *warnings))
     before = list_values(plan.run)
     origin = Origin(Source.DERIVED, "a process for each simulator" if run.waits else f"the layout on {cores} cores")
     changed = {name: origin for name, value in list_values(run).items() if name not in KWARGS and value != before[name]}

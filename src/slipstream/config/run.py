@@ -159,8 +159,8 @@ class Run(Compatibility):
     compile: bool = False
     """Compile the learner's network with torch.compile."""
     device: str = "cpu"
-    """Device for learning and the inference server: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU if there
-    is one."""
+    """Device for learning and the inference server: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU that
+    works, if the network is large enough to gain from it."""
     net: Net = Net()  # noqa: RUF009
     """Network architecture."""
     algo: Any = None

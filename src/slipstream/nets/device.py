@@ -2,17 +2,68 @@
 
 from __future__ import annotations
 
+import warnings
 from copy import deepcopy
 
 import torch
 from torch import Tensor, nn
 
-from slipstream.config.machine import list_devices
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten_on_device
 
 Outputs = tuple[tuple[Tensor, Tensor], Tensor]
+
+
+def list_devices() -> list[str]:
+    """List the devices that torch counts. This creates no CUDA context, so the process may still fork."""
+    devices = ["cpu", *(f"cuda:{index}" for index in range(torch.cuda.device_count()))]
+    if torch.backends.mps.is_available():
+        devices.append("mps")
+    return devices
+
+
+def check_device(name: str) -> None:
+    """Compute one tensor on a device, so that a driver that is too old fails before any worker starts.
+
+    Raises:
+        ConfigError: the machine lacks the device, or it does not compute.
+    """
+    device = find_device(name)
+    try:
+        torch.ones(1, device=device).add(1).item()
+    except (RuntimeError, AssertionError) as error:
+        raise ConfigError(f"device: {name!r} does not compute ({format_one_line(error)}); use cpu") from None
+
+
+def check_views(network: nn.Module) -> None:
+    """Refuse a network with a parameter or a gradient that has left its flat vector, and so would never be trained.
+
+    Raises:
+        ConfigError: names that parameter.
+    """
+    parameters = dict(network.named_parameters())
+    flat = max(parameters.values(), key=lambda parameter: parameter.untyped_storage().nbytes())
+    for name, parameter in parameters.items():
+        if not (_shares_memory(parameter, flat) and _shares_memory(parameter.grad, flat.grad)):
+            raise ConfigError(
+                f"net.torso: its code has replaced the memory of {name} or of its gradient, so training would not "
+                "change it. Do not assign to a parameter, its .data or its .grad, and do not call zero_grad"
+            )
+
+
+def _shares_memory(first: Tensor | None, second: Tensor | None) -> bool:
+    if first is None or second is None:
+        return False
+    return first.untyped_storage().data_ptr() == second.untyped_storage().data_ptr()
+
+
+def _keep_recurrent_weights_in_place(network: nn.Module) -> None:
+    """Disable `flatten_parameters`, with which cuDNN moves an RNN's weights; it then copies them at each call."""
+    for module in network.modules():
+        if isinstance(module, nn.RNNBase):
+            vars(module)["flatten_parameters"] = lambda: None
+            warnings.filterwarnings("ignore", "RNN module weights are not part of single contiguous chunk")
 
 
 def find_device(name: str) -> torch.device:
@@ -58,6 +109,7 @@ class DeviceCopy:
         assert first.grad is not None
         self.home, self.home_gradient = (torch.empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
         self.network, self.version = deepcopy(home).to(device), -1
+        _keep_recurrent_weights_in_place(self.network)
         self.weights, self.gradient = flatten_on_device(self.network, device)
         self.device = self.weights.device  # with its index
         self.called_from_host = False

@@ -20,7 +20,8 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.checks import check_run
-from slipstream.config.machine import describe_machine, list_devices
+from slipstream.config.devices import list_working_gpus
+from slipstream.config.machine import describe_machine
 from slipstream.config.request import read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flatten_options, nest_options
@@ -58,7 +59,7 @@ class Device(str):
 
 def _choose_device(name: str) -> Device:
     """Return the device of a script. As in Stable-Baselines3, the CPU takes CUDA's place on a machine without it."""
-    if name.startswith("cuda") and "cuda:0" not in list_devices():
+    if name.startswith("cuda") and not any(gpu.startswith("cuda") for gpu in list_working_gpus()):
         warnings.warn(f"device={name!r}: CUDA is not available, so the model uses the CPU", stacklevel=4)
         return Device("cpu")
     return Device("cpu" if name == "auto" else name)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
+import shutil
+import subprocess
 import sys
 import sysconfig
 from collections.abc import Iterable
@@ -27,6 +30,24 @@ def list_allowed_cores() -> set[int]:
 
         return set(psutil.Process().cpu_affinity()) or set(range(os.cpu_count() or 1))  # empty across groups of 64
     return set(range(os.cpu_count() or 1))
+
+
+@functools.cache
+def count_performance_cores() -> int | None:
+    """Count the performance cores of Apple silicon; None on any other machine."""
+    if sys.platform == "darwin":
+        with suppress(OSError, ValueError, subprocess.SubprocessError):
+            command = [shutil.which("sysctl") or "/usr/sbin/sysctl", "-n", "hw.perflevel0.logicalcpu"]
+            return int(subprocess.run(command, capture_output=True, check=True, timeout=5).stdout)
+    return None
+
+
+def measure_own_mib() -> float:
+    """Return the resident memory of this process; on Linux without the pages of files, which processes share."""
+    import psutil
+
+    memory = psutil.Process().memory_info()._asdict()
+    return float(memory["rss"] - memory.get("shared", 0)) / 2**20
 
 
 def list_limits() -> dict[str, tuple[int, int]]:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from slipstream.config.batch import raise_limits_for_workers
 from slipstream.config.checks import check_resumed, check_run
+from slipstream.config.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.plan import Plan
 from slipstream.config.process_layout import Topology
@@ -20,6 +21,7 @@ from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
 from slipstream.store import checkpoint
+from slipstream.training.assembly import compute_path
 from slipstream.training.assembly.user_objects import capture_modules, override_env_kwargs, separate_large_arguments
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.connection import connect, count_required_gpus
@@ -66,6 +68,8 @@ class Segments:
     ) -> Segments:
         """Open a run at its newest checkpoint, with `settings` over its options."""
         loaded, old = checkpoint.load_newest(directory), load_config(directory / "config.yaml")
+        if settings.get("device") == "auto":
+            settings = settings | {"device": _choose_stored_device(old, objects, loaded.state["parts"])}
         new = apply_overrides(old, settings, objects, directory)
         if new.workers == "auto":
             new = choose_fastest_workers(lambda workers: dataclasses.replace(new, workers=workers), objects)
@@ -104,6 +108,14 @@ class Segments:
         seconds = min(allot_seconds(result), end - time.monotonic())
         limits = VerdictLimits(seconds, "the run was asked to stop" if self.callbacks.progress.ending else "")
         return add_verdict(result, limits, self.show, facts.returns if facts else ())
+
+
+def _choose_stored_device(run: Run, objects: UserObjects, parts: Json) -> str:
+    """Decide `device: auto` for a stored run, by the description of its network."""
+    features = math.prod(parts["observations"]["shape"])
+    has_large_images = parts["observations"]["dtype"] == "uint8" and features >= MIN_IMAGE_FEATURES
+    is_custom = objects.torso is not None or "." in run.net.torso
+    return choose_device(run, features, is_custom or has_large_images, compute_path.covers_original(run))[0]
 
 
 def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: Path) -> Run:

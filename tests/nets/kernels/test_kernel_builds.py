@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import platform
 import shutil
 import subprocess
 import sys
@@ -88,3 +89,13 @@ def test_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
     sac = "--algo sac --total-steps 300 --replay.start 50 --replay.batch 16"
     for name, options in (("ppo", "--algo ppo --total-steps 600 --algo.rollout-steps 32"), ("sac", sac)):  # bursts
         python(*train, *options.split(), "--run", tmp_path / name, instruction_set=native)
+
+
+@needs_kernels
+@pytest.mark.skipif(not Path("/proc/cpuinfo").exists() or platform.machine() != "x86_64", reason="for Linux on x86-64")
+def test_the_instruction_sets_are_detected_without_the_compiler_s_runtime() -> None:
+    module = importlib.import_module("slipstream.nets.kernels._native")
+    flags = set(Path("/proc/cpuinfo").read_text().split())
+    assert bool(module.declarations("avx2")) == ({"avx2", "fma", "bmi1"} <= flags)
+    assert bool(module.declarations("avx512")) == ({"avx2", "fma", "bmi1", "avx512f"} <= flags)
+    assert b"__cpu_model" not in Path(module.__file__).read_bytes()

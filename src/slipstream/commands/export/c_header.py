@@ -29,7 +29,7 @@ from slipstream.nets.torsos import MLP
 from slipstream.rollout import Array
 
 TEMPLATE = Path(__file__).with_name("policy.h.in")
-OTHERS = "; the formats onnx, torch.export and torchscript do"
+OTHERS = "; the formats onnx and torch.export do"
 ACTIVATIONS = {"tanh": "$_tanh($x)", "relu": "$x < 0.0f ? 0.0f : $x", "silu": "$x * $_sigmoid($x)"}
 
 

@@ -55,12 +55,22 @@ class Format:
     value: bool = True
 
 
+def has_torchscript() -> bool:
+    """Tell whether this torch can still write TorchScript."""
+    return all(hasattr(torch.jit, name) for name in ("trace", "save", "load"))
+
+
 def check(name: str) -> Format:
     """The format of a name, if it can be written here.
 
     Raises:
-        ConfigError: a package is missing.
+        ConfigError: a package is missing, or this torch has no TorchScript.
     """
+    if name == "torchscript" and not has_torchscript():
+        raise ConfigError(
+            f"format: torch {torch.__version__} has no TorchScript (.pt). Use torch.export (.pt2) or onnx (.onnx), or "
+            "export with torch 2.15 or earlier"
+        )
     telemetry.opt_out()
     for package in FORMATS[name].needs:
         try:
@@ -82,7 +92,9 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: Js
         raise
     except Exception as e:  # an exporter may fail on a custom torso in any way
         reason = next((line for line in str(e).splitlines() if line.strip()), type(e).__name__)
-        other = "torchscript" if name != "torchscript" else "torch.export"
+        other = "torch.export" if name != "torch.export" else "onnx"
+        if _is_old_torch() and name != "torchscript":
+            other = "torchscript"
         other += f" or torch {EXPORTER} and later" if _is_old_torch() else ""
         raise ConfigError(
             f"format: {name} of torch {torch.__version__} cannot take this network, {other} may: {reason[:300]}"
@@ -122,7 +134,7 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
     names = [i.name for i in standalone.inputs]
     opset = about.get("opset")
     with _silence_warnings():
-        if _is_old_torch() or (opset and opset < EXPORTER_OPSET):
+        if _is_old_torch() or (opset and opset < EXPORTER_OPSET and has_torchscript()):
             _trace_onnx(standalone, path, names, metadata, opset or EXPORTER_OPSET - 1)
             return
         made: Any = torch.onnx.export(
@@ -135,7 +147,8 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
             opset_version=opset,
         )
         if opset and made.model.opset_imports[""] != opset:  # the exporter only logs a failed conversion
-            raise ConfigError(f"opset: torch {torch.__version__} cannot write this network with opset {opset}")
+            written = made.model.opset_imports[""]
+            raise ConfigError(f"opset: torch {torch.__version__} writes this network with opset {written}, not {opset}")
         made.model.metadata_props.update(metadata)
         made.save(path, external_data=False)
 
@@ -220,7 +233,7 @@ def _write_numpy(standalone: Standalone, path: Path, about: Json) -> None:
     Critics of actions are `critics.N.weight [critics, in, out]` and `critics.N.bias`, in the place of `value`.
     """
     net = standalone.network
-    other = "; the formats onnx, torch.export and torchscript do"
+    other = "; the formats onnx and torch.export do"
     for torso in (net.torso, net.value_torso or net.torso):
         if not isinstance(torso, MLP):
             raise ConfigError(f"format: numpy takes fully connected networks only (net.torso: mlp){other}")

@@ -85,7 +85,7 @@ def plan_store(
     if run.device != "cpu":
         from slipstream.nets import device
 
-        device.find_device(run.device)
+        device.check_device(run.device)
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
         return _build_layout(run, objects, env, directory)
 

@@ -12,12 +12,14 @@ from typing import Any
 from gymnasium.vector import VectorEnv
 
 from slipstream.config import arguments
+from slipstream.config.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.files import run_from_dict
-from slipstream.config.machine import choose_device, count_usable_cores, measure_free_memory
+from slipstream.config.machine import count_usable_cores, measure_free_memory
+from slipstream.config.memory import WORKER_MIB
 from slipstream.config.plan import Plan
 from slipstream.config.request import Request, read_request
-from slipstream.config.resolver import draft_run, is_derived, resolve
+from slipstream.config.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.config.run import LocalValue, Run, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import registry
@@ -39,7 +41,6 @@ from slipstream.training.assembly.fine_tuning import source
 from slipstream.training.assembly.user_objects import collect_user_objects, find_unsendable, separate_large_arguments
 from slipstream.training.processes.launcher import Launcher
 from slipstream.training.session import probe
-from slipstream.training.session.prepare import WORKER_MIB
 from slipstream.training.trained.policy import Policy
 
 Examine = Callable[[Run, UserObjects], Facts]
@@ -87,22 +88,38 @@ def make_plan(
         overridden: Json = {name: {} for name in KWARGS if name in request.stated}
         request = replace(request, base=separate_large_arguments(replace(request.base, **overridden), objects))
     request = replace(request, inherited=_inherit_options(request, objects))
+    is_auto = request.stated.get("device", request.base and request.base.device) == "auto"
+    if is_auto:
+        request = request.with_arguments({"device": "cpu"})
     access, facts = find_access(request, objects), None
-    if is_derived(request, access):
+    if is_derived(request, access) or is_auto:
         run = _make_probe_run(request, access)
         facts = (
             examine(run, objects)
             if examine
             else probe.measure_facts(run, objects, launcher, request.stated.get("algorithm"))
         )
-    return resolve(request, access, facts, describe_machine())
+    plan = resolve(request, access, facts, describe_machine())
+    return _place_learner(plan, facts) if is_auto and facts else plan
+
+
+def _place_learner(plan: Plan, facts: Facts) -> Plan:
+    """Decide `device: auto` by the size of the network that the plan for the CPU has."""
+    is_custom = plan.access.own_torso or "." in plan.run.net.torso
+    has_large_images = facts.images and facts.features >= MIN_IMAGE_FEATURES
+    compiled = plan.machine.compiles(plan.run)
+    device, reason = choose_device(plan.run, facts.features, is_custom or has_large_images, compiled)
+    if device != "cpu":
+        plan = resolve_again(plan, {"device": device})
+    return replace(plan, layout_notes=(*plan.layout_notes, f"device auto is {device}, as {reason}"))
 
 
 def describe_machine() -> Machine:
     """Describe this machine; only those cores count whose workers fit into the memory."""
     kernels = library.find()
-    cores = max(1, min(count_usable_cores(), int(measure_free_memory() // WORKER_MIB)))
-    return Machine(cores, kernels if isinstance(kernels, str) else "", compute_path.covers_original)
+    free = measure_free_memory()
+    cores = max(1, min(count_usable_cores(), int(free // WORKER_MIB)))
+    return Machine(cores, kernels if isinstance(kernels, str) else "", compute_path.covers_original, free)
 
 
 def find_access(request: Request, objects: UserObjects) -> Access:
@@ -187,8 +204,6 @@ def _prepare_options(options: Json, objects: UserObjects) -> Json:
     options = options | {name: str(store_data_frame(options[name])) for name in tables}
     if (init := options.get("init")) is not None and not (isinstance(init, str) and not init):
         options["init"] = _name_init(init, objects)
-    if options.get("device") == "auto":
-        options["device"] = choose_device()
     for name in KWARGS:
         if isinstance(options.get(name), dict):
             options[name] = arguments.separate_arguments(arguments.decode(options[name]), objects.arguments, name)
@@ -198,7 +213,9 @@ def _prepare_options(options: Json, objects: UserObjects) -> Json:
 def _make_probe_run(request: Request, access: Access) -> Run:
     """Return the options under which the environment is examined."""
     run = draft_run(request, access)
-    if "algorithm" not in request.inherited | request.stated:  # PPO takes every action space
+    if (
+        is_derived(request, access) and "algorithm" not in request.inherited | request.stated
+    ):  # PPO takes every action space
         run = run_from_dict({"algorithm": "ppo"}, run)
     copies = min(run.copies, access.most_copies or run.copies)
     return replace(run, copies=copies, observation_offset=(), observation_scale=())

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from slipstream.config.machine import measure_free_memory
+from slipstream.config.memory import WORKER_MIB
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, Interrupted, RunFailed
@@ -23,7 +24,6 @@ from slipstream.training.workers.entry_points import BEAT, describe, use_heartbe
 
 POLL_SECONDS = 0.005  # seconds between polls
 PROMPT_SECONDS, MAX_PROMPT_LINES = 1.0, 10  # an environment that stalls may have asked the user to start a program
-WORKER_MIB = 12  # memory of its own that a worker of the smallest run has (measured)
 
 
 def prepare(

@@ -35,6 +35,7 @@ from slipstream.envs.turn_based.game import MAX_MOVES
 from slipstream.errors import AgentSpacesDiffer, ConfigError, RunFailed, SlipstreamError, format_one_line
 from slipstream.rollout import Array, Environment
 from slipstream.store.checkpoint import write_file
+from slipstream.system.resources import measure_own_mib
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.cloning.teachers import get_controller, read_logged_actions
 from slipstream.training.evaluation.players import ConstantPlayer, ControllerPlayer
@@ -56,6 +57,7 @@ TIME_FRACTION, MIN_HURRIED_STEPS = 0.05, 3  # of a limit of time, for random pla
 MIN_HISTORY_STEPS = 100  # from which finding no use for the history is evidence
 MAX_MEAN_TO_RANGE = 1e3  # mean / range of a feature beyond which float32 keeps fewer than four digits of it
 _first_actions = WeakKeyDictionary[Environment, Array]()  # so that a long log is read once
+_sizes = WeakKeyDictionary[Environment, float]()  # MiB by which making it has grown the process
 
 
 def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
@@ -70,7 +72,10 @@ def open_environment(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
 
 
 def _make_one_copy(run: Run, objects: UserObjects) -> tuple[Run, Environment]:
-    return run, make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
+    before = measure_own_mib()
+    env = make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 3), training=True)
+    _sizes[env] = max(0.0, measure_own_mib() - before)
+    return run, env
 
 
 def play(run: Run, objects: UserObjects, env: Environment) -> RandomPlay:
@@ -156,6 +161,7 @@ def compare_copies(
     The copy is opened where training would open it: in this process, or in its own. `note` gets the facts that hold
     if this process never returns.
     """
+    facts = replace(facts, copy_mib=_sizes.get(env, 0.0))
     alone = run.copies == 1 or (facts.waits if run.waits is None else run.waits)
     only_one = run.exclusive or (run.workers == 1 and alone and run.copies in (1, Run.copies) and run.population == 1)
     # Vectorized environments and the built-in families keep their copies apart themselves.
@@ -171,12 +177,16 @@ def compare_copies(
         repetition = Repetition(env, played.first_steps, facts.step_seconds)
         try:
             note(replace(facts, conflict=f"{unopened} (it hangs or crashes)"))
+            before = measure_own_mib()
             other = Remote(make) if alone and run.backend == "process" else Local(make)
             cleanup.callback(other.close)
             other.call(Player.restart)
         except Exception as error:
             cause = error if isinstance(error, SlipstreamError) else f"{type(error).__name__}: {error}"
             return replace(facts, conflict=f"{unopened} ({format_one_line(cause)})")
+        if isinstance(other, Local):  # the first copy has also paid for imports, and for data that copies share
+            own = max(0.0, measure_own_mib() - before)
+            facts = replace(facts, copy_mib=own, process_mib=max(0.0, facts.copy_mib - own))
         note(untested)
         if repetition.is_undisturbed_by(other):
             return facts

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from slipstream.config.checks import check_run
+from slipstream.config.memory import USABLE_FRACTION, estimate_mib
 from slipstream.config.plan import Plan
 from slipstream.config.portfolio import list_candidates, load_portfolio
 from slipstream.config.resolver import resolve_again
@@ -34,7 +35,7 @@ from slipstream.training.evaluation.judge import pass_verdict
 from slipstream.training.session.conclusion import TIME_FRACTION, add_verdict
 from slipstream.training.session.precision import decide_precision
 from slipstream.training.session.result import Result, from_summary
-from slipstream.training.time_budget.delivery import deliver, write_command
+from slipstream.training.time_budget.delivery import LOGS, deliver, write_command
 from slipstream.training.time_budget.ledger import Attempt, Ledger
 from slipstream.training.time_budget.pilot import Pilot, fly_pilot, round_steps
 from slipstream.training.time_budget.shared_clone import provide_clone
@@ -73,6 +74,7 @@ class TimeBudget:
         self.pilots: dict[object, Pilot] = {}
         self.progress: dict[int, str] = {}
         self.lock, self.next_progress = threading.Lock(), time.monotonic() + PROGRESS_SECONDS
+        self.undelivered: list[str] = []  # files of the best attempt whose older versions another program holds open
         self.satisfied = False  # the target is reached, or a callback has asked to stop
 
     def _estimate_verdict_fraction(self) -> float:
@@ -116,7 +118,7 @@ class TimeBudget:
         ledger = self.ledger
         self._write_ledger()
         if ledger.best:  # a kill may have interrupted its delivery
-            deliver(self._locate(ledger.best), self.directory)
+            self._deliver(self._locate(ledger.best))
         if self.plan.run.teacher:
             run = self._resolve({}, self.plan.machine.cores).run
             self.runner.map(
@@ -132,6 +134,15 @@ class TimeBudget:
                 number, name = len(ledger.attempts) + 1, f"{best.name}, for longer"
                 ledger.attempts.append(Attempt(number, name, options, self.plan.machine.cores, left, last=True))
                 self._train_pending(1)
+
+    def _deliver(self, attempt: Path) -> None:
+        before = self.undelivered
+        self.undelivered = deliver(attempt, self.directory)
+        if self.undelivered and self.undelivered != before:
+            names = ", ".join(self.undelivered)
+            self.view.warn(
+                f"warning: another program has {names} open in {self.directory}; {attempt} has the newer one"
+            )
 
     @property
     def _has_fixed_steps(self) -> bool:
@@ -184,7 +195,11 @@ class TimeBudget:
         if scarce or plan.run.backend == "thread" or plan.run.device != "cpu" or (plan.facts and plan.facts.conflict):
             return 1
         chosen = "workers" in plan.request.stated or plan.request.base is not None
-        return max(1, min(candidates, plan.machine.cores // (plan.run.worker_count if chosen else 1)))
+        slots = min(candidates, plan.machine.cores // (plan.run.worker_count if chosen else 1))
+        if plan.facts is not None and not plan.run.cluster:
+            each = estimate_mib(resolve_again(plan, cores=1).run, plan.facts)
+            slots = int(min(slots, USABLE_FRACTION * plan.machine.free_mib / each))
+        return max(1, slots)
 
     def _count_cores(self, slots: int) -> int:
         """Count the cores of each of several attempts; none spans nodes."""
@@ -193,7 +208,11 @@ class TimeBudget:
 
     def _resolve(self, options: Json, cores: int) -> Plan:
         """Make the plan of an attempt. One that shares the cluster with others runs on a single node."""
-        plan = resolve_again(self.plan, options | ({"cluster": ""} if self._uses_node(cores) else {}), cores)
+        machine = self.plan.machine
+        if cores < machine.cores:
+            machine = replace(machine, free_mib=machine.free_mib / self.ledger.slots)
+        plan = replace(self.plan, machine=machine)
+        plan = resolve_again(plan, options | ({"cluster": ""} if self._uses_node(cores) else {}), cores)
         plan = decide_precision(plan, self.objects, None)
         return replace(plan, run=check_run(replace(plan.run, time_budget=0.0)))
 
@@ -254,7 +273,7 @@ class TimeBudget:
             self.satisfied |= result.solved_at is not None or "ended" in result.summary
             if is_best := self._beats_the_best(attempt):
                 ledger.best = attempt.number
-                deliver(result.directory, self.directory)
+                self._deliver(result.directory)
             self._write_ledger()
             if not single:
                 score = "no episode" if attempt.score is None else format_figure(attempt.score)
@@ -282,7 +301,7 @@ class TimeBudget:
         def deliver_first(*_: object) -> None:
             with self.lock:
                 if attempt.number == 1 and not self.ledger.best:
-                    deliver(place, self.directory)
+                    self._deliver(place)
 
         overrun = math.inf if self._has_fixed_steps else (MAX_OVERRUN - 1) * seconds
         trial = Trial(
@@ -372,7 +391,10 @@ class TimeBudget:
         ledger, best = self.ledger, self.ledger.attempts[self.ledger.best - 1]
         command = write_command(self.plan, best.options, self._locate(best.number), self.objects)
         summary = json.loads((self._locate(best.number) / "summary.json").read_bytes())
-        summary |= {"run": str(self.directory), "best_attempt": best.number, "command": command}
+        if self.undelivered:
+            self._deliver(self._locate(best.number))
+        home = self.directory if set(self.undelivered) <= set(LOGS) else self._locate(best.number)
+        summary |= {"run": str(home), "best_attempt": best.number, "command": command}
         summary["attempts"] = [vars(attempt) for attempt in ledger.attempts if attempt.done]
         self.view.say(f"\nattempt {best.number}, {best.name}, is delivered. This trains it again:\n  {command}")
         seconds = self._allot_verdict_seconds()
@@ -383,7 +405,7 @@ class TimeBudget:
             self.show,
             random_returns,
         )
-        ledger.finished = True
+        ledger.finished = home == self.directory  # else `resume` delivers it
         self._write_ledger()
         return result
 

@@ -24,18 +24,45 @@ from slipstream.system.files import replace_path
 
 # TensorBoard shows the attempts themselves.
 NOT_COPIED = ("workers", "tensorboard", "outputs", "summary.json", "sources.json")
+LOGS = ("metrics.jsonl", "log.jsonl", "episode.json")  # no policy, resume or replay depends on them
 
 
-def deliver(attempt: Path, directory: Path) -> None:
-    """Copy an attempt's files, each of which replaces the older one at once. The attempt keeps its own."""
+def deliver(attempt: Path, directory: Path) -> list[str]:
+    """Copy an attempt's files, each of which replaces the older one at once. The attempt keeps its own.
+
+    Windows cannot replace what another program has open. Those names are returned; if the checkpoints are among them,
+    the directory keeps the earlier attempt whole.
+    """
     staging = directory / ".delivery"
     shutil.rmtree(staging, ignore_errors=True)
-    shutil.copytree(attempt, staging, ignore=shutil.ignore_patterns(".*", *NOT_COPIED), copy_function=_copy_file)
-    for path in sorted(staging.iterdir()):
-        if (old := directory / path.name).is_dir():
-            replace_path(old, staging / f".old-{path.name}")
-        replace_path(path, old)
+    ignored = shutil.ignore_patterns(".*", *NOT_COPIED)
+    shutil.copytree(attempt, staging, ignore=ignored, copy_function=_copy_file, dirs_exist_ok=True)
+    undelivered = []
+    for path in sorted(staging.iterdir(), key=lambda path: (path.name != "checkpoints", path.name)):
+        try:
+            _replace_entry(path, directory / path.name)
+        except PermissionError:
+            undelivered.append(path.name)
+            if path.name == "checkpoints":
+                break
     shutil.rmtree(staging, ignore_errors=True)
+    return undelivered
+
+
+def _replace_entry(new: Path, old: Path) -> None:
+    if not old.is_dir():
+        try:
+            replace_path(new, old)
+        except PermissionError:  # a reader usually lets others write, though not rename
+            shutil.copyfile(new, old)
+        return
+    aside = new.with_name(f".old-{new.name}")
+    replace_path(old, aside)
+    try:
+        replace_path(new, old)
+    except PermissionError:
+        replace_path(aside, old)
+        raise
 
 
 def _copy_file(source: str, target: str) -> None:

@@ -18,7 +18,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.device import DeviceCopy, find_device
+from slipstream.nets.device import DeviceCopy, check_views, find_device
 from slipstream.nets.kernels.definitions import find_edited_file
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.novelty import Novelty
@@ -183,6 +183,9 @@ class Backward:
             compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
         loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
         loss.backward()
+        if self.own_torsos:
+            for network in self.networks:
+                check_views(network)
         if experience is not batch and isinstance(experience, Tensors) and experience.td_errors is not None:
             experience.host.set_errors(download([experience.td_errors])[0])
         return dict(terms)

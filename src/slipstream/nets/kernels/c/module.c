@@ -1,9 +1,13 @@
 /* The extension module: lists the kernels of each instruction set, and checks a call's arrays against their shapes. */
+#include <pyconfig.h>
+#ifndef Py_GIL_DISABLED /* a free-threaded Python has another ABI */
 #define Py_LIMITED_API 0x030B0000
+#endif
 #include <Python.h>
 
 #include "kernel.h"
 
+#include "cpu.h"
 #include "environments.h"
 
 extern const Kernel portable_kernels[], avx2_kernels[], avx512_kernels[];
@@ -32,9 +36,8 @@ typedef union {
 
 static const Kernel *kernels_of(const char *set) {
 #ifdef __x86_64__
-    const bool avx2 = __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma") && __builtin_cpu_supports("bmi");
-    if (!strcmp(set, "avx2") && avx2) return avx2_kernels;
-    if (!strcmp(set, "avx512") && avx2 && __builtin_cpu_supports("avx512f")) return avx512_kernels;
+    if (!strcmp(set, "avx2") && cpu.has_avx2) return avx2_kernels;
+    if (!strcmp(set, "avx512") && cpu.has_avx512) return avx512_kernels;
 #endif
     return strcmp(set, "portable") ? NULL : portable_kernels;
 }
@@ -194,5 +197,10 @@ PyMODINIT_FUNC PyInit__native(void) {
         {NULL, NULL, 0, NULL},
     };
     static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "_native", .m_methods = functions};
-    return find_python_names() ? PyModule_Create(&definition) : NULL;
+    detect_cpu_features();
+    PyObject *module = find_python_names() ? PyModule_Create(&definition) : NULL;
+#ifdef Py_GIL_DISABLED /* the module has no mutable state, and each worker owns the arrays and lists that it passes */
+    if (module) PyUnstable_Module_SetGIL(module, Py_MOD_GIL_NOT_USED);
+#endif
+    return module;
 }
