@@ -46,7 +46,8 @@ def options_page() -> str:
     """Every option."""
     parts = [
         f"{NOTE}\n# Options\n",
-        "A preset or the derived configuration overrides these defaults. On the command line `net.core_size` is "
+        "A preset or the derived configuration overrides these defaults; without `algorithm`, a run usually gets PPO. "
+        "On the command line `net.core_size` is "
         '`--net.core-size`, and in Python `net={"core_size": 128}`. Each [algorithm\'s page](../algorithms/index.md) '
         "lists its hyperparameters, the group `algo`.\n",
     ]

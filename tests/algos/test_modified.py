@@ -19,6 +19,7 @@ from slipstream.algos.compiled import GRADIENTS
 from slipstream.config.presets import find_preset
 from slipstream.config.run import Run
 from slipstream.nets.kernels import definitions
+from slipstream.store import checkpoint
 from slipstream.training.assembly.compute_path import list_patched_functions
 
 SOURCE = Path(ppo.__file__).read_text()
@@ -64,6 +65,39 @@ def test_an_edit_to_the_clipping_runs_in_every_update(tmp_path: Path) -> None:
     summary = json.loads(subprocess.check_output([sys.executable, *command.split()], cwd=tmp_path, env=env))
     assert (tmp_path / "run/workers/2.txt").read_text().count("clipping") == summary["updates"] > 200
     assert "gradients.py has been edited" in (tmp_path / "run/log.jsonl").read_text()
+
+
+def run_edited_package(folder: Path, file: str, old: str, new: str, program: str) -> str:
+    """Run a program with a copy of the package that has one edit, and return its output."""
+    path = shutil.copytree(definitions.PACKAGE, folder / "slipstream") / file
+    assert old in path.read_text()
+    path.write_text(path.read_text().replace(old, new))
+    (folder / "program.py").write_text(f"import slipstream as ss\nif __name__ == '__main__':\n    {program}")
+    env = os.environ | {"PYTHONPATH": str(folder), "SLIPSTREAM_STANDBY": "0"}
+    return subprocess.check_output([sys.executable, "program.py"], cwd=folder, env=env, text=True)
+
+
+@pytest.mark.slow
+def test_an_edit_to_sampling_is_used_in_training(tmp_path: Path) -> None:
+    edit = "params + rng.gumbel(size=params.shape)", "params + [9.0, 0.0]"
+    program = "ss.train('CartPole-v1', total_steps=500, workers=1, verdict=False, run='run')"
+    run_edited_package(tmp_path, "nets/distributions.py", *edit, program)
+    assert "distributions.py has been edited" in (tmp_path / "run/log.jsonl").read_text()
+    lengths = checkpoint.load_newest(tmp_path / "run").state["lengths"]
+    assert 8 <= min(lengths) <= max(lengths) <= 11  # the pole falls that soon if the cart is always pushed left
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("channels", "path"), [(8, "by torch"), (16, "by compiled kernels")])
+def test_a_new_cnn_trains_and_its_policy_file_loads(tmp_path: Path, channels: int, path: str) -> None:
+    edit = '    "a3c":', f'    "tiny": ((({channels}, 8, 4), (16, 4, 2)), 32),\n    "a3c":'
+    program = (
+        "run = ss.train('ALE/Pong-v5', net={'torso': 'tiny'}, total_steps=100, workers=1, copies=1, verdict=False, "
+        "run='run'); ss.load(run).save('tiny.safetensors'); print(ss.load('tiny.safetensors').run.net.torso)"
+    )
+    pytest.importorskip("ale_py")
+    assert run_edited_package(tmp_path, "config/convolutions.py", *edit, program).split()[-1] == "tiny"
+    assert f"computed {path}" in (tmp_path / "run/log.jsonl").read_text()
 
 
 @pytest.mark.slow

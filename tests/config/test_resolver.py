@@ -16,7 +16,7 @@ from plans import plan_for
 import slipstream as ss
 from slipstream.commands import cli
 from slipstream.commands.train_options import BOOLEANS, list_option_types, parse_train_arguments, train_options
-from slipstream.config import hints
+from slipstream.config import hints, portfolio
 from slipstream.config.checks import check_run
 from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_to_dict
@@ -25,6 +25,7 @@ from slipstream.config.process_layout import Topology
 from slipstream.config.registry import get_hyperparameter_class, list_built_in_names
 from slipstream.config.resolver import LAYOUT_OPTIONS, resolve_again
 from slipstream.config.values import ALIASES, nest_options
+from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
 
 SMALL = Facts("gaussian", features=4, dimensions=1)
@@ -178,3 +179,11 @@ def test_mypy_knows_the_keywords_of_train(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "mypy", str(tmp_path / "script.py")]
     output = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True).stdout
     assert [line.split(":")[1] for line in output.splitlines() if ": error:" in line] == ["3", "4", "5"], output
+
+
+def test_a_misspelt_option_of_the_portfolio_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    plan = plan_for("mine", {}, Facts("categorical"))
+    assert {"default", "long horizon", "off-policy"} <= portfolio.list_candidates(plan, "categorical").keys()
+    monkeypatch.setattr(portfolio, "load_portfolio", lambda: {"long horizon": {"any": {"algo.gama": 0.999}}})
+    with pytest.raises(ConfigError, match=r"algo\.gama.*Did you mean 'algo\.gamma'"):
+        portfolio.list_candidates(plan, "categorical")

@@ -46,7 +46,7 @@ Train:
 Use a policy:
   slipstream eval RUN               evaluate a trained policy or your own controller, or compare the two
   slipstream watch RUN              record a video of a trained policy, or show it in a window
-  slipstream export RUN             export a policy to ONNX, torch or NumPy
+  slipstream export RUN             write a policy file, ONNX, torch, NumPy or a C header
   slipstream arena PLAYER PLAYER    a tournament of a game, with Elo ratings and exploitability
   slipstream play RUN               play a game against a trained policy
 

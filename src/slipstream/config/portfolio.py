@@ -6,10 +6,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.config.checks import check_run
+from slipstream.config.files import run_from_dict
 from slipstream.config.plan import Plan
 from slipstream.config.resolver import resolve_again
 from slipstream.config.run import Run
-from slipstream.config.values import Json
+from slipstream.config.values import Json, nest_options
 from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError
 
@@ -25,12 +26,16 @@ def list_candidates(plan: Plan, actions: str) -> dict[str, Json]:
     """Return the options of each candidate that suits the plan and differs from those before it, in their order.
 
     The user's options stay as they are. A candidate's first option defines it, so stating that one rules it out.
+
+    Raises:
+        ConfigError: a candidate has an unknown option, or a value of the wrong type.
     """
     fixed, candidates, runs = plan.request.inherited | plan.request.stated, {}, list[Run]()
     for name, sections in load_portfolio().items():
         options = sections.get("any", {}) | sections.get(SECTIONS.get(actions, "continuous"), {})
         if next(iter(options), None) in fixed or (options.get("algorithm") == "dqn" and actions != "categorical"):
             continue
+        run_from_dict({"algorithm": "ppo"} | nest_options(options))  # a misspelt option must not pass for a conflict
         options = {option: value for option, value in options.items() if option not in fixed}
         with suppress(ConfigError):
             if (run := check_run(resolve_again(plan, options).run)) not in runs:

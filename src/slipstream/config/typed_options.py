@@ -244,7 +244,7 @@ class TrainOptions(TypedDict, total=False):
     evaluate_target: float | None
     evaluate_patience: int
     verdict: bool | None
-    against: object
+    against: str
     normalize_observations: bool
     normalize_epsilon: float
     observation_offset: Sequence[float]

@@ -72,7 +72,7 @@ def import_controller(controller: Controller) -> Callable[..., Any]:
     with suppress(AttributeError):
         target: Any = functools.reduce(getattr, name.split("."), module)
         if is_controller(target) and not isinstance(target, str):
-            return target
+            return target  # type: ignore[no-any-return]
     own = [key for key, value in vars(module).items() if callable(value) and inspect.getmodule(value) is module]
     hint = " or ".join(f"{place}:{key}" for key in nearest(name, own, cutoff=0.0))
     raise ConfigError(f"controller: {place} has no function or class {name!r}." + f" Did you mean {hint}?" * bool(hint))

@@ -5,20 +5,13 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from slipstream.config.convolutions import CONVOLUTIONS
 from slipstream.errors import ConfigError
 
 MIN_CNN_SIDE = 36  # pixels a side below which the convolutions have nothing left
 MIN_IMAGE_SIDE = 5  # pixels a side below which nothing is an image
 MAX_CHANNELS = 16
-TORSOS = ("nature", "nips", "a3c", "impala", "small", "codes", "board")  # those of torsos.py that take images
-
-CONVOLUTIONS = {  # the plain CNNs: (channels, kernel size, stride) of each convolution, and the features
-    # Mnih et al. 2015, "Human-level control through deep reinforcement learning"
-    "nature": (((32, 8, 4), (64, 4, 2), (64, 3, 1)), 512),
-    # Mnih et al. 2013, "Playing Atari with deep reinforcement learning", and A3C's: half of nature's work
-    "nips": (((16, 8, 4), (32, 4, 2)), 256),
-    "a3c": (((32, 8, 4), (64, 4, 2)), 256),  # the same with twice the channels
-}
+TORSOS = (*CONVOLUTIONS, "impala", "small", "codes", "board")  # those of torsos.py that take images
 
 
 def find_image_layout(shape: tuple[int, ...]) -> tuple[int, int, int, bool] | None:

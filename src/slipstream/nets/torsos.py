@@ -18,10 +18,10 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from slipstream.config.convolutions import CONVOLUTIONS
 from slipstream.errors import ConfigError
 from slipstream.nets.activations import IN_TORCH
 from slipstream.nets.images import (
-    CONVOLUTIONS,
     MIN_CNN_SIDE,
     MIN_IMAGE_SIDE,
     Parts,

@@ -11,13 +11,14 @@ from itertools import pairwise
 from typing import Any
 
 from slipstream.config import arguments
+from slipstream.config.convolutions import CONVOLUTIONS
 from slipstream.config.values import Json
 from slipstream.errors import abbreviate_value
 from slipstream.store.checkpoint import Arrays
 
 BASE_ALLOWANCE, MAX_RATIO = 2**21, 16  # a file may describe BASE_ALLOWANCE + MAX_RATIO * its weights
 LAYER_OVERHEAD = 2**12  # the numbers that weigh as much as the Python objects of one layer
-PER_PIXEL = {"nature": 512, "nips": 128, "a3c": 256, "impala": 128}  # weights of a CNN's linear layer
+RESIDUAL_PER_PIXEL = 128  # weights of the linear layer of the torso `impala`
 PER_CELL = 4096  # the same of the CNNs for small grids
 
 
@@ -111,7 +112,7 @@ def _estimate_weight_count(options: Json, features: int, images: list[list[int]]
     for channels, *sides in (sorted(shape) for shape in images if len(shape) == 3 and torso != "mlp"):
         if torso != "auto" or (channels <= 16 and min(sides) >= 5):
             name = "nature" if torso == "auto" and min(sides) >= 36 else torso
-            total += math.prod(sides) * PER_PIXEL.get(name, PER_CELL)
+            total += math.prod(sides) * _count_weights_per_pixel(name)
             features = max(1, features - channels * math.prod(sides))
     hidden = _check_counts(net.get("hidden", [64, 64]))
     core, window = _check_counts([net.get("core_size", 64), net.get("window", 16)])
@@ -127,6 +128,17 @@ def _estimate_weight_count(options: Json, features: int, images: list[list[int]]
         inner = _check_counts(algo.get("critic_hidden") or hidden)
         total += max(critics, 1) * _count_dense_weights([features + outputs, *inner, max(1, *atoms)])
     return total
+
+
+def _count_weights_per_pixel(torso: str) -> int:
+    """Count the weights of a CNN's linear layer for each pixel of its input."""
+    if torso == "impala":
+        return RESIDUAL_PER_PIXEL
+    if torso not in CONVOLUTIONS:
+        return PER_CELL
+    layers, features = CONVOLUTIONS[torso]
+    total_stride = math.prod(stride for _, _, stride in layers)
+    return math.ceil(layers[-1][0] * features / total_stride**2)
 
 
 def _count_dense_weights(widths: list[int]) -> int:

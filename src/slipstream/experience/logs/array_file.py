@@ -45,7 +45,7 @@ def read_columns(file: Path, expected: ExpectedColumns) -> tuple[dict[str, Array
         stored = {name: np.atleast_1d(array) for name, array in read_arrays(archive).items()}
     stored = {name: array for name, array in stored.items() if array.dtype.kind in "biuf"}
     found = {kind: name for kind, names in SPELLINGS.items() for name in reversed(names) if name in stored}
-    columns = {}
+    columns: dict[str, Array] = {}
     for kind in ("obs", "action", "reward"):
         names = [name for name in expected.required if name.startswith(kind)]
         if names and kind not in found:

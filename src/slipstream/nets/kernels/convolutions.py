@@ -10,9 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 
 import numpy as np
 
+from slipstream.config.convolutions import CONVOLUTIONS
 from slipstream.nets import images
 from slipstream.nets.kernels.layers import ACTIVATIONS
 from slipstream.nets.kernels.parameters import F32, Parameters, Shapes, list_linear_shapes
@@ -20,12 +22,27 @@ from slipstream.rollout import Array, allocate_aligned
 
 PATCH_BLOCK_FLOATS = 32_768  # floats gathered at a time, which stay in the L2 cache
 IMAGES_PER_PASS = 32  # images at a time where nothing is kept
+CHANNEL_BLOCK = 16  # c/convolution.h copies the channels of a hidden layer in such blocks
+WIDEST_WINDOW = 16  # of the first layer, as in c/convolution.h
+
+
+def is_covered(torso: str) -> bool:
+    """Tell whether the kernels can compute this torso."""
+    if torso not in CONVOLUTIONS:
+        return False
+    layers = CONVOLUTIONS[torso][0]
+    if layers[0][1] > WIDEST_WINDOW:
+        return False
+    for (channels, _, _), (_, side, _) in pairwise(layers):
+        if channels % CHANNEL_BLOCK or channels * side**2 > PATCH_BLOCK_FLOATS:
+            return False
+    return True
 
 
 def list_parameter_shapes(shape: tuple[int, ...], torso: str, background: bool) -> Shapes:
-    """The parameters of a torso of `images.CONVOLUTIONS`, with its fully connected layer."""
+    """The parameters of a torso of `CONVOLUTIONS`, with its fully connected layer."""
     channels, height, width, _ = images.require_image_layout(shape)
-    layers, features = images.CONVOLUTIONS[torso]
+    layers, features = CONVOLUTIONS[torso]
     named: Shapes = [("torso.background", (channels, height, width))] if background else []
     for i, (outputs, side, stride) in enumerate(layers):
         named += [(f"torso.layers.{i}.weight", (outputs, channels, side, side)), (f"torso.layers.{i}.bias", (outputs,))]
@@ -50,7 +67,7 @@ class Convolutions:
     def __init__(self, parameters: Parameters, shape: tuple[int, ...], torso: str, centre: bool) -> None:
         self.parameters, self.library, self.centre = parameters, parameters.library, centre
         *planar, self.channels_last = images.require_image_layout(shape)
-        self.layers = images.CONVOLUTIONS[torso][0]
+        self.layers = CONVOLUTIONS[torso][0]
         stored = "torso.background" in parameters.places
         self.background = parameters.get_weight("torso.background") if stored else np.zeros(planar, F32)
         self.patches = allocate_aligned((PATCH_BLOCK_FLOATS,), F32)

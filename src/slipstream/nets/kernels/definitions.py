@@ -14,7 +14,9 @@ from zlib import crc32
 
 PACKAGE = Path(__file__).parents[2]
 CHECKSUMS = Path(__file__).with_suffix(".json")
-NETWORKS = tuple(f"nets/{name}" for name in ("activations", "actor_critic", "cores", "heads", "policy", "torsos"))
+NETWORKS = tuple(
+    f"nets/{name}" for name in ("activations", "actor_critic", "cores", "distributions", "heads", "policy", "torsos")
+)
 LOSSES = {
     "a3c": ("algos/a3c", "algos/impala", "returns"),
     "impala": ("algos/impala", "returns"),

@@ -12,8 +12,8 @@ from slipstream.algos.compiled import GRADIENTS
 from slipstream.config.registry import find_algorithm, get_defaults_name, list_built_in_names
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
-from slipstream.nets.images import CONVOLUTIONS, is_large_image
-from slipstream.nets.kernels import library
+from slipstream.nets.images import is_large_image
+from slipstream.nets.kernels import convolutions, library
 from slipstream.nets.kernels.definitions import LOSSES, PACKAGE, find_edited_file
 from slipstream.nets.kernels.library import Library
 
@@ -84,7 +84,7 @@ def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
         run.algorithm if run.algorithm in list_built_in_names("algorithm") else "a custom algorithm": run.algorithm
         not in GRADIENTS,
         "a custom torso": objects.torso is not None,
-        f"net.torso {net.torso}": net.torso not in ("auto", "mlp", *CONVOLUTIONS),
+        f"net.torso {net.torso}": net.torso not in ("auto", "mlp") and not convolutions.is_covered(net.torso),
         f"net.core {net.core} with {run.algorithm}": net.core == "attention" or (net.core != "none" and by_values),
         f"net.critic {net.critic} with {run.algorithm}": bool(algorithm.critics)
         and net.critic not in ("auto", "separate"),
@@ -102,7 +102,7 @@ def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
 
 def _find_uncovered_env_feature(run: Run, env: Description) -> str:
     torso = get_torso_name(run, env)
-    images = torso in CONVOLUTIONS
+    images = convolutions.is_covered(torso)
     uncovered = {
         "agents with different networks": len(env.groups) > 1,
         "images among other observations": env.team is None and env.encoder.parts is not None,

@@ -132,7 +132,7 @@ def evaluate(
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
     as_in_training = env is None and not env_kwargs
     with use_one_thread(needs_torch=any(side and side.policy and not side.policy.compiled for side in (ours, theirs))):
-        figures = {}
+        figures: dict[str, dict[str, float]] = {}
         if baselines and policy is not None and scenes.owns(ours.objects.env or ours.run.env):
             played, figures = traffic_baselines.play_with_baselines(ours, schedule)
         else:
