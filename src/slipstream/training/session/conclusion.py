@@ -18,7 +18,7 @@ from slipstream.training.session.stop_signals import catch_stop_signals
 TIME_FRACTION = 0.1
 SHORT_RUN_SECONDS = 1.0  # a tenth of a run of a few seconds would measure nothing
 MIN_JUDGED_STEPS = 10_000  # a shorter run is a trial of the set-up
-RULE_SECONDS = 3.0  # a good rule is close to the policy, so that comparison needs more episodes
+CLOSE_SECONDS = 3.0  # a good rule or a target is close to the policy, so that comparison needs more episodes
 ANNOUNCED_SECONDS = 3.0
 
 
@@ -26,9 +26,10 @@ def allot_seconds(result: Result) -> float:
     """Return the time that a run's verdict may take."""
     run = load_config(result.directory / "config.yaml")
     least = 0.0
-    if run.against or run.teacher == "controller":
-        least = RULE_SECONDS
-    elif run.teacher or round(result.steps_per_second * result.seconds) >= MIN_JUDGED_STEPS:
+    is_trial = round(result.steps_per_second * result.seconds) < MIN_JUDGED_STEPS
+    if run.against or run.teacher == "controller" or (result.solved_at is not None and not is_trial):
+        least = CLOSE_SECONDS
+    elif run.teacher or not is_trial:
         least = SHORT_RUN_SECONDS
     return max(TIME_FRACTION * result.seconds, least)
 
