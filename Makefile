@@ -6,7 +6,7 @@ TORCH ?=
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
-EXTRAS := box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
+EXTRAS := export box2d atari mujoco openspiel pettingzoo minari minigrid federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
 .PHONY: demo test guarantees test-untimed test-quick kernels test-lowest test-jax test-windows evidence docs lint browser bench clean new-environment

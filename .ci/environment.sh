@@ -4,7 +4,7 @@
 #   environment.sh create              create it, repair it, or replace it
 #   environment.sh torch               install $TORCH, or else torch without CUDA where that can be had
 #   environment.sh install ARGUMENTS   as `pip install`
-#   environment.sh extras NAME ...     the project with `dev`, and with each of these extras that can be installed
+#   environment.sh extras NAME ...     the project with `dev`, and with each of these extras that has wheels
 set -eu
 : "${VENV:=.venv}" "${PYTHON:=python3}" "${TORCH:=}" "${TORCH_INDEX:=https://download.pytorch.org/whl/cpu}"
 python=$VENV/bin/python
@@ -76,11 +76,12 @@ install_torch() {
 }
 
 extras() {
-  uv_install -e ".[dev,$(echo "$*" | tr ' ' ,)]" 2>/dev/null && return
+  # Wheels only: on a new Python, a simulator without one would compile for an hour, or fail after it.
+  uv_install --only-binary :all: -e ".[dev,$(echo "$*" | tr ' ' ,)]" 2>/dev/null && return
   install -e '.[dev]'
   available=dev
   for extra in "$@"; do
-    if install -e ".[$available,$extra]" >/dev/null 2>&1; then
+    if install --only-binary :all: -e ".[$available,$extra]" >/dev/null 2>&1; then
       available=$available,$extra
     else
       echo "The extra $extra cannot be installed for $("$python" --version); its tests are skipped."

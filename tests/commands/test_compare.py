@@ -193,10 +193,8 @@ def test_invalid_requests_before_anything_starts(
     assert [p.name for p in Path().iterdir()] == ["full"]
 
 
-@pytest.mark.parametrize("package", ["scipy", "matplotlib"])
-def test_a_missing_extra_is_one_line(
-    package: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_missing_extra_is_one_line(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    package = "matplotlib"
     find = compare_statistics.importlib.util.find_spec
     monkeypatch.setattr(compare_statistics.importlib.util, "find_spec", lambda p: None if p == package else find(p))
     assert cli.run(["compare", "CartPole-v1"]) == 2

@@ -174,6 +174,7 @@ def test_a_team_gives_a_file_for_each_network(
 
 @pytest.mark.slow
 def test_onnx_has_the_opset_that_is_asked_for(tmp_path: Path) -> None:
+    pytest.importorskip("onnxruntime", reason="needs the extra export")
     onnx = pytest.importorskip("onnx")
     run = run_of(tmp_path / "run", "CartPole-v1", net={"core": "lstm"})
     for opset in (13, 19):

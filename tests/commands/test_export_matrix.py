@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ import slipstream as ss
 
 VECTOR, CHOICE, VALVE = spaces.Box(-1, 1, (3,)), spaces.Discrete(3), spaces.Box(0, 9, (2,))
 SCREEN = spaces.Box(0, 255, (40, 40, 3), np.uint8)
-GENERAL = {"policy", "onnx", TORCH_FORMAT, "torch.export"}
+GENERAL = {"policy", TORCH_FORMAT, "torch.export"} | ({"onnx"} if find_spec("onnxruntime") else set())
 NETWORKS = {  # observations, actions, options, and the further formats that take it
     "codes": (spaces.Box(0, 9, (5, 5, 1), np.uint8), CHOICE, {"net": {"torso": "codes"}}, ()),
     "small CNN": (spaces.Box(0, 255, (7, 7, 3), np.uint8), CHOICE, {}, ()),

@@ -13,7 +13,7 @@ from goal_envs import Reach
 import slipstream as ss
 from slipstream.commands.replay.execute import replay
 from slipstream.envs.core.spaces import make_action_decoder, make_observation_encoder
-from slipstream.experience.replay_buffer.demonstrations import Demonstrations, Episodes, from_minari, keep
+from slipstream.experience.replay_buffer.demonstrations import Demonstrations, Episodes, from_minari, keep, load
 from slipstream.rollout import Batch
 
 BOX = gym.spaces.Box(np.array([0, -1], np.float32), np.array([4, 1], np.float32))
@@ -103,7 +103,7 @@ def test_data_sets_of_minari(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     found = from_minari("slipstream/reach-v0", encoder)
     assert found["length"].tolist() == [steps] * 2
     assert found["obs"].shape == (2 * steps + 2, 3)
-    keep("slipstream/reach-v0", tmp_path, encoder, make_action_decoder(Reach.action_space))
+    keep(load("slipstream/reach-v0", encoder, make_action_decoder(Reach.action_space)), tmp_path)
     with pytest.raises(ss.ConfigError, match="minari download some/other-v0"):
         from_minari("some/other-v0", encoder)
 
@@ -119,7 +119,7 @@ def test_what_is_rejected(tmp_path: Path) -> None:
         (written(tmp_path / "d.npz"), r"float32 \(1,\), those of the run float32 \(3,\)"),
     ):
         with pytest.raises(ss.ConfigError, match=words):
-            keep(str(source), tmp_path / "run", seen, taken)
+            load(str(source), seen, taken)
 
 
 @pytest.mark.slow

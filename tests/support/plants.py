@@ -204,9 +204,13 @@ class Unseeded(Match):
 class Weather(Match):
     """The return depends a little on the actions, and much on the weather."""
 
+    def __init__(self, deviation: float = 10.0) -> None:
+        super().__init__()
+        self.deviation = deviation
+
     def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
         result = super().reset(seed=seed)
-        self.weather = self.np_random.normal(0, 10)
+        self.weather = self.np_random.normal(0, self.deviation)
         return result
 
     def pay(self, action: Any) -> float:

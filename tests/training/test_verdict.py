@@ -114,7 +114,9 @@ def test_the_trend_must_exceed_the_noise(tmp_path: Path, returns: Any, deviation
 
 
 def test_the_printed_means_agree_with_the_comparison(tmp_path: Path) -> None:
-    verdict = train(Weather, tmp_path, total_steps=6_000).verdict
+    calm_training = {"env_kwargs": {"deviation": 0}, "evaluate_env_kwargs": {"deviation": 10}}
+    verdict = train(Weather, tmp_path, total_steps=6_000, **calm_training).verdict
+    assert len(verdict.comparisons) == 2
     for other in verdict.comparisons:
         assert other.outcome == "better"
         assert other.episodes < verdict.episodes

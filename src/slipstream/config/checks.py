@@ -123,7 +123,11 @@ def _check_evaluation(run: Run) -> None:
     for name, low in (("every", 0), ("episodes", 1), ("patience", 0)):
         if (value := getattr(run, f"evaluate_{name}")) < low:
             raise ConfigError(f"evaluate_{name}: {value} is too small; the minimum is {low}")
-    for name, none in () if run.evaluate_every else (("target", None), ("patience", 0), ("env_kwargs", {})):
+    if run.evaluate_every:
+        return
+    if run.evaluate_env_kwargs and not run.verdict:
+        raise ConfigError(f"evaluate_env_kwargs: {run.evaluate_env_kwargs} needs evaluations: set evaluate_every")
+    for name, none in (("target", None), ("patience", 0)):
         if (value := getattr(run, f"evaluate_{name}")) != none:
             raise ConfigError(f"evaluate_{name}: {value} needs evaluations: set evaluate_every")
 

@@ -106,7 +106,7 @@ class Run(Compatibility):
     evaluate_episodes: int = field(default=10, kw_only=True)
     """Number of episodes in each evaluation."""
     evaluate_env_kwargs: dict[str, Any] = field(default_factory=dict, kw_only=True)
-    """Arguments that override env_kwargs in evaluations, such as test data."""
+    """Arguments that override env_kwargs in evaluations and in the verdict, such as test data."""
     evaluate_target: float | None = field(default=None, kw_only=True)
     """Stop when the mean return of an evaluation reaches this value."""
     evaluate_patience: int = field(default=0, kw_only=True)

@@ -146,7 +146,8 @@ class ControlledEpisode:
         self.function = make_episode_controller(controller)
         self.takes_mask = False
         with suppress(ValueError, TypeError):  # a built-in function may have no signature
-            self.takes_mask = "action_mask" in inspect.signature(self.function).parameters
+            if parameter := inspect.signature(self.function).parameters.get("action_mask"):
+                self.takes_mask = bool(decoder.head.choices) or parameter.default is parameter.empty
 
     def act(self, obs: object, mask: Array | None) -> tuple[object, Array]:
         """Return the action as the environment takes it, and its raw form.

@@ -15,7 +15,7 @@ from slipstream.store import checkpoint
 from slipstream.training.evaluation import players, traces
 from slipstream.training.evaluation.advice import advise
 from slipstream.training.evaluation.comparison import ONE_EPISODE, Comparison, compare_players
-from slipstream.training.evaluation.episodes import list_completed, require_completed
+from slipstream.training.evaluation.episodes import PlayedEpisode, list_completed, require_completed
 from slipstream.training.evaluation.estimate import (
     Estimate,
     estimate_player,
@@ -34,7 +34,7 @@ from slipstream.training.evaluation.fresh_episodes import (
     play_first_rounds,
     play_further_rounds,
 )
-from slipstream.training.evaluation.repeats import count_distinct, is_one_episode
+from slipstream.training.evaluation.repeats import count_distinct, drop_repeats, is_one_episode
 from slipstream.training.evaluation.rounds import Played
 from slipstream.training.evaluation.verdict import Verdict
 from slipstream.watch.intervals import estimate_margin
@@ -127,9 +127,18 @@ def _estimate_players(finished: FinishedRun, played: Played) -> dict[str, Estima
     earlier[finished.teacher_name] = [finished.cloning_returns.get("controller", [])]
     return {
         name: estimate_player(episodes, earlier.get(name, ()))
-        for name, episodes in played.episodes.items()
+        for name, episodes in _drop_later_cycles(played).items()
         if list_completed(episodes) and name not in played.errors
     }
+
+
+def _drop_later_cycles(played: Played) -> dict[str, list[PlayedEpisode]]:
+    """Keep one cycle through the environment's data, also of players whose sampled actions hide that it repeats."""
+    deterministic = played.episodes[DETERMINISTIC]
+    cycle = len(drop_repeats(deterministic))
+    if played.order != "in order" or cycle == len(deterministic):
+        return played.episodes
+    return {name: episodes[:cycle] for name, episodes in played.episodes.items()}
 
 
 def _is_one_episode(played: Played) -> bool:
