@@ -7,6 +7,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
+from importlib.util import find_spec
 
 import gymnasium
 import pytest
@@ -14,6 +15,7 @@ import torch
 from hypothesis import HealthCheck, settings
 
 from slipstream.config import telemetry
+from slipstream.errors import ConfigError
 
 os.environ.update(telemetry.OFF)
 gc.set_threshold(50_000, 20, 100)  # thousands of tests are collected, and none of them is garbage
@@ -31,6 +33,8 @@ settings.register_profile(
 settings.load_profile("suite")
 
 
+MODULES_OF_EXTRAS = {"atari": "ale_py", "openspiel": "pyspiel", "federated": "ray", "export": "onnxruntime"}
+MISSING_EXTRAS = {extra for extra, module in MODULES_OF_EXTRAS.items() if not find_spec(module)}
 # By name, so that no new test of these kinds is forgotten. Others have the marker `guarantee`.
 GUARANTEE = re.compile(
     r"test_(deterministic_replay|server_faults|worker_faults|resume|stop|stored_runs|public|cluster|full_disks)\.py"
@@ -65,6 +69,18 @@ def pytest_pyfunc_call() -> None:
     """A run starts at once where its workers would inherit what those of others did: not the name of a test."""
     for name in ("PYTEST_CURRENT_TEST", "PYTEST_XDIST_WORKER"):
         os.environ.pop(name, None)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call() -> Iterator[None]:
+    """Skip a test in which Slipstream asks for an extra that is not installed, as on a Python without its wheels."""
+    try:
+        return (yield)
+    except (ConfigError, AssertionError) as error:
+        for extra, module in MODULES_OF_EXTRAS.items():
+            if f"pip install 'slipstream-rl[{extra}]'" in str(error) and extra in MISSING_EXTRAS:
+                pytest.skip(f"needs {module} of the extra {extra}")
+        raise
 
 
 @pytest.fixture(autouse=True)

@@ -339,7 +339,8 @@ def test_presets_load_check_and_name_environments_that_exist(env):
     assert run.env == env
     assert list_differences(run_from_dict({"env": env}), run)
     if "*" in env:
-        find("ALE/Pong-v5")  # registers the games
+        if env.startswith(("ALE/", "*NoFrameskip")):
+            find("ALE/Pong-v5")  # registers the games
         families = {
             "Fetch": "gymnasium_robotics",
             "PointMaze": "gymnasium_robotics",

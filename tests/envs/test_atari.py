@@ -17,6 +17,8 @@ from slipstream.envs.gym import find
 from slipstream.errors import ConfigError, RunFailed
 from slipstream.training.assembly.environment import make_environment
 
+pytest.importorskip("ale_py", reason="needs the extra atari")
+
 PONG, BREAKOUT = "PongNoFrameskip-v4", "BreakoutNoFrameskip-v4"
 FORMS = {"native": {}, "wrappers": {"wrappers": True}}
 BOTH = pytest.mark.parametrize("form", ["native", pytest.param("wrappers", marks=pytest.mark.slow)])  # not every time

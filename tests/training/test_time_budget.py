@@ -37,6 +37,7 @@ def test_other_texts_are_no_durations(text: str) -> None:
         parse_duration(text)
 
 
+@pytest.mark.slow
 def test_a_budget_that_is_killed_in_its_third_attempt_is_resumed(tmp_path: Path) -> None:
     run = tmp_path / "run"
     fixed = ["--total-steps", 5_000, "--algo", "ppo", "--net.core", "none", "--explore", "none", "--workers", 1]

@@ -16,7 +16,8 @@ CLOCK_SLACK_SECONDS = 2.0  # by which the start of a process may be misjudged
 
 def is_edited(module: ModuleType) -> bool:
     """Tell whether the file lacks one of the module's functions or methods as it was imported."""
-    if type(module.__loader__) is not SourceFileLoader:  # an import hook, such as pytest's, may rewrite the code
+    loader = vars(module).get("__loader__")
+    if type(loader) is not SourceFileLoader:  # an import hook, such as pytest's, may rewrite the code
         return False
     with suppress(OSError, SyntaxError, ValueError, psutil.Error):  # a worker reports a file that it cannot import
         file = Path(module.__file__ or "")
