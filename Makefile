@@ -18,7 +18,7 @@ $(VENV)/.core: $(shell $(ENVIRONMENT) usable || echo new-environment) pyproject.
   $(wildcard src/slipstream/nets/kernels/c/*)
 	@$(BIN)/python -c "import torch" 2>/dev/null || $(ENVIRONMENT) torch
 	@echo "Installing Slipstream and its other dependencies, and compiling its kernels"
-	@$(ENVIRONMENT) install -e .
+	@$(ENVIRONMENT) core
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.core

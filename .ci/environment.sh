@@ -3,6 +3,7 @@
 #   environment.sh usable              exit 0 if it has a supported Python and pip
 #   environment.sh create              create it, repair it, or replace it
 #   environment.sh torch               install $TORCH, or else torch without CUDA where that can be had
+#   environment.sh core                the project without extras
 #   environment.sh install ARGUMENTS   as `pip install`
 #   environment.sh extras NAME ...     the project with `dev`, and with each of these extras that has wheels
 set -eu
@@ -75,6 +76,22 @@ install_torch() {
   download torch
 }
 
+is_free_threaded() { "$python" -c 'import sys, sysconfig; sys.exit(not sysconfig.get_config_var("Py_GIL_DISABLED"))'; }
+has_wheel() { pip_install --only-binary :all: "$@" 2>/dev/null; }
+
+# A free-threaded Python loads no abi3 wheel. Building safetensors needs Rust, and building grpcio takes half an hour.
+install_core() {
+  if is_free_threaded; then
+    has_wheel safetensors || has_wheel --pre safetensors || true
+    if ! has_wheel grpcio; then
+      echo "grpcio has no wheel for this Python and is left out. Runs write TensorBoard's files; view them with another Python."
+      echo "grpcio; sys_platform == 'none'" >"$VENV/without-grpcio.txt"
+      uv_install --override "$VENV/without-grpcio.txt" -e . && return
+    fi
+  fi
+  install -e .
+}
+
 extras() {
   # Wheels only: on a new Python, a simulator without one would compile for an hour, or fail after it.
   uv_install --only-binary :all: -e ".[dev,$(echo "$*" | tr ' ' ,)]" 2>/dev/null && return
@@ -94,6 +111,7 @@ shift
 case $command in
   usable) is_usable ;;
   torch) install_torch ;;
+  core) install_core ;;
   create | install | extras) "$command" "$@" ;;
   *) fail "environment.sh: unknown command $command" ;;
 esac
