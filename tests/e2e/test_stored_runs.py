@@ -103,7 +103,7 @@ def test_it_is_resumed_exported_and_reported(run: Path, tmp_path: Path) -> None:
     assert vars(after) == {**vars(before), "total_steps": steps + 300}  # nothing is derived for a stored run
     assert "the environment has changed" not in (stored / "log.jsonl").read_text()
     if "tag" not in stored.name:  # multi-agent policies are not exported
-        made = ss.export(stored, TORCH_FORMAT if "lstm" in stored.name or "her" in stored.name else "numpy")
+        made = ss.export(stored, TORCH_FORMAT if before.net.core != "none" or "her" in stored.name else "numpy")
         assert Path(made.file).stat().st_size > 0
     assert stored.name in report([stored]).read_text()
 

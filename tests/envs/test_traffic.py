@@ -317,8 +317,8 @@ def test_a_run_is_replayed_resumed_and_evaluated(algorithm: str, tmp_path: Path)
         "sumo:signals", algorithm=algorithm, env_kwargs=kwargs, total_steps=300, run=str(tmp_path / "run"), workers=2
     )
     assert ss.replay(run).identical
-    again = ss.resume(run, total_steps=800)
-    assert again.steps >= 800
+    more = run.steps + 300  # PPO's workers finish their rollouts, so the run has passed its steps
+    assert ss.resume(run, total_steps=more).steps >= more
     assert ss.evaluate(run, episodes=1).length == pytest.approx(20, abs=1)
     lines = [json.loads(line) for line in (tmp_path / "run" / "metrics.jsonl").read_text().splitlines()]
     assert any("info_waiting_seconds" in line for line in lines)

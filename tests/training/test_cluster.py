@@ -237,7 +237,7 @@ def test_trials_of_a_search_on_the_nodes(nodes: Any, tmp_path: Path, monkeypatch
     found = search(asked, ["--cluster", nodes.address], said.append)
     assert found["trials"] == 2, said
     assert "2 trials at a time" in said[0]
-    assert not (tmp_path / "s" / "trials").exists()
+    assert [ss.load(trial).steps >= 2000 for trial in (tmp_path / "s" / "trials").iterdir()] == [True, True]
     assert found["candidates"][0]["value"] > 9
     wrong = ["--cluster", nodes.address, "--env-kwargs", "{nonsense: 1}"]
     with pytest.raises(ss.ConfigError, match=r"all of the first \d trials failed.*nonsense"):
@@ -400,7 +400,13 @@ def test_a_run_continues_when_a_node_is_gone(nodes: Any, tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-def test_a_time_budget_makes_its_attempts_on_the_nodes(nodes: Any, tmp_path: Path) -> None:
+@pytest.mark.quiet
+def test_a_time_budget_makes_its_attempts_on_the_nodes(
+    nodes: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    candidates = {"default": {}, "other": {"algo.gamma": 0.98}}  # one round, which leaves time on any CPU
+    monkeypatch.setattr("slipstream.training.time_budget.budget.list_candidates", lambda *_: candidates)
+
     def make_env() -> gym.Env:
         (tmp_path / f"raylet-{os.environ.get('RAY_RAYLET_PID', 'none')}").touch()
         return gym.make("CartPole-v1")

@@ -158,6 +158,7 @@ def test_only_distinct_episodes_count(days: int, copies: int | None, counted: in
     assert (evaluation.episodes, evaluation.counted) == (64, counted)
     assert evaluation.mean == pytest.approx(10 + (counted - 1) / 2)
     assert bool(evaluation.warning) == (counted < 64)
+    assert evaluation.worst_seed is None or counted in (1, 64)
     assert (evaluation.low is None) == (evaluation.against.outcome != "better") == (days == 1)
 
 

@@ -70,7 +70,14 @@ def test_ctrl_c_in_the_first_attempt_leaves_its_policy(tmp_path: Path) -> None:
     assert not json.loads((run / "budget.json").read_text())["finished"]
 
 
+@pytest.fixture
+def started_launcher(tmp_path: Path) -> None:
+    """The first run of a process waits for the imports of the standby process, which would take most of a budget."""
+    ss.train(Match, total_steps=1, verdict=False, run=tmp_path / "first", show="none")
+
+
 @pytest.mark.quiet
+@pytest.mark.usefixtures("started_launcher")
 def test_the_best_attempt_gets_the_rest_of_the_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "MIN_ATTEMPT_STEPS", 500)
     monkeypatch.setattr(budget, "list_candidates", lambda *_: {"frozen": {"algo.learning_rate": 1e-12}, "default": {}})
@@ -82,6 +89,7 @@ def test_the_best_attempt_gets_the_rest_of_the_time(tmp_path: Path, monkeypatch:
 
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.quiet
+@pytest.mark.usefixtures("started_launcher")
 @pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
 def test_a_slow_simulator_keeps_its_steps_and_its_deadline(tmp_path: Path, limit: dict) -> None:
     options = {"env_kwargs": {"folder": str(tmp_path), "wait": 0.05}, "algorithm": "ppo", "verdict": False, **limit}

@@ -83,7 +83,7 @@ class Comparison:
         if interval := describe_interval(self.low, self.high):
             text += f", {interval}"
         if self.failures:
-            text += f"; {self.failures} of its episodes have failed"
+            text += f"; {self.failures} of its episodes failed"
         if self.withheld:
             text += f"; that decides nothing, as {self.withheld}"
         return text
