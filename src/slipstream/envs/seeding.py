@@ -19,7 +19,7 @@ def has_own_generators(env: Environment) -> bool:
     return "rngs" in vars(env)
 
 
-def reseed(env: Environment, sequence: np.random.SeedSequence, alike: bool = False) -> bool:
+def set_episode_seeds(env: Environment, sequence: np.random.SeedSequence, alike: bool = False) -> bool:
     """Set the seeds of a batch's next reset, and tell whether its family allows that. `alike`: one for all copies."""
     if has_own_generators(env):
         sequences = [sequence] * env.copies if alike else sequence.spawn(env.copies)
@@ -52,7 +52,7 @@ def check_seeding(open_environment: Callable[[], Environment], steps: int) -> Se
     """Compare the first `steps` steps after several resets of two environments, which are open one at a time."""
 
     def record(env: Environment, seed: int) -> bytes | None:
-        return record_trajectory(env, steps) if reseed(env, np.random.SeedSequence(seed)) else None
+        return record_trajectory(env, steps) if set_episode_seeds(env, np.random.SeedSequence(seed)) else None
 
     generators = get_global_generators()
     with closing(open_environment()) as env:

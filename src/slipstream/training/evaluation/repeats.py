@@ -11,7 +11,7 @@ from collections.abc import Hashable, Iterable, Sequence
 
 import numpy as np
 
-from slipstream.envs.seeding import reseed
+from slipstream.envs.seeding import set_episode_seeds
 from slipstream.rollout import Environment
 from slipstream.training.evaluation.episodes import PlayedEpisode, play_episodes
 from slipstream.training.evaluation.players import Player
@@ -72,7 +72,7 @@ def play_one_seed_twice(player: Player, env: Environment, steps: int) -> tuple[l
     """Let a deterministic player begin the same seed twice in every copy, and return the checksums of both times."""
     checksums = []
     for _ in range(2):
-        reseed(env, np.random.SeedSequence(0), alike=True)
+        set_episode_seeds(env, np.random.SeedSequence(0), alike=True)
         episodes = play_episodes(player, env, np.ones(env.copies, int), steps)
         checksums.append([episode.checksum for episode in sorted(episodes, key=lambda episode: episode.key)])
     return checksums[0], checksums[1]

@@ -20,7 +20,7 @@ import numpy as np
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import describe
-from slipstream.envs.seeding import reseed
+from slipstream.envs.seeding import set_episode_seeds
 from slipstream.errors import ConfigError
 from slipstream.rollout import Environment
 from slipstream.training.assembly.environment import make_environment, seed_worker
@@ -213,7 +213,7 @@ class Rounds:
         if traced and not (number or index or describe(env).images):
             details = Details(trace_first=MAX_PLOTTED_STEPS)
         observers = details.make_observers(env)
-        reseed(env, self._derive_seeds(index, number))
+        set_episode_seeds(env, self._derive_seeds(index, number))
         quota = np.ones(env.copies, int)
         episodes = list(play_episodes(player, env, quota, self.max_steps, observers, stop_at(deadline)))
         for episode in episodes:

@@ -18,7 +18,7 @@ from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.core.native_vector import Native
 from slipstream.envs.description import Description, describe
-from slipstream.envs.seeding import has_own_generators, reseed
+from slipstream.envs.seeding import has_own_generators, set_episode_seeds
 from slipstream.rollout import Environment
 from slipstream.training.assembly.environment import make_environment, seed_worker
 from slipstream.training.assembly.user_objects import find_unsendable
@@ -107,7 +107,7 @@ class PlayerSetup:
             yield from play_episodes(player, env, quota, schedule.max_steps, details.make_observers(env))
             return
         for number in range(quota.max()):
-            reseed(env, self._derive_seeds(number))
+            set_episode_seeds(env, self._derive_seeds(number))
             for episode in play_episodes(player, env, quota > number, schedule.max_steps, details.make_observers(env)):
                 key = (number, episode.key[1])
                 yield replace(episode, key=key, origin=key)
